@@ -322,7 +322,10 @@ async fn failed_service_start_reports_reason_without_waiting() {
         TARGET,
         // With `Type=exec` the start job ends once the program runs, however long a busy machine takes to load it.
         ("dies.service", "[Service]\nType=exec\nExecStart=/bin/false\n"),
-        ("limited.service", "[Unit]\nStartLimitBurst=1\nStartLimitIntervalSec=1h\n[Service]\nType=exec\nExecStart=/bin/false\n"),
+        (
+            "limited.service",
+            "[Unit]\nStartLimitBurst=1\nStartLimitIntervalSec=1h\n[Service]\nType=exec\nExecStart=/bin/false\n",
+        ),
         ("unmet.service", "[Unit]\nConditionPathExists=/nowhere\n[Service]\nExecStart=/bin/sleep infinity\n"),
         ("unsure.service", "[Unit]\nAssertPathExists=/nowhere\n[Service]\nExecStart=/bin/sleep infinity\n"),
         ("work.service", "[Service]\nType=oneshot\nExecStart=/bin/true\n"),

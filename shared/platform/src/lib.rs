@@ -6,10 +6,14 @@
 
 pub mod address;
 pub mod dial;
+pub mod http_client;
 pub mod listen;
 
 pub mod ca;
 pub mod identity;
+#[cfg_attr(unix, path = "system_roots/unix.rs")]
+#[cfg_attr(windows, path = "system_roots/windows.rs")]
+pub mod system_roots;
 pub mod tls;
 pub mod enrolment;
 

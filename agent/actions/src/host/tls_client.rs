@@ -11,6 +11,7 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
+use baton_platform::system_roots;
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
     client::{
@@ -31,10 +32,6 @@ use x509_parser::{
 
 use super::blocking;
 
-#[cfg_attr(unix, path = "tls_client/unix.rs")]
-#[cfg_attr(windows, path = "tls_client/windows.rs")]
-mod system;
-
 /// Performs the TLS handshake with `host`. With `ca_file`, only its CAs are trusted. With `verify: false`, any
 /// certificate is accepted.
 pub async fn handshake(
@@ -50,7 +47,7 @@ pub async fn handshake(
         (true, Some(path)) => {
             TlsTrustConfig::from_ca_file(path).await.map_err(|reason| ca_file_error(path, &reason))?
         }
-        (true, None) => TlsTrustConfig::new(Some(system::roots()?), Vec::new()).map_err(io::Error::other)?,
+        (true, None) => TlsTrustConfig::new(Some(system_roots::roots()?), Vec::new()).map_err(io::Error::other)?,
     };
     let result = TlsConnector::from(Arc::new(trust.config.clone())).connect(name, stream).await;
     result.map_err(|error| match trust.take_rejection() {

@@ -11,25 +11,15 @@ use std::{
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use baton_model::outcome::Fault;
 use baton_platform::{
-    address::HostPort,
-    dial::{BoxedByteStream, Dialer},
-    error_chain::sources,
-    secrets::Secret,
+    address::HostPort, dial::Dialer, error_chain::sources, http_client, secrets::Secret, system_roots,
 };
-use bytes::Bytes;
 use http::{Method, Request, StatusCode, Uri, header, uri::Scheme};
-use http_body_util::{BodyExt as _, Empty, Full, Limited};
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
 use rustls::{
     ClientConfig, RootCertStore,
     pki_types::{CertificateDer, ServerName, pem::PemObject as _},
 };
 use tokio_rustls::TlsConnector;
-use tokio_util::task::AbortOnDropHandle;
 
-/// The system CA bundle on Debian, Ubuntu, SUSE and Alpine. RHEL has a symlink to it.
-const SYSTEM_ROOTS: &str = "/etc/ssl/certs/ca-certificates.crt";
 /// Limit on the bytes read from an error response, which may contain the reason.
 const MAX_RESPONSE_BYTES: usize = 4096;
 /// Limit on the characters of the response that are quoted in an error.
@@ -154,7 +144,7 @@ impl WebhookClient {
         let mut io = self.dial.dial(next).await.map_err(root_cause)?;
         if target.is_tls {
             if self.proxy.is_some() {
-                io = tunnel(io, &target.address).await?;
+                io = http_client::tunnel(io, &target.address).await.map_err(root_cause)?;
             }
             let host = target.address.host().to_owned();
             let name =
@@ -175,35 +165,28 @@ impl WebhookClient {
         for (name, value) in headers {
             request = request.header(name, value);
         }
-        let request =
-            request.header(header::USER_AGENT, "baton").body(Full::new(Bytes::from(body))).map_err(root_cause)?;
-        let (mut sender, connection) = http1::handshake(TokioIo::new(io)).await.map_err(root_cause)?;
-        let _driven = AbortOnDropHandle::new(tokio::spawn(connection));
-        let response = sender.send_request(request).await.map_err(root_cause)?;
+        let request = request.header(header::USER_AGENT, "baton").body(body.into_bytes()).map_err(root_cause)?;
+        let response = http_client::send(io, request).await.map_err(root_cause)?;
         let status = response.status();
-        let text = match status.is_success() {
-            true => String::new(),
-            false => match Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await {
-                Ok(text) => String::from_utf8_lossy(&text.to_bytes()).into_owned(),
-                Err(_) => String::new(),
-            },
-        };
+        let body = if status.is_success() { Vec::new() } else { response.read_body(MAX_RESPONSE_BYTES + 1).await };
+        // A truncated body is not quoted, because it could end in part of a secret, which redaction would miss.
+        let text =
+            if body.len() > MAX_RESPONSE_BYTES { String::new() } else { String::from_utf8_lossy(&body).into_owned() };
         Ok((status, text))
     }
 
     /// Builds the TLS configuration. The trusted CAs are reloaded every time, because they change over a coordinator's
     /// lifetime.
     async fn tls_config(&self) -> Result<ClientConfig, String> {
-        let mut roots = RootCertStore::empty();
-        let own = self.ca_file.as_ref().map(|path| (path.as_path(), true));
-        for (path, required) in [(Path::new(SYSTEM_ROOTS), own.is_none())].into_iter().chain(own) {
-            let text = match tokio::fs::read(path).await {
-                Ok(text) => text,
-                Err(error) if required => {
-                    return Err(format!("cannot read the CA certificates in {}: {error}", path.display()));
-                }
-                Err(_) => continue,
-            };
+        let mut roots = match (system_roots::roots(), &self.ca_file) {
+            (Ok(system), _) => RootCertStore::clone(&system),
+            (Err(_), Some(_)) => RootCertStore::empty(),
+            (Err(error), None) => return Err(error.to_string()),
+        };
+        if let Some(path) = &self.ca_file {
+            let text = tokio::fs::read(path).await;
+            let text =
+                text.map_err(|error| format!("cannot read the CA certificates in {}: {error}", path.display()))?;
             roots.add_parsable_certificates(CertificateDer::pem_slice_iter(&text).flatten());
         }
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
@@ -228,21 +211,6 @@ fn percent_decode(text: &str) -> Vec<u8> {
     decoded
 }
 
-/// Opens a CONNECT tunnel through a proxy.
-async fn tunnel(io: BoxedByteStream, to: &HostPort) -> Result<BoxedByteStream, String> {
-    let (mut sender, connection) = http1::handshake(TokioIo::new(io)).await.map_err(root_cause)?;
-    let _driven = AbortOnDropHandle::new(tokio::spawn(connection.with_upgrades()));
-    let request = Request::connect(to.to_string()).header(header::HOST, to.to_string());
-    let response =
-        sender.send_request(request.body(Empty::<Bytes>::new()).map_err(root_cause)?).await.map_err(root_cause)?;
-    if !response.status().is_success() {
-        return Err(format!("the proxy responded with {}", response.status()));
-    }
-    let upgraded = hyper::upgrade::on(response).await.map_err(root_cause)?;
-    Ok(Box::new(TokioIo::new(upgraded)))
-}
-
 fn root_cause(error: impl std::error::Error) -> String {
-    // The innermost cause is informative, unlike "client error (SendRequest)".
     sources(&error).last().map_or_else(|| error.to_string(), ToString::to_string)
 }

@@ -1,4 +1,4 @@
-//! Fuzz targets for the agent's inputs: property files, HTTP responses, shell replies, database samples and action
+//! Fuzz targets for the agent's inputs: property files, shell replies, database samples and action
 //! parameters.
 
 use std::sync::Arc;
@@ -8,7 +8,6 @@ use baton_agent::{
         file::{escapes, properties::PropertiesDocument},
         mssql::chain::SqlServerLsn,
         powershell::reply::PowershellReply,
-        wait::http,
     },
     secrets::{
         Secret,
@@ -33,7 +32,6 @@ pub(super) const ALL: &[FuzzTarget] = &[
         corpus: property_files,
         feed: properties,
     },
-    FuzzTarget { name: "page", description: "HTTP responses", corpus: pages, feed: page },
     FuzzTarget { name: "reply", description: "shell replies and LSNs", corpus: replies, feed: reply },
     FuzzTarget { name: "action", description: "actions and their parameters", corpus: actions, feed: action },
     FuzzTarget {
@@ -78,26 +76,6 @@ fn properties(case: &[u8]) -> u64 {
         drop(PropertiesDocument::parse(&edited.to_bytes()));
     }
     shape(&escapes::decode(case).chars().filter(|c| !c.is_alphanumeric()).take(60).collect::<String>())
-}
-
-fn pages() -> Vec<Vec<u8>> {
-    [
-        "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nrea\r\n2;x=y\r\ndy\r\n0\r\n\r\n",
-        "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.0 503 Busy\r\nContent-Length: 2\r\n\r\nno",
-        "HTTP/1.1 204 No Content\r\n\r\n",
-        "SSH-2.0-x\r\n\r\n",
-        "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nffffffffffffffff\r\nx",
-    ]
-    .map(|text| text.as_bytes().to_vec())
-    .to_vec()
-}
-
-fn page(case: &[u8]) -> u64 {
-    let read = [false, true].map(|ended| http::parse_response(case, ended));
-    for page in read.iter().flatten() {
-        assert!(page.body.len() <= case.len(), "the body is no longer than the response");
-    }
-    shape(&format!("{:?}", read.map(|page| page.map(|page| (page.status, page.body.is_empty())))))
 }
 
 fn replies() -> Vec<Vec<u8>> {

@@ -1,18 +1,19 @@
-//! A minimal HTTP/1.1 GET client, with TLS for https URLs (see `host/trust.rs`).
-//!
-//! A readiness check needs only one request and a size limit, and an HTTP library would be the largest part of the
-//! agent. It reads at most [`BODY_BYTES_MAX`] and does not follow redirects: the status is the result.
+//! The GET request of an HTTP readiness probe, with TLS for https URLs (see `host/tls_client.rs`). Redirects are not
+//! followed: the status is the result.
 
 use std::{io, net::SocketAddr};
 
 use baton_model::action::wait::HttpProbe;
 use baton_model::outcome::Fault;
-use baton_platform::dial;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use baton_platform::{
+    dial::{self, BoxedByteStream},
+    http_client,
+};
+use http::{Request, header};
 
 use crate::host::tls_client;
 
-const BODY_BYTES_MAX: u64 = 1 << 20;
+const BODY_BYTES_MAX: usize = 1 << 20;
 
 /// A parsed HTTP URL.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -83,90 +84,19 @@ pub struct HttpResponse {
 /// Sends a GET request to the first of the host's addresses that responds. The caller sets the timeout.
 pub async fn get(probe: &HttpProbe, target: &HttpTarget, addresses: Vec<SocketAddr>) -> io::Result<HttpResponse> {
     let stream = dial::connect_any(addresses).await?;
-    if !target.tls {
-        return exchange(stream, target).await;
-    }
-    let stream = tls_client::handshake(stream, &target.host, probe.ca_file.as_deref(), probe.verify).await?;
-    exchange(stream, target).await
-}
-
-async fn exchange(mut stream: impl AsyncRead + AsyncWrite + Unpin, target: &HttpTarget) -> io::Result<HttpResponse> {
-    let request = format!(
-        "GET {} HTTP/1.1\r\nHost: {}\r\nUser-Agent: baton-agent\r\nAccept: */*\r\nConnection: close\r\n\r\n",
-        target.path, target.authority
-    );
-    stream.write_all(request.as_bytes()).await?;
-    stream.flush().await?;
-    let mut bytes = Vec::new();
-    let mut chunk = vec![0; 8192];
-    loop {
-        match stream.read(&mut chunk).await {
-            Ok(0) => break,
-            Ok(read) => bytes.extend_from_slice(&chunk[..read]),
-            // Some servers reset the connection instead of closing it after the last byte.
-            Err(_) if parse_response(&bytes, true).is_some() => break,
-            Err(error) => return Err(error),
-        }
-        // If the server keeps the connection open, the length shows when the response is complete.
-        if let Some(page) = parse_response(&bytes, false) {
-            return Ok(page);
-        }
-        if bytes.len() as u64 > BODY_BYTES_MAX {
-            break;
-        }
-    }
-    parse_response(&bytes, true).ok_or_else(|| io::Error::other("the response is not valid HTTP"))
-}
-
-/// Parses the response if it is complete. `ended` means that no more bytes will arrive.
-pub fn parse_response(bytes: &[u8], ended: bool) -> Option<HttpResponse> {
-    let head_end = bytes.windows(4).position(|window| window == b"\r\n\r\n")?;
-    let head = String::from_utf8_lossy(&bytes[..head_end]);
-    let mut lines = head.split("\r\n");
-    let mut first = lines.next()?.split_ascii_whitespace();
-    let status =
-        first.next().filter(|version| version.starts_with("HTTP/")).and_then(|_| first.next()?.parse().ok())?;
-    let raw = &bytes[head_end + 4..];
-    // A server may send "100 Continue" or a similar status first.
-    if (100..200).contains(&status) {
-        return parse_response(raw, ended);
-    }
-    let header = |name: &str| {
-        head.split("\r\n").skip(1).find_map(|line| {
-            let (key, value) = line.split_once(':')?;
-            key.trim().eq_ignore_ascii_case(name).then(|| value.trim().to_ascii_lowercase())
-        })
+    let stream: BoxedByteStream = match target.tls {
+        true => Box::new(tls_client::handshake(stream, &target.host, probe.ca_file.as_deref(), probe.verify).await?),
+        false => Box::new(stream),
     };
-    if header("transfer-encoding").is_some_and(|coding| coding.contains("chunked")) {
-        let (body, complete) = decode_chunked(raw);
-        return (complete || ended).then_some(HttpResponse { status, body });
-    }
-    let length = header("content-length").and_then(|length| length.parse::<usize>().ok());
-    match length {
-        Some(length) if raw.len() >= length => Some(HttpResponse { status, body: raw[..length].to_vec() }),
-        _ if ended => Some(HttpResponse { status, body: raw.to_vec() }),
-        _ if matches!(status, 204 | 304) => Some(HttpResponse { status, body: Vec::new() }),
-        _ => None,
-    }
-}
-
-fn decode_chunked(mut raw: &[u8]) -> (Vec<u8>, bool) {
-    let mut body = Vec::new();
-    loop {
-        let Some(line_end) = raw.windows(2).position(|window| window == b"\r\n") else { return (body, false) };
-        let line = String::from_utf8_lossy(&raw[..line_end]);
-        let size = line.split(';').next().unwrap_or_default().trim();
-        let Ok(size) = usize::from_str_radix(size, 16) else { return (body, true) };
-        let rest = &raw[line_end + 2..];
-        if size == 0 {
-            return (body, true);
-        }
-        body.extend_from_slice(&rest[..size.min(rest.len())]);
-        match rest.get(size.saturating_add(2)..) {
-            Some(next) => raw = next,
-            None => return (body, false),
-        }
-    }
+    // hyper refuses these characters unless they are percent-encoded.
+    let path = target.path.replace('"', "%22").replace('<', "%3C").replace('>', "%3E").replace('`', "%60");
+    let request = Request::get(path)
+        .header(header::HOST, &target.authority)
+        .header(header::USER_AGENT, "baton-agent")
+        .header(header::ACCEPT, "*/*")
+        .header(header::CONNECTION, "close");
+    let response = http_client::send(stream, request.body(Vec::new()).map_err(io::Error::other)?).await?;
+    Ok(HttpResponse { status: response.status().as_u16(), body: response.read_body(BODY_BYTES_MAX).await })
 }
 
 #[cfg(test)]
@@ -199,15 +129,5 @@ mod tests {
         {
             assert_eq!(validate(url, ca_file, verify), Err("BTN-0542".to_owned()));
         }
-    }
-
-    #[test]
-    fn chunked_http_body_is_decoded_only_when_complete() {
-        let response = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nrea\r\n2;x=y\r\ndy\r\n0\r\n\r\n";
-        assert_eq!(parse_response(response, false), Some(HttpResponse { status: 200, body: b"ready".to_vec() }));
-        assert_eq!(parse_response(&response[..response.len() - 8], false), None);
-        let plain = b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.0 503 Busy\r\nContent-Length: 2\r\n\r\nno";
-        assert_eq!(parse_response(plain, false), Some(HttpResponse { status: 503, body: b"no".to_vec() }));
-        assert_eq!(parse_response(b"SSH-2.0-x\r\n\r\n", true), None);
     }
 }

@@ -1,0 +1,152 @@
+//! The HTTP/1.1 client for readiness probes and webhooks. It sends one request per connection, and does not follow
+//! redirects.
+
+use std::{
+    io,
+    pin::Pin,
+    task::{Context, Poll, Waker},
+};
+
+use bytes::Bytes;
+use http::{Request, StatusCode, header};
+use http_body_util::{BodyExt as _, Full};
+use hyper::{Response, body::Incoming, client::conn::http1};
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::{address::HostPort, dial::BoxedByteStream, error_chain::sources};
+
+/// A response whose body has not been read yet. Dropping it closes the connection.
+pub struct HttpResponse {
+    response: Response<Incoming>,
+    _connection: AbortOnDropHandle<hyper::Result<()>>,
+}
+
+impl HttpResponse {
+    pub fn status(&self) -> StatusCode {
+        self.response.status()
+    }
+
+    /// Reads up to `limit` bytes of the body. A broken connection ends the body, because simple health endpoints often
+    /// reset the connection or declare a wrong length.
+    pub async fn read_body(mut self, limit: usize) -> Vec<u8> {
+        let mut body = Vec::new();
+        while body.len() < limit
+            && let Some(Ok(frame)) = self.response.body_mut().frame().await
+        {
+            body.extend(frame.into_data().unwrap_or_default());
+        }
+        body.truncate(limit);
+        body
+    }
+}
+
+/// Sends a request over an open connection. The caller sets the timeout.
+pub async fn send(stream: BoxedByteStream, request: Request<Vec<u8>>) -> io::Result<HttpResponse> {
+    let stream = WriteFirstStream { stream, has_written: false, reader: None };
+    let (mut sender, connection) = http1::Builder::new()
+        // Tolerate hand-written servers, as browsers do.
+        .title_case_headers(true)
+        .allow_spaces_after_header_name_in_responses(true)
+        .allow_obsolete_multiline_headers_in_responses(true)
+        .ignore_invalid_headers_in_responses(true)
+        .handshake(TokioIo::new(stream))
+        .await
+        .map_err(root_cause)?;
+    let connection = AbortOnDropHandle::new(tokio::spawn(connection.with_upgrades()));
+    let response = sender.send_request(request.map(|body| Full::new(Bytes::from(body)))).await.map_err(root_cause)?;
+    Ok(HttpResponse { response, _connection: connection })
+}
+
+/// Opens a CONNECT tunnel through the proxy at the other end of `stream`.
+pub async fn tunnel(stream: BoxedByteStream, to: &HostPort) -> io::Result<BoxedByteStream> {
+    let request = Request::connect(to.to_string()).header(header::HOST, to.to_string());
+    let mut reply = send(stream, request.body(Vec::new()).map_err(io::Error::other)?).await?;
+    if !reply.status().is_success() {
+        return Err(io::Error::other(format!("the proxy responded with {}", reply.status())));
+    }
+    Ok(Box::new(TokioIo::new(hyper::upgrade::on(&mut reply.response).await.map_err(root_cause)?)))
+}
+
+/// Keeps only the innermost cause, which is informative, unlike hyper's "connection error".
+fn root_cause(error: hyper::Error) -> io::Error {
+    if error.is_parse() {
+        return io::Error::other("the response is not valid HTTP");
+    }
+    io::Error::other(sources(&error).last().map_or_else(|| error.to_string(), ToString::to_string))
+}
+
+/// Delays reads until the request is being written. Health checks that run under xinetd respond as soon as the
+/// connection opens, and hyper rejects a response that arrives before its request.
+struct WriteFirstStream {
+    stream: BoxedByteStream,
+    has_written: bool,
+    reader: Option<Waker>,
+}
+
+impl AsyncRead for WriteFirstStream {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        if !self.has_written {
+            self.reader = Some(cx.waker().clone());
+            return Poll::Pending;
+        }
+        Pin::new(&mut self.stream).poll_read(cx, buffer)
+    }
+}
+
+impl AsyncWrite for WriteFirstStream {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.has_written = true;
+        if let Some(reader) = self.reader.take() {
+            reader.wake();
+        }
+        Pin::new(&mut self.stream).poll_write(cx, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncWriteExt as _;
+
+    use super::*;
+
+    /// Sends a request to a server that has already written its whole response. Reads at most five bytes of the body.
+    async fn get(response: &str) -> Result<(u16, String), String> {
+        let (client, mut server) = tokio::io::duplex(4096);
+        server.write_all(response.as_bytes()).await.unwrap();
+        server.shutdown().await.unwrap();
+        let response = send(Box::new(client), Request::new(Vec::new())).await.map_err(|error| error.to_string())?;
+        Ok((response.status().as_u16(), String::from_utf8(response.read_body(5).await).unwrap()))
+    }
+
+    #[tokio::test]
+    async fn responses_of_hand_written_servers_are_accepted() {
+        for (response, status, body) in [
+            ("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nrea\r\n2;x=y\r\ndy\r\n0\r\n\r\n", 200, "ready"),
+            ("HTTP/1.1 100 Continue\r\n\r\nHTTP/1.0 503 Busy\r\nContent-Length: 2\r\n\r\nno", 503, "no"),
+            ("HTTP/1.1 200 OK\r\nContent-Length: 40\r\n\r\nup", 200, "up"),
+            ("HTTP/1.1 200 OK\r\nContent-Type : text/plain\r\nnot a header\r\n\r\nup", 200, "up"),
+        ] {
+            assert_eq!(get(response).await, Ok((status, body.to_owned())), "{response:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn response_body_is_truncated_at_the_limit() {
+        assert_eq!(get("HTTP/1.0 200 OK\r\n\r\nrunning").await, Ok((200, "runni".to_owned())));
+    }
+
+    #[tokio::test]
+    async fn response_in_another_protocol_is_an_error() {
+        assert_eq!(get("SSH-2.0-x\r\n\r\n").await, Err("the response is not valid HTTP".to_owned()));
+    }
+}
