@@ -42,7 +42,7 @@ pub fn mistimed_kills(
     let moments = match moment {
         CrashTiming::Before => &trace.ordered,
         CrashTiming::During | CrashTiming::Again => &trace.begun,
-        CrashTiming::After => &trace.ended,
+        CrashTiming::After | CrashTiming::Statement => &trace.ended,
     };
     let spared: Vec<_> = moments.difference(&kills.killed).collect();
     if !spared.is_empty() && party != CrashTarget::Database {

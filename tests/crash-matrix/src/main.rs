@@ -33,7 +33,8 @@ struct CrashMatrixCliArgs {
     /// The process to kill: leader, follower, agent, database, command-line, everything
     #[arg(long = "party", value_name = "PARTY")]
     parties: Vec<CrashTarget>,
-    /// When to kill it, relative to each step: before, during, after, again (also during recovery)
+    /// When to kill it, relative to each step: before, during, after, again (also during recovery),
+    /// statement (SQL Server dies inside a statement)
     #[arg(long = "moment", value_name = "MOMENT")]
     moments: Vec<CrashTiming>,
     /// Run only shard K of N of the selection, to split it across machines or sessions

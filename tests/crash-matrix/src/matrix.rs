@@ -20,11 +20,15 @@ const STRIDE: u64 = 37;
 /// Returns all crash test cases, ordered by runbook, process to kill and crash moment. Cases that have no process to
 /// kill are included.
 pub fn all() -> Vec<CrashTestCase> {
-    let moments = |runbook, party| CrashTiming::ALL.map(|moment| CrashTestCase { runbook, party, moment });
-    RUNBOOKS
-        .iter()
-        .flat_map(|runbook| CrashTarget::ALL.into_iter().flat_map(move |party| moments(*runbook, party)))
-        .collect()
+    let mut cells = Vec::new();
+    for runbook in RUNBOOKS {
+        for party in CrashTarget::ALL {
+            let in_statement = party == CrashTarget::Database && runbook.has_statement_crashes();
+            let moments = CrashTiming::ALL.into_iter().chain(in_statement.then_some(CrashTiming::Statement));
+            cells.extend(moments.map(|moment| CrashTestCase { runbook, party, moment }));
+        }
+    }
+    cells
 }
 
 /// Filters that select which crash test cases to run.
@@ -99,7 +103,7 @@ impl CrashTestCaseFilter {
 /// Returns the number of shards that CI rotates through, one per commit. There is one shard for each combination of
 /// runbook, process to kill and crash moment.
 pub fn rotation_length() -> usize {
-    RUNBOOKS.len() * CrashTarget::ALL.len() * CrashTiming::ALL.len()
+    all().len()
 }
 
 /// Returns the shard that a number selects, or the next one if it has no process to kill.

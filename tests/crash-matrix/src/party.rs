@@ -35,6 +35,9 @@ pub enum CrashTiming {
     After,
     /// Like `During`, and again as soon as the killed process is back or has been replaced.
     Again,
+    /// While SQL Server executes selected statements: before they take effect, or afterwards but before it responds.
+    /// Applies only to the database server, so it is not in [`Self::ALL`].
+    Statement,
 }
 
 impl CrashTarget {
@@ -84,6 +87,7 @@ impl CrashTiming {
             Self::During => "during",
             Self::After => "after",
             Self::Again => "again",
+            Self::Statement => "statement",
         }
     }
 }
@@ -113,7 +117,8 @@ impl FromStr for CrashTiming {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let all = Self::ALL.map(Self::label).join(", ");
-        Self::ALL.into_iter().find(|one| one.label() == text).ok_or_else(|| format!("expected one of: {all}"))
+        let all = || Self::ALL.into_iter().chain([Self::Statement]);
+        let labels = all().map(Self::label).collect::<Vec<_>>().join(", ");
+        all().find(|one| one.label() == text).ok_or_else(|| format!("expected one of: {labels}"))
     }
 }

@@ -66,6 +66,16 @@ pub trait RunbookFixture: ClusterEnvironment {
     /// retried.
     fn tolerated_error_codes(&self) -> &'static [&'static str];
 
+    /// Makes the simulated SQL Server instances die inside selected statements of the run. Returns their machines.
+    fn inject_statement_crashes(&self) -> Result<Vec<String>> {
+        anyhow::bail!("this runbook has no statement crashes")
+    }
+
+    /// Returns the statements whose injected crash has not happened yet.
+    fn pending_statement_crashes(&self) -> Result<Vec<String>> {
+        Ok(Vec::new())
+    }
+
     /// Waits until a killed database has recovered, as an operator would before a retry.
     async fn wait_for_database_recovery(&mut self) -> Result<()> {
         Ok(())
@@ -189,6 +199,11 @@ impl ShippedRunbook {
     /// run.
     pub fn follows(&self, other: &Self) -> bool {
         self.product == other.product && self.after == Some(other.name)
+    }
+
+    /// Whether the fixture implements [`RunbookFixture::inject_statement_crashes`].
+    pub fn has_statement_crashes(&self) -> bool {
+        self.product == PERSISTENT_CHAT
     }
 
     /// Returns the name used on the command line and in the table.

@@ -83,12 +83,19 @@ impl CrashInjector {
         }
     }
 
+    /// Expects the database servers on these machines to die inside a statement. They are restarted when the run halts.
+    pub fn expect_statement_crashes(&mut self, machines: &[String]) {
+        self.killed.extend(machines.iter().cloned());
+    }
+
     /// After the run, restarts a database server that is still down. If agents may have been isolated for too long,
     /// also restarts the components that they stopped after the run's last check.
     pub async fn finish(&mut self, world: &mut DynRunbookFixture, view: &Value) -> Result<()> {
         if let Some(down) = self.down_database.take() {
             world.start_database(&down.machine).await?;
         }
+        let pending = world.pending_statement_crashes()?;
+        ensure!(pending.is_empty(), "the run never executed these statements, so no server died in them: {pending:?}");
         if self.party.can_isolate_agents() {
             world.restart_fenced_components(&self.run, view).await?;
         }
@@ -285,6 +292,12 @@ impl RunObserver<DynRunbookFixture> for CrashInjector {
         }
         while self.down_database.is_some() {
             self.restart_database(world).await?;
+        }
+        if self.moment == CrashTiming::Statement {
+            self.kills.killed.insert(format!("crash {}", self.kills.killed.len() + 1));
+            for machine in &self.killed {
+                world.start_database(machine).await?;
+            }
         }
         world.wait_for_database_recovery().await
     }

@@ -110,7 +110,7 @@ mod tests {
         let names: Vec<&str> = first.iter().map(|test_run| test_run.runbook.name).collect();
         assert_eq!(names, ["stop", "start", "switchover", "resume-data-movement"]);
         // Expect nine series for each fault. Killing the CLI counts as one fault, regardless of the crash moment.
-        assert_eq!(all.len(), 9 * (5 * CrashTiming::ALL.len() + 1));
+        assert_eq!(all.len(), 9 * (5 * CrashTiming::ALL.len() + 1) + 1, "one more series has the statement crashes");
     }
 
     #[test]

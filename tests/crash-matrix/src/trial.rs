@@ -200,11 +200,14 @@ async fn run_with_crashes(
     let mut log_reader = ClusterLogReader::of(world.cluster())?;
     let leader_index = wait_for_leader(world)?;
     let runs = run_count(world)?;
+    let in_statement = test_run.moments.contains(&CrashTiming::Statement);
+    let dying_servers = if in_statement { world.inject_statement_crashes()? } else { Vec::new() };
     let run = match test_run.party {
         CrashTarget::CommandLine => start_run_with_cli_crashes(world)?,
         _ => start_fixture_run(world)?,
     };
     let mut injectors = CrashInjectorSet::of(test_run, &run, leader_index);
+    injectors.0.iter_mut().for_each(|injector| injector.expect_statement_crashes(&dying_servers));
     let driven = drive(world, &mut log_reader, &run, RUN_TIMEOUT, &mut injectors).await;
     spent.run = begun.elapsed().as_secs_f64();
     for (verdict, injector) in verdicts.iter_mut().zip(&injectors.0) {

@@ -17,7 +17,13 @@ use baton_lab::{
         COMPLIANCE, DATABASE, GROUP, PersistentChatLab, PersistentChatSite, log_backups::is_unbroken_chain,
     },
     processes::ProcessRegistry,
-    sqlserver::{SERVICE, SqlServerWriter},
+    sqlserver::{
+        SERVICE, SqlServerWriter,
+        control::{
+            StatementFault,
+            StatementFaultKind::{self, DieAfter, DieBefore},
+        },
+    },
 };
 
 use super::{CrashTestBinaries, DynRunbookFixture, RunbookFixture, args, record_group_status};
@@ -35,6 +41,23 @@ const LOST_SITE: PersistentChatSite = PersistentChatSite::Atlanta;
 const FIRST_SHIPPING_STEP: &str = "24";
 /// The interval of the log shipping jobs.
 const SHIPPING_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The site whose instance dies, the statement that it dies in, how many times, and whether the statement takes effect.
+type StatementCrash = (PersistentChatSite, &'static str, u32, StatementFaultKind);
+const FAILOVER_CRASHES: &[StatementCrash] = &[
+    (TARGET_SITE, "sp_delete_log_shipping_secondary_database", 1, DieAfter),
+    (TARGET_SITE, "RESTORE LOG", 2, DieAfter),
+    (TARGET_SITE, "WITH RECOVERY", 1, DieBefore),
+];
+const FAILBACK_CRASHES: &[StatementCrash] = &[
+    (TARGET_SITE, "BACKUP DATABASE", 1, DieAfter),
+    (TARGET_SITE, "BACKUP LOG", 1, DieBefore),
+    (LOST_SITE, "RESTORE DATABASE", 1, DieBefore),
+    (LOST_SITE, "RESTORE LOG", 1, DieAfter),
+    (TARGET_SITE, "RESTORE DATABASE", 1, DieAfter),
+    (LOST_SITE, "BACKUP DATABASE", 1, DieAfter),
+    (TARGET_SITE, "sp_add_log_shipping_secondary_database", 1, DieAfter),
+];
 
 struct PersistentChatFixture {
     // This field is declared first so that the writer stops before the test environment that it writes to is dropped.
@@ -211,6 +234,19 @@ impl RunbookFixture for PersistentChatFixture {
     /// database that is not online yet.
     fn tolerated_error_codes(&self) -> &'static [&'static str] {
         &["BTN-0601", "BTN-0616", "BTN-0608", "BTN-0678", "BTN-0723"]
+    }
+
+    fn inject_statement_crashes(&self) -> Result<Vec<String>> {
+        let crashes = if self.runbook == "failover" { FAILOVER_CRASHES } else { FAILBACK_CRASHES };
+        for (site, statement, times, what) in crashes {
+            let (instance, statement, times) = (Some(site.instance()), (*statement).to_owned(), Some(*times));
+            self.chat.control().add_fault(StatementFault { instance, statement, times, what: what.clone() })?;
+        }
+        Ok(self.sites().iter().map(|site| site.database()).collect())
+    }
+
+    fn pending_statement_crashes(&self) -> Result<Vec<String>> {
+        Ok(self.chat.control().world()?.faults.iter().map(|fault| fault.statement.clone()).collect())
     }
 
     /// Runs the log shipping schedule, which restarts a job interrupted by its instance's crash.

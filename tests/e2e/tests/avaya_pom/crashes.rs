@@ -1,8 +1,7 @@
-//! Crash tests for the Avaya POM switchover and the subsequent resumption of data movement. At every step a process is
-//! killed: the leader, the executing agent, all of them, or either SQL Server instance. Both runs must always reach the
-//! same final state, with no effect repeated. Effects are counted from POM's journals and the requests to SQL Server.
+//! How the Avaya POM runbooks halt, report and roll back when a SQL Server instance dies at a chosen step. The crash
+//! matrix covers a kill at every step. Effects are counted from POM's journals and the requests to SQL Server.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use baton_lab::{
     cluster::poll_until,
@@ -15,29 +14,6 @@ use crate::driver::{
     FirstStepDispatch, Orders, RUN_TIMEOUT, RunExecutionTrace, drive, instance, no_op, pom, restart_instance,
     start_resume, start_switchover, stop, track_orders, try_to_drive,
 };
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum KillTarget {
-    NoProcess,
-    Leader,
-    Agent,
-    CoordinatorsAndAgent,
-    /// The instance that becomes primary, and that is primary while data movement is resumed.
-    NewPrimary,
-    /// The instance that was primary, and whose data movement is resumed.
-    OldPrimary,
-}
-
-impl KillTarget {
-    /// The machine whose instance is killed.
-    fn machine(self) -> Option<&'static str> {
-        match self {
-            KillTarget::NewPrimary => Some("pomdb2"),
-            KillTarget::OldPrimary => Some("pomdb1"),
-            KillTarget::NoProcess | KillTarget::Leader | KillTarget::Agent | KillTarget::CoordinatorsAndAgent => None,
-        }
-    }
-}
 
 /// The effects of a run, as recorded outside Baton.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -98,177 +74,12 @@ fn pause(pom: &AvayaPomLab, instance: &str) {
     pom.instances.control().change(pause).expect("the simulator's state").expect("paused");
 }
 
-/// Kills the victim with SIGKILL and starts it again, as an init system would.
-async fn kill_and_restart(pom: &mut AvayaPomLab, victim: KillTarget, order: &FirstStepDispatch) {
-    let coordinators = match victim {
-        KillTarget::NoProcess | KillTarget::Agent | KillTarget::NewPrimary | KillTarget::OldPrimary => Vec::new(),
-        KillTarget::Leader => vec![order.coordinator],
-        KillTarget::CoordinatorsAndAgent => (0..pom.cluster.coordinator_count()).collect(),
-    };
-    for number in &coordinators {
-        pom.cluster.kill_coordinator(*number);
-    }
-    if matches!(victim, KillTarget::Agent | KillTarget::CoordinatorsAndAgent) {
-        pom.cluster.kill_agent(&order.host);
-        pom.cluster.start_agent(pom.fleet.registry(), &order.host).expect("start the agent again");
-    }
-    for number in coordinators {
-        pom.cluster.start_coordinator(pom.fleet.registry(), number).expect("start the coordinator again");
-    }
-    if let Some(machine) = victim.machine() {
-        pom.fleet.kill(machine, sqlserver::SERVICE).expect("kill the instance");
-        pom.fleet.service(machine, sqlserver::SERVICE, "start").await.expect("start the instance again");
-    }
-}
-
-/// The result of one run.
-struct CrashRunResult {
-    effects: AvayaPomRunEffects,
-    killed: BTreeSet<String>,
-    outcome: RunExecutionTrace,
-}
-
-fn is_precheck(step: &str) -> bool {
-    step.starts_with('p')
-}
-
-/// Drives a run to completion, and kills the target process when each step is first dispatched. Only one precheck gets
-/// a kill, because prechecks are read-only.
-async fn run_with_kills(
-    pom: &mut AvayaPomLab,
-    victim: KillTarget,
-    begin: impl FnOnce(&AvayaPomLab) -> String,
-) -> CrashRunResult {
-    let mut orders = track_orders(pom);
-    let run = begin(pom);
-    let mut killed: BTreeSet<String> = BTreeSet::new();
-    let outcome = drive(
-        pom,
-        &mut orders,
-        &run,
-        async |pom, order| {
-            if is_precheck(&order.step) && killed.iter().any(|step| is_precheck(step)) {
-                return;
-            }
-            killed.insert(order.step.clone());
-            kill_and_restart(pom, victim, order).await;
-        },
-        async |pom, reason| {
-            // Only a killed instance may halt the run, and the run must name it.
-            let machine = victim.machine().unwrap_or_else(|| panic!("{victim:?}: {reason}"));
-            assert!(reason.contains("POMDB"), "{victim:?}: {reason}");
-            restart_instance(pom, machine).await;
-        },
-    )
-    .await;
-    assert_eq!(outcome.view["phase"], "succeeded", "{outcome:#?}");
-    eprintln!("{run}: {victim:?} killed at steps {killed:?}; halted: {:#?}", outcome.halts);
-    CrashRunResult { effects: effects(pom).await, killed, outcome }
-}
-
-/// Runs the switchover, and then the resumption while POM is stopped.
-async fn switch_over_and_resume(victim: KillTarget) -> [CrashRunResult; 2] {
-    let directory = tempfile::tempdir().expect("a folder");
-    let mut pom = pom(directory.path(), true).await;
-    if victim.machine().is_some() {
-        pom.disable_rollback().expect("applied");
-    }
-    let switched = run_with_kills(&mut pom, victim, |pom| start_switchover(pom, "db2")).await;
-    stop(&pom);
-    if let Some(machine) = victim.machine() {
-        // Restart the instance, which may have been killed during the run's last step.
-        restart_instance(&pom, machine).await;
-    }
-    if !is_paused(&pom, "pomdb1") {
-        // Suspend data movement manually, because an instance that crashed as primary does not suspend it.
-        pause(&pom, "POMDB1");
-    }
-    let resumed = run_with_kills(&mut pom, victim, |pom| start_resume(pom, "db1")).await;
-    [switched, resumed]
-}
-
 /// How often each POM server was stopped and started.
 fn stop_start_counts(stops: usize, starts: usize) -> BTreeMap<(String, String), usize> {
     let of = |server: &(&str, u8)| {
         [("stop", stops), ("start", starts)].map(|(verb, count)| ((server.0.to_owned(), verb.to_owned()), count))
     };
     POM_SERVERS.iter().flat_map(of).collect()
-}
-
-async fn assert_survives_kills(victim: KillTarget) {
-    let [switched, resumed] = switch_over_and_resume(KillTarget::NoProcess).await.map(|leg| leg.effects);
-    let expected = AvayaPomRunEffects {
-        // The start count includes the initial start of every server during test setup.
-        pom: stop_start_counts(1, 2),
-        failovers: 1,
-        resumes: 0,
-        forced: 0,
-        primaries: vec!["POMDB2".to_owned()],
-        role: "db2".to_owned(),
-        epoch: 2,
-        detach_reason: "data movement paused on pomdb1".to_owned(),
-        paused: true,
-    };
-    assert_eq!(switched, expected);
-    let expected_then = AvayaPomRunEffects {
-        pom: stop_start_counts(2, 3),
-        resumes: 1,
-        detach_reason: String::new(),
-        paused: false,
-        ..expected.clone()
-    };
-    assert_eq!(resumed, expected_then);
-
-    let [mut switched, mut resumed] = switch_over_and_resume(victim).await;
-    for (leg, steps) in [(&switched, 9), (&resumed, 7)] {
-        let spared: Vec<&String> =
-            leg.outcome.ordered.difference(&leg.killed).filter(|step| !is_precheck(step)).collect();
-        assert!(spared.is_empty(), "no process was killed at dispatched steps {spared:?}");
-        assert!(leg.killed.len() >= steps, "too few steps had a kill: {:?}", leg.killed);
-    }
-    if victim.machine().is_some() {
-        // A statement interrupted by the instance's crash is resent. An instance that crashed as primary does not
-        // suspend data movement.
-        for (effects, expected) in [(&mut switched.effects, &expected), (&mut resumed.effects, &expected_then)] {
-            assert!(effects.failovers >= 1 && effects.resumes >= expected.resumes, "{effects:#?}");
-            (effects.failovers, effects.resumes) = (expected.failovers, expected.resumes);
-        }
-        let AvayaPomRunEffects { detach_reason: because, paused, .. } = &mut switched.effects;
-        // Paused data movement must be reported, and an unreachable instance must not be reported as healthy.
-        assert!(
-            !*paused || because.starts_with(&expected.detach_reason),
-            "data movement is paused, but the group reports {because:?}"
-        );
-        assert!(because.is_empty() || because.starts_with(&expected.detach_reason), "{because:?}");
-        (*because, *paused) = (expected.detach_reason.clone(), expected.paused);
-    }
-    assert_eq!(switched.effects, expected);
-    assert_eq!(resumed.effects, expected_then);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn pom_switchover_survives_leader_crash_at_every_step() {
-    assert_survives_kills(KillTarget::Leader).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn pom_switchover_survives_agent_crash_at_every_step() {
-    assert_survives_kills(KillTarget::Agent).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn pom_switchover_survives_crash_of_all_coordinators_and_agent() {
-    assert_survives_kills(KillTarget::CoordinatorsAndAgent).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn pom_switchover_survives_new_primary_crash_at_every_step() {
-    assert_survives_kills(KillTarget::NewPrimary).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn pom_switchover_survives_old_primary_crash_at_every_step() {
-    assert_survives_kills(KillTarget::OldPrimary).await;
 }
 
 /// Kills an instance when a step is dispatched, and leaves it down until the run halts. The halt reason must contain

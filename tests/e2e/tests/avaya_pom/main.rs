@@ -1,4 +1,4 @@
-//! Avaya POM with real processes: the lab scenario, a kill at every step, refusals, and the safety of a planned
+//! Avaya POM with real processes: the lab scenario, SQL Server crashes, refusals, and the safety of a planned
 //! switchover.
 
 mod crashes;
