@@ -9,11 +9,11 @@ use maud::html;
 use super::{PageBody, PageFragment, PageRenderContext, run::title, run_buttons::label};
 use crate::run_commands::RunCommand;
 
-/// Returns a digest of what the operator confirms: the run's phase and the description of the command's effect. Any
-/// part of the description after a semicolon is excluded, because it changes with every step.
+/// Returns a digest of what the operator confirms: the command, the run's phase, and whether the primary role has
+/// moved. The last two decide the command's effect.
 pub fn confirmation_token(view: &RunView, offered: &RunCommandView) -> String {
-    let effect = offered.says.split(';').next().unwrap_or_default();
-    Digest::of_bytes(format!("{} {effect}", view.summary.phase).as_bytes()).short().to_owned()
+    let facts = format!("{} {} {}", view.summary.phase, view.transferred, offered.command);
+    Digest::of_bytes(facts.as_bytes()).short().to_owned()
 }
 
 /// Renders the confirmation page. `reason` is the text that the operator entered on the run page.

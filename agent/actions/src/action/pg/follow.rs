@@ -28,7 +28,10 @@ use super::{
     start_stop::{start, stop_standby},
     state::{StandbyReplicationState, read_confirmed_standby_state, read_standby_state},
     torn_record::WalRecordLocation,
-    upstream::{UpstreamServerIdentity, find_fork_point, identify_system, run_pg_program},
+    upstream::{
+        UpstreamServerIdentity, find_fork_point, identify_system, run_pg_program, run_pg_program_to_exit,
+        successful_output,
+    },
 };
 use crate::{
     action::{ActionContext, ActionEffect, ActionFailure, HostAction, PollBackoff, context::is_valid_file_name},
@@ -230,13 +233,13 @@ impl PgFollowTarget<'_> {
         let marker = server.rewind_marker_path();
         atomic_file::write(&marker, b"", &AtomicWriteOptions::default())
             .map_err(|error| file_error(&marker, &io::Error::other(error)))?;
-        let rewound = run_pg_program(server, arguments, self.login.environment(), context).await;
+        let rewound = run_pg_program_to_exit(server, arguments, self.login.environment(), context).await;
         server.copy_host_specific_files(&saved_files, &server.data)?;
         server.set_standby_signal(true)?;
-        if !rewound.as_ref().is_err_and(may_have_changed) {
+        if rewound.as_ref().is_ok_and(|exit| is_data_intact(exit.status.code(), &exit.stderr)) {
             fs::remove_file(&marker).map_err(|error| file_error(&marker, &error))?;
         }
-        context.output().line(rewound?);
+        context.output().line(successful_output("pg_rewind", &rewound?)?);
         Ok(())
     }
 
@@ -330,10 +333,10 @@ fn restore_wal_arguments(server: &LocalPgServer) -> Vec<String> {
     ["--restore-target-wal".to_owned()].into_iter().chain(configuration).collect()
 }
 
-/// Whether a failed `pg_rewind` may have changed the data directory. A `pg_rewind` that was killed is assumed to have
-/// changed it.
-fn may_have_changed(fault: &Fault) -> bool {
-    !fault.message.contains("pg_rewind ended with exit code") || fault.message.contains(REWIND_STARTED_TEXT)
+/// Whether `pg_rewind` has left a consistent data directory: it succeeded, or it failed before it began to write.
+/// `exit_code` is `None` if it was killed, which may have happened at any point.
+fn is_data_intact(exit_code: Option<i32>, stderr: &[u8]) -> bool {
+    exit_code.is_some_and(|code| code == 0 || !String::from_utf8_lossy(stderr).contains(REWIND_STARTED_TEXT))
 }
 
 fn path_text(path: &Path) -> String {
@@ -497,15 +500,11 @@ mod tests {
     /// starting although its data had not changed.
     #[test]
     fn refused_pg_rewind_is_not_treated_as_data_change() {
-        let after = |output: &str| may_have_changed(&Fault::new("BTN-0839", output, ""));
-        assert!(!after(
-            "pg_rewind ended with exit code 1: pg_rewind: fatal: target server needs to use either data checksums"
-        ));
-        let last_progress =
-            "pg_rewind: rewinding from last common checkpoint at 0/2000060 on timeline 1; pg_rewind: error: EOF";
-        assert!(after(&format!("pg_rewind ended with exit code 1: {last_progress}")));
-        assert!(after("pg_rewind ended with signal 9: "));
-        assert!(after("it did not end in time"));
+        assert!(is_data_intact(Some(1), b"pg_rewind: fatal: target server needs to use either data checksums"));
+        let progress = b"pg_rewind: rewinding from last common checkpoint at 0/2000060 on timeline 1";
+        assert!(is_data_intact(Some(0), progress));
+        assert!(!is_data_intact(Some(1), progress));
+        assert!(!is_data_intact(None, b""));
     }
 
     /// Regression test: a standby that was ahead of its primary was reported as healthy, although it had commits that

@@ -9,7 +9,7 @@ use crate::{
     action::ActionContext,
     host::{
         postmaster::{LocalPgServer, Lsn, switch_point},
-        program::{OutputCaptureMode, ProgramSpec},
+        program::{OutputCaptureMode, ProgramOutput, ProgramSpec},
     },
     secrets::Secret,
 };
@@ -31,8 +31,17 @@ pub(super) async fn run_pg_program(
     environment: Vec<(String, Secret)>,
     context: &ActionContext,
 ) -> Result<String, Fault> {
-    let mut argv = arguments;
-    let name = argv.first().cloned().unwrap_or_default();
+    let name = arguments.first().cloned().unwrap_or_default();
+    successful_output(&name, &run_pg_program_to_exit(server, arguments, environment, context).await?)
+}
+
+/// Like [`run_pg_program`], but a failure of the program is not an error.
+pub(super) async fn run_pg_program_to_exit(
+    server: &LocalPgServer,
+    mut argv: Vec<String>,
+    environment: Vec<(String, Secret)>,
+    context: &ActionContext,
+) -> Result<ProgramOutput, Fault> {
     if let Some(program) = argv.first_mut() {
         *program = server.program(program)?;
     }
@@ -43,7 +52,11 @@ pub(super) async fn run_pg_program(
         capture: OutputCaptureMode::Response,
         ..ProgramSpec::default()
     };
-    let exit = program.run(context).await.map_err(|error| error.fault())?;
+    program.run(context).await.map_err(|error| error.fault())
+}
+
+/// Returns the program's standard output, or an error with its standard error if it failed.
+pub(super) fn successful_output(name: &str, exit: &ProgramOutput) -> Result<String, Fault> {
     if exit.is_success() {
         return Ok(String::from_utf8_lossy(&exit.stdout).into_owned());
     }
