@@ -1,5 +1,5 @@
-//! The agent's configuration file. It has no host name, which comes from the certificate alone, and no secret.
-//! `--check-config` reads it without starting anything.
+//! The agent's configuration file. It contains no secrets and no host name; the host name comes from the certificate.
+//! `--check-config` validates the file without starting the agent.
 
 use std::{
     path::{Path, PathBuf},
@@ -48,7 +48,7 @@ pub struct AgentConfig {
     /// The HTTP endpoints for load balancers and scripts. Disabled if unset.
     #[serde(default)]
     pub http: Option<baton_web::HttpConfig>,
-    /// What happens to the exclusive components of a primary with a lease when the agent is stopped.
+    /// Whether stopping the agent also stops the primary-only components, on a primary that holds a lease.
     #[serde(default)]
     pub on_stop: AgentShutdownBehavior,
     /// The host's watchdog, which resets the host if the agent hangs.
@@ -65,8 +65,8 @@ pub struct AgentConfig {
     pub host_root: Option<PathBuf>,
 }
 
-/// What the agent does with exclusive components on shutdown. Once it has exited, nothing stops a component whose lease
-/// expires.
+/// What the agent does with primary-only (exclusive) components on shutdown. After the agent has exited, nothing can
+/// stop them when the lease expires.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AgentShutdownBehavior {

@@ -1,8 +1,11 @@
 //! Runs tasks and owns the journal.
 //!
-//! [`TaskExecutor::run`] is a single loop. It serializes everything that must be on disk before taking effect, so it never
-//! waits for a session: a message that cannot be sent now is resent later. Callers use [`ExecutorHandle`]. Requests arrive
-//! parsed, and responses go to the coordinator's session through the channel that the session registered.
+//! [`TaskExecutor::run`] is a single event loop that handles, one at a time, everything that must be written to disk
+//! before it takes effect. The loop never waits for a coordinator session: a message that cannot be sent now is resent
+//! later.
+//!
+//! Callers submit parsed requests through [`ExecutorHandle`]. Responses go to the channel that the coordinator's
+//! session registered.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -59,8 +62,8 @@ const REQUESTS_MAX: usize = 256;
 const RESEND_INTERVAL: Duration = Duration::from_secs(3);
 /// How long to wait after a leader change before cancelling superseded tasks.
 ///
-/// A new leader raises the fence of each of its runs, and then resends the task orders that it still needs with a new
-/// Raft log index. The grace period gives those orders time to arrive.
+/// A new leader raises the fencing token of each of its runs, and then resends the task orders that it still needs with
+/// a new Raft log index. The grace period gives those task orders time to arrive.
 const NEW_LEADER_GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 /// The settings and dependencies of the task executor.
@@ -94,13 +97,14 @@ pub struct TaskExecutor {
     cancels: BTreeMap<TaskId, CancellationToken>,
     observing: JoinMap<u64, ()>,
     observations: u64,
-    /// Requests to raise a run's fence, which are acknowledged only after the run's older tasks have finished.
+    /// Pending requests to raise a run's fencing token. Each is acknowledged only after the run's older tasks have
+    /// finished.
     pending_fence_advances: Vec<(String, wire::AdvanceFenceRequest)>,
     sent: BTreeMap<TaskId, Instant>,
     /// When the current grace period ends. See [`NEW_LEADER_GRACE_PERIOD`].
     grace_deadline: Option<Instant>,
-    /// Requests to start a task that are on hold. A request waits either for a confirmed leader or, if its fence is too
-    /// low, for the end of the new-leader grace period.
+    /// Task start requests that are on hold. A request waits for a confirmed leader or, if its fencing token is
+    /// outdated, for the end of the new-leader grace period.
     deferred: Vec<TaskAttemptRequest>,
     /// When each task's order last arrived, on the monotonic clock that counts time spent in system suspend.
     ordered_at_ms: BTreeMap<TaskId, u64>,
@@ -144,7 +148,8 @@ impl TaskExecutor {
         (executor, ExecutorHandle::new(sender))
     }
 
-    /// Runs until the token is cancelled or the journal cannot be written. Tasks that still run are in the journal.
+    /// Runs the event loop until the token is cancelled or the journal cannot be written. Unfinished tasks remain in
+    /// the journal.
     pub async fn run(mut self, stop: CancellationToken) -> Result<(), JournalError> {
         let mut changes = self.options.host_state.watch_changes();
         self.record_interrupted_interventions()?;
@@ -313,7 +318,7 @@ impl TaskExecutor {
             self.cancel_earlier_runs(&task)?;
             self.ordered_at_ms.insert(task, received_ms);
         }
-        // Retry the deferred start requests, because a newer task order may have raised their fence.
+        // Retry the deferred start requests, because this task order may have updated their fencing token.
         self.retry_deferred()
     }
 
@@ -332,7 +337,7 @@ impl TaskExecutor {
         let now = Moment(self.options.clock.now_unix_ms());
         let fault = Fault::new(
             "BTN-0437",
-            format!("{task} was cancelled before it began, by a retry, skip, abort or change of leader"),
+            format!("task {task} was cancelled before it began, by a retry, skip, abort or change of leader"),
             "",
         );
         TaskReport {
@@ -352,7 +357,7 @@ impl TaskExecutor {
         tracing::error!(%task, error, "task panicked");
         let fault = Fault::new(
             "BTN-0494",
-            format!("internal error in the agent during {task}; the outcome is unknown"),
+            format!("internal error in the agent during task {task}; the outcome is unknown"),
             "Check the host, then retry or skip the step. Please report this with the agent's log.",
         );
         TaskReport {
@@ -411,7 +416,7 @@ impl TaskExecutor {
         }
     }
 
-    /// Returns whether the task is on hold because its fence is outdated, but the new leader may still resend its
+    /// Whether the task is on hold because its fencing token is outdated, but the new leader may still resend the task
     /// order.
     fn waits_for_reorder(&self, task: &TaskId, order: &TaskOrder) -> bool {
         self.grace_deadline.is_some() && decide::may_begin(self.journal.ledger(), task, order.fence).is_err()

@@ -1,4 +1,4 @@
-//! Keeps exclusive components stopped on hosts where they must not run.
+//! Keeps exclusive components (services that may run only on the primary) stopped on all other hosts.
 
 pub mod start_conditions;
 pub mod start_permits;

@@ -1,8 +1,9 @@
-//! The agent: performs actions on one host, as ordered and fenced by the coordinators.
+//! The agent: performs actions on one host on behalf of the coordinators, and rejects commands with a stale fencing
+//! token.
 //!
-//! Each order goes through the policy check, the journal, the action, the journal again, and the report. The agent
-//! never acts without the journal, and makes no cluster decisions such as choosing the primary. Without an order it
-//! only stops components, based on its stored assignments.
+//! For each task, the agent checks the host policy, journals the task, performs the action, journals the outcome, and
+//! reports it. It never acts without the journal, and makes no cluster decisions such as choosing the primary. The only
+//! thing that it does on its own initiative is to stop components, based on its stored role assignments.
 //!
 //! Read the modules in this order, after the two crates below.
 

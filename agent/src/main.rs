@@ -149,17 +149,17 @@ async fn run(arguments: AgentArgs) -> anyhow::Result<()> {
     }
     let source = ConfigSource::read(&arguments.config)?;
     let configuration: AgentConfig = source.parse()?;
-    configuration.check().with_context(|| format!("use {}", arguments.config.display()))?;
+    configuration.check().with_context(|| format!("invalid configuration in {}", arguments.config.display()))?;
     let policy = Policy::load(&configuration.policy)?;
-    let material = ReloadableTlsIdentity::load(&configuration.identity)?;
-    let Identity::Agent { host } = material.identity() else {
+    let tls_identity = ReloadableTlsIdentity::load(&configuration.identity)?;
+    let Identity::Agent { host } = tls_identity.identity() else {
         bail!(
             "BTN-0304 the certificate in {} belongs to {}, not to an agent. Create one with \"baton ca agent HOST\", and give the agent its own directory.",
             configuration.identity.display(),
-            material.identity()
+            tls_identity.identity()
         );
     };
-    let host_name = HostName::new(host.as_str()).context("use the certificate's name")?;
+    let host_name = HostName::new(host.as_str()).context("the certificate does not contain a valid host name")?;
     let files = [&arguments.config, &configuration.policy].into_iter();
     let mut warnings: Vec<String> =
         files.filter_map(|file| Some(file_permissions::find_insecure_path(file)?.to_string())).collect();
@@ -182,18 +182,19 @@ async fn run(arguments: AgentArgs) -> anyhow::Result<()> {
     init_log(&configuration)?;
 
     let state = &configuration.state;
-    private_files::create_dir_all(state).with_context(|| format!("create the state directory {}", state.display()))?;
+    private_files::create_dir_all(state)
+        .with_context(|| format!("cannot create the state directory {}", state.display()))?;
     let path = state.join(journal::FILE);
-    let mut journal = Journal::open(&path).with_context(|| format!("open the journal {}", path.display()))?;
+    let mut journal = Journal::open(&path).with_context(|| format!("cannot open the journal {}", path.display()))?;
 
     let stop = CancellationToken::new();
     let policy = Arc::new(ArcSwap::from_pointee(policy));
     let (policy_error, mut policy_errors) = tokio::sync::watch::channel(None);
     let reload = {
-        let (policy, path, material) = (policy.clone(), configuration.policy.clone(), material.clone());
+        let (policy, path, tls_identity) = (policy.clone(), configuration.policy.clone(), tls_identity.clone());
         move || {
             telemetry::reopen();
-            material.reload();
+            tls_identity.reload();
             if let Some(warning) = file_permissions::find_insecure_path(&path) {
                 tracing::warn!("{warning}");
             }
@@ -211,23 +212,23 @@ async fn run(arguments: AgentArgs) -> anyhow::Result<()> {
         }
     };
     let shutdown_requested = CancellationToken::new();
-    let _signals = SignalHandler::listen(shutdown_requested.clone(), reload).context("listen for signals")?;
+    let _signals = SignalHandler::listen(shutdown_requested.clone(), reload).context("cannot listen for signals")?;
     let tasks = TaskSupervisor::new(stop.clone());
-    tasks.spawn("certificate reload", material.clone().watch(RELOAD_PERIOD_DEFAULT, stop.clone()));
-    let connector = MtlsConnector::new(Arc::new(TcpDialer), material.clone(), ConnectOptions::default());
+    tasks.spawn("certificate reload", tls_identity.clone().watch(RELOAD_PERIOD_DEFAULT, stop.clone()));
+    let connector = MtlsConnector::new(Arc::new(TcpDialer), tls_identity.clone(), ConnectOptions::default());
     let directory = CoordinatorDirectory::default();
     let (known, file) = (directory.clone(), configuration.coordinators.clone());
     let coordinators = move || known.all(&file);
     let every = enrolment::RENEWAL_INTERVAL;
     tasks.spawn(
         "certificate renewal",
-        enrolment::run_renewal_loop(material.clone(), connector.clone(), coordinators, every, stop.clone()),
+        enrolment::run_renewal_loop(tls_identity.clone(), connector.clone(), coordinators, every, stop.clone()),
     );
 
     let clock = Arc::new(SystemClock::new());
     journal
         .begin_waiting(clock.as_ref(), &state.join("boot-id"))
-        .with_context(|| format!("write the journal {}", path.display()))?;
+        .with_context(|| format!("cannot write the journal {}", path.display()))?;
     // Log warnings only now, so that they do not obscure a journal error at startup.
     warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     let host_state = SharedHostState::new(clock.clone(), journal.ledger());
@@ -250,7 +251,7 @@ async fn run(arguments: AgentArgs) -> anyhow::Result<()> {
     let permits = StartPermitFiles::new(root, host_state.clone());
     host.permits = Some(Arc::new(permits.clone()));
     host.stray_process_detector = Some(Arc::new(ProbeBasedStrayProcessDetector::new(host_state.clone())));
-    let performer = ActionRunner {
+    let runner = ActionRunner {
         policy,
         secrets: Arc::new(SecretStore::new(configuration.secret_store_options(credentials()))),
         host,
@@ -259,7 +260,7 @@ async fn run(arguments: AgentArgs) -> anyhow::Result<()> {
     let options = executor::ExecutorOptions {
         host_name: host_name.clone(),
         state_directory: state.clone(),
-        runner: performer.clone(),
+        runner: runner.clone(),
         clock: clock.clone(),
         tasks_max: configuration.tasks_max,
         observations_max: OBSERVATIONS_MAX,
@@ -272,8 +273,8 @@ async fn run(arguments: AgentArgs) -> anyhow::Result<()> {
     // failure could reset the host.
     if let Some(http) = configuration.http {
         let listener = TcpConnectionListener::bind(http.listen).await;
-        let listener = listener.with_context(|| format!("listen for load balancers on {}", http.listen))?;
-        let metrics = http.metrics.then(|| AgentMetrics::new(material.clone(), path.clone(), clock.now_unix_ms()));
+        let listener = listener.with_context(|| format!("cannot listen for load balancers on {}", http.listen))?;
+        let metrics = http.metrics.then(|| AgentMetrics::new(tls_identity.clone(), path.clone(), clock.now_unix_ms()));
         let status_source =
             HttpStatusSource::new(host_state.clone(), host_name.clone(), confirmations.clone(), clock.clone(), metrics);
         tasks.spawn("HTTP server", baton_web::serve(listener, status_source, stop.clone()));
@@ -286,18 +287,18 @@ async fn run(arguments: AgentArgs) -> anyhow::Result<()> {
     tasks.spawn("start conditions", start_conditions::maintain(options.clone(), permits.clone(), stop.clone()));
     tasks.spawn("restart status", restart_check::maintain_status_file(host_state.clone(), state.clone(), stop.clone()));
     let (executor, handle) = TaskExecutor::new(options, journal);
-    let guard = supervisor::SupervisorOptions {
+    let guard = supervisor::FencingSupervisorOptions {
         host_name: host_name.clone(),
-        performer,
+        performer: runner,
         clock: clock.clone(),
         executor: handle.clone(),
         permits: Some(permits),
         random: random.fork(),
         watchdog,
     };
-    let guard_stop = CancellationToken::new();
-    let guard =
-        supervisor::start(guard, host_state.clone(), guard_stop.clone()).context("start the fencing supervisor")?;
+    let supervisor_stop = CancellationToken::new();
+    let guard = supervisor::start(guard, host_state.clone(), supervisor_stop.clone())
+        .context("cannot start the fencing supervisor")?;
     let heartbeat_max = configuration.heartbeat_max.to_std();
     let session_options = session::CoordinatorSessionOptions {
         connector,
@@ -316,7 +317,7 @@ async fn run(arguments: AgentArgs) -> anyhow::Result<()> {
         confirmations,
         gauge: HostResourceGauge::of_this_host(),
         directory,
-        distrust: RevokedCoordinators::new(configuration.coordinators.len()),
+        revoked_coordinators: RevokedCoordinators::new(configuration.coordinators.len()),
     };
     let mut sessions = Vec::new();
     for address in &configuration.coordinators {
@@ -333,7 +334,7 @@ async fn run(arguments: AgentArgs) -> anyhow::Result<()> {
     // The agent must not act without its journal, so the process exits when the executor does.
     let executing = async {
         let _stops = stop.clone().drop_guard();
-        executor.run(stop.clone()).await.with_context(|| format!("write the journal {}", path.display()))
+        executor.run(stop.clone()).await.with_context(|| format!("cannot write the journal {}", path.display()))
     };
     let supervising = async {
         let _stops = stop.clone().drop_guard();
@@ -346,8 +347,8 @@ async fn run(arguments: AgentArgs) -> anyhow::Result<()> {
         for session in sessions {
             let _ = tokio::time::timeout_at(deadline, session).await;
         }
-        // Without sessions, leases are not renewed. Keep running until the exclusive components have stopped, because
-        // nothing else would fence them.
+        // The coordinator sessions have ended, so leases are no longer renewed. Keep the agent running until the
+        // primary-only components have stopped, because nothing else would fence them.
         if let Err(error) = &result {
             tracing::error!("the agent will exit once all exclusive components have stopped: {error:#}");
             supervisor::wait_until_fenced(&host_state).await;
@@ -358,9 +359,9 @@ async fn run(arguments: AgentArgs) -> anyhow::Result<()> {
         result = running => result,
         // The fencing supervisor has ended. Exit immediately with the watchdog still armed, because only a new agent
         // process can enforce leases again.
-        () = guard_stop.cancelled() => bail!(BackgroundTaskFailure { task: "guard", cause: BackgroundTaskFailureCause::Ended }),
+        () = supervisor_stop.cancelled() => bail!(BackgroundTaskFailure { task: "guard", cause: BackgroundTaskFailureCause::Ended }),
     };
-    guard_stop.cancel();
+    supervisor_stop.cancel();
     let _ = guard.join();
     tracing::info!("agent stopped");
     result
@@ -385,7 +386,7 @@ async fn run_self_test(config: &Path, args: SelfTestArgs) -> anyhow::Result<()> 
         println!("{}", os_service::measure(&configuration.state).await?);
         return Ok(());
     }
-    let (secrets, doors) = match config.exists() {
+    let (secrets, host_environment) = match config.exists() {
         true => {
             let configuration: AgentConfig = ConfigSource::read(config)?.parse()?;
             (configuration.secret_store_options(credentials()), host_from_config(&configuration))
@@ -400,16 +401,16 @@ async fn run_self_test(config: &Path, args: SelfTestArgs) -> anyhow::Result<()> 
         group: args.group,
         host: args.host,
         secrets: Arc::new(SecretStore::new(secrets)),
-        host_access: doors,
+        host_access: host_environment,
         now: Moment(SystemClock::new().now_unix_ms()),
     };
-    let self_test::SelfTestOutcome { report: evidence, redactors: known } = self_test::perform(&options).await?;
-    let name = || PathBuf::from(format!("self-test-{}-{}.json", evidence.product, evidence.host));
+    let self_test::SelfTestOutcome { report, redactors: known } = self_test::perform(&options).await?;
+    let name = || PathBuf::from(format!("self-test-{}-{}.json", report.product, report.host));
     let path = args.to.unwrap_or_else(name);
     let owner_only = AtomicWriteOptions { mode: Some(0o600), ..AtomicWriteOptions::default() };
-    atomic_file::write(&path, evidence.to_json(&known).as_bytes(), &owner_only)?;
-    evidence.doubts.iter().for_each(|warning| println!("{warning}"));
-    let (answers, warnings) = (evidence.answers.len(), evidence.doubts.len());
+    atomic_file::write(&path, report.to_json(&known).as_bytes(), &owner_only)?;
+    report.doubts.iter().for_each(|warning| println!("{warning}"));
+    let (answers, warnings) = (report.answers.len(), report.doubts.len());
     println!(
         "Wrote {answers} results and {warnings} warnings to {}. Review the file before you share it.",
         path.display()
@@ -417,8 +418,8 @@ async fn run_self_test(config: &Path, args: SelfTestArgs) -> anyhow::Result<()> 
     Ok(())
 }
 
-/// Handles a shutdown request. It first stops the exclusive components, which nothing could fence after the agent
-/// exits, and then stops the agent.
+/// Handles a shutdown request. Unless configured otherwise, this first stops the primary-only components, because
+/// nothing can fence them after the agent exits.
 async fn handle_shutdown(
     shutdown_requested: CancellationToken,
     on_stop: AgentShutdownBehavior,

@@ -30,7 +30,7 @@ mod tests {
 
     #[test]
     fn missing_config_is_distinguished_from_unreadable_config() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let refused = |name: &str| ConfigSource::read(&directory.path().join(name)).expect_err("refused");
         assert!(is_unconfigured(&refused("agent.toml").into()));
         std::fs::create_dir(directory.path().join("folder")).expect("made");

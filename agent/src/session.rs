@@ -57,7 +57,8 @@ use heartbeats::HeartbeatTracker;
 const WELCOME_TIMEOUT: Duration = Duration::from_secs(10);
 /// The session is closed after this many heartbeat periods without a message from the coordinator.
 const HEARTBEATS_MISSED_MAX: u32 = 5;
-/// Retry interval for an address whose coordinator is already connected through another address.
+/// How long to wait before trying an address again, if the coordinator at that address is already connected through a
+/// different address.
 const DUPLICATE_RETRY_INTERVAL: Duration = Duration::from_secs(30);
 /// Interval for resending the health of all components, in case a coordinator has lost it.
 const FULL_REPORT_INTERVAL: Duration = Duration::from_secs(10);
@@ -84,7 +85,7 @@ pub struct CoordinatorSessionOptions {
     /// The addresses of the coordinators.
     pub directory: CoordinatorDirectory,
     /// The coordinators whose certificates are revoked.
-    pub distrust: RevokedCoordinators,
+    pub revoked_coordinators: RevokedCoordinators,
 }
 
 /// Why a session ended.
@@ -233,8 +234,8 @@ async fn run_session(
     ended
 }
 
-/// Rejects a coordinator whose claimed name differs from its certificate. The agent accepts task orders from the leader
-/// by name, so no coordinator may impersonate another.
+/// Rejects a coordinator whose self-reported name differs from the name in its certificate. The agent recognizes the
+/// leader by name, so a coordinator must not be able to impersonate another.
 fn check_name(claimed: &str, peer: &ConnectedCoordinatorName) -> Result<(), SessionEndReason> {
     let certified = peer.name().map(|name| name.to_string()).unwrap_or_default();
     if certified == claimed && !claimed.is_empty() {
@@ -291,8 +292,9 @@ impl CoordinatorSession<'_> {
                 }
                 changed = changed(&mut changes) => {
                     let before = std::mem::replace(&mut known, changed);
-                    // If there was no confirmed leader for too long during this session, its earlier messages are
-                    // stale. Close the session so that the coordinator resends them.
+                    // Close the session if the VM was paused, or if the agent went too long without a confirmed leader.
+                    // Messages that are still in flight may be stale, and the coordinator resends them on a new
+                    // session.
                     let lost = changed.lost_ms != before.lost_ms && self.started_ms <= changed.lost_ms;
                     if changed.paused != before.paused || lost {
                         return SessionEndReason::Stale;
@@ -324,18 +326,19 @@ impl CoordinatorSession<'_> {
     }
 
     fn send_heartbeat(&mut self, up: &mpsc::Sender<pb::FromAgent>) {
-        // Take the timestamp before reading the state, because the lease is measured from it.
+        // Take the timestamp before reading the host state, because a lease renewal is counted from the time that the
+        // heartbeat was sent.
         let sent_monotonic_ms = self.options.clock.boot_ms();
         let sequence = self.heartbeats.send(sent_monotonic_ms);
         let lease_reports = assignment::lease_reports(&self.options.host_state.lease_reports()).into();
         let certificate_ends_unix_s = self.options.connector.certificate_ends_unix_s();
-        let hears = self.options.directory.connected_names();
+        let connected_coordinators = self.options.directory.connected_names();
         let heartbeat = pb::Heartbeat {
             sequence,
             sent_monotonic_ms,
             tenures: lease_reports,
             certificate_ends_unix_s,
-            hears,
+            hears: connected_coordinators,
             high_water_marks: Some(self.options.host_state.high_water_marks()),
             ..Default::default()
         };
@@ -358,7 +361,7 @@ impl CoordinatorSession<'_> {
     async fn receive(&mut self, message: Down, up: &mpsc::WeakSender<pb::FromAgent>) -> Result<(), SessionEndReason> {
         let from = self.coordinator.clone();
         let received_ms = self.options.clock.boot_ms();
-        let answered = match &message {
+        let acknowledged_sent_ms = match &message {
             Down::HeartbeatReply(reply) => self.heartbeats.acknowledge(reply.sequence),
             _ => None,
         };
@@ -371,12 +374,16 @@ impl CoordinatorSession<'_> {
             Down::HeartbeatReply(reply) => {
                 let addresses = &reply.coordinators;
                 self.options.directory.record_addresses(addresses.iter().map(String::as_str), Instant::now());
-                let distrusted =
-                    self.options.distrust.record_report(&from, addresses.len(), reply.revoked, reply.revocation_ids);
-                self.options.connector.revoke(distrusted);
+                let revoked = self.options.revoked_coordinators.record_report(
+                    &from,
+                    addresses.len(),
+                    reply.revoked,
+                    reply.revocation_ids,
+                );
+                self.options.connector.revoke(revoked);
                 let renewals = reply.renewals.into_iter().map(assignment::parse_renewal);
                 let renewals = renewals.collect::<Result<Vec<_>, _>>()?;
-                if let Some(sent_ms) = answered {
+                if let Some(sent_ms) = acknowledged_sent_ms {
                     let groups: Vec<GroupName> =
                         host_state.lease_reports().into_iter().map(|lease_report| lease_report.group).collect();
                     let confirmations = &self.options.confirmations;

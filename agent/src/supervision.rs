@@ -1,9 +1,11 @@
 //! Decides when the agent may exit after a background task has failed.
 //!
-//! An agent that has exited cannot fence exclusive components when their lease expires, and its watchdog may reset the
-//! host. Exiting also kills the commands of running steps. So the agent keeps running without the failed task until
-//! neither can happen. If leases cannot be renewed without that task, they expire, the supervisor stops the components,
-//! and the agent then exits.
+//! Exiting has two risks. The agent could no longer fence primary-only components, so its watchdog might reset the
+//! host. The commands of running steps would also be killed. The agent therefore keeps running without the failed task
+//! until it holds no lease and runs no step.
+//!
+//! If the failed task was needed to renew leases, they expire, the fencing supervisor stops the components, and the
+//! agent then exits.
 
 use std::time::Duration;
 
@@ -13,7 +15,8 @@ use crate::{host_state::RequiredWatchdogMode, state::shared_state::SharedHostSta
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Resolves when a task has failed, no component runs here under a lease, and no step is running.
+/// Waits until a background task has failed and it is safe to exit: this host runs no component under a lease, and no
+/// runbook step.
 pub async fn failed_and_safe_to_exit(tasks: &TaskSupervisor, host_state: &SharedHostState) -> BackgroundTaskFailure {
     let failure = tasks.failed().await;
     if !is_safe_to_exit(host_state) {
@@ -45,7 +48,7 @@ mod tests {
     use tokio_util::sync::CancellationToken;
 
     use super::*;
-    use crate::ledger::{AcceptedLeader, JournalLedger, StoredAssignments};
+    use crate::ledger::{AcceptedLeader, JournalContents, StoredRoleAssignments};
 
     async fn supervisor_with_failed_task() -> TaskSupervisor {
         let tasks = TaskSupervisor::new(CancellationToken::new());
@@ -56,7 +59,7 @@ mod tests {
     #[tokio::test]
     async fn agent_with_failed_background_task_exits_after_current_step_finishes() {
         let tasks = supervisor_with_failed_task().await;
-        let host_state = SharedHostState::new(Arc::new(ManualClock::default()), &JournalLedger::default());
+        let host_state = SharedHostState::new(Arc::new(ManualClock::default()), &JournalContents::default());
         host_state.set_task_running(true);
         let mut exit = std::pin::pin!(failed_and_safe_to_exit(&tasks, &host_state));
         assert_eq!(exit.as_mut().now_or_never(), None);
@@ -78,11 +81,11 @@ mod tests {
             forced: false,
         };
         let leader = AcceptedLeader { term: LeaderTerm { generation: 1, term: 2 }, coordinator: "c1".into() };
-        let assigned = Arc::new(StoredAssignments { generation: 1, index: 10, list: vec![assignment] });
+        let assigned = Arc::new(StoredRoleAssignments { generation: 1, index: 10, list: vec![assignment] });
         let clock = ManualClock::default();
         let host_state = SharedHostState::new(
             Arc::new(clock.clone()),
-            &JournalLedger { leader, assigned, ..JournalLedger::default() },
+            &JournalContents { leader, assigned, ..JournalContents::default() },
         );
         host_state.tick();
         host_state.apply_leader_response(

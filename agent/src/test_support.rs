@@ -1,4 +1,4 @@
-//! Helpers for tests: an exclusive component, a server process, and waiting for a condition.
+//! Helpers for tests: a primary-only component, a dummy server process, and waiting for a condition.
 
 use std::{
     process::{Child, Command},
@@ -11,7 +11,8 @@ use tokio::time::Instant;
 
 use crate::host::processes;
 
-/// Returns an exclusive component. A host holds a lease only if it has one.
+/// Returns a primary-only (exclusive) component. Lease tests need one, because a host without any does not hold a
+/// lease.
 pub fn exclusive_component() -> AssignedComponent {
     AssignedComponent {
         component: "worker".parse().expect("a name"),
@@ -30,7 +31,8 @@ pub struct DummyServerProcess {
     child: Child,
 }
 
-/// The dummy server's program. An absolute path is used because the host policy would have to list a bare name.
+/// The program that acts as the dummy server. The path is absolute because the host policy would have to list a bare
+/// program name explicitly.
 const PROGRAM: &str = "/bin/sleep";
 
 impl DummyServerProcess {

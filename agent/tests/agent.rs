@@ -29,7 +29,7 @@ use support::{
 const LONG: TimeSpan = TimeSpan::from_secs(60);
 
 #[tokio::test]
-async fn duplicate_task_order_is_executed_only_once() {
+async fn task_sent_twice_is_executed_only_once() {
     let mut env = AgentTestEnv::new();
     let mut coordinator = env.coordinator("c1").await;
     let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
@@ -64,8 +64,8 @@ async fn agent_waits_for_slow_verification_after_action() {
     let mut env = AgentTestEnv::new();
     let mut coordinator = env.coordinator("c1").await;
     let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
-    // The `unless` check fails immediately before the action. After the action it takes 11 seconds, which a short
-    // timeout would not allow.
+    // The command's `unless` check fails at once before the action. After the action it takes 11 seconds, which is
+    // longer than the agent's default timeout for checking a result.
     let unless = format!("echo asked >> {0}; test $(wc -l < {0}) = 1 || sleep 11; exit 1", env.path_string("asked"));
     let params =
         serde_json::json!({ "argv": ["/bin/sh", "-c", "true"], "unless": { "argv": ["/bin/sh", "-c", unless] } });
@@ -81,7 +81,8 @@ async fn verification_retries_until_effect_is_visible() {
     let mut env = AgentTestEnv::new();
     let mut coordinator = env.coordinator("c1").await;
     let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
-    // The `unless` check fails before the action and right after it, as with a busy service. Then it passes.
+    // The command's `unless` check fails before the action and once right after it, as it would for a service that is
+    // still busy. The third check passes.
     let unless = format!("echo asked >> {0}; test $(wc -l < {0}) = 3", env.path_string("asked"));
     let params = serde_json::json!({
         "argv": ["/bin/sh", "-c", format!("echo done >> {}", env.path_string("effects"))],
@@ -99,7 +100,8 @@ async fn inconclusive_check_does_not_override_failed_verification() {
     let mut env = AgentTestEnv::new();
     let mut coordinator = env.coordinator("c1").await;
     let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
-    // The `unless` check fails before the action and right after it. After that it is killed, and so is inconclusive.
+    // The command's `unless` check fails before the action and once right after it. Every later check kills itself, so
+    // its result is inconclusive.
     let unless =
         format!("echo asked >> {0}; test $(wc -l < {0}) -le 2 && exit 1; kill -9 $$", env.path_string("asked"));
     let params =
@@ -107,7 +109,7 @@ async fn inconclusive_check_does_not_override_failed_verification() {
     let order = exec("db1", "1", (1, 10), params, TimeSpan::from_secs(3));
     peer.execute(&order).await;
     let report = peer.finished(&order.task).await;
-    assert!(env.line_count("asked") > 2, "it was looked at again");
+    assert!(env.line_count("asked") > 2, "the check was repeated");
     assert_eq!(report.outcome, TaskOutcome::Failed, "{report:?}");
     assert_eq!(report.fault.map(|fault| fault.code).as_deref(), Some("BTN-0460"));
 }
@@ -118,7 +120,7 @@ async fn timed_out_command_has_unknown_outcome() {
     let mut coordinator = env.coordinator("c1").await;
     let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
     let shell = |script: &str| serde_json::json!({ "argv": ["/bin/sh", "-c", script] });
-    // The effect may still occur after the command is killed, if it delegated the work to another process.
+    // A killed command may have handed its work to another process, so the effect could still occur later.
     let mut params = shell("exec sleep 600");
     params["unless"] = shell(&format!("test -e {}", env.path_string("later")));
     let order = exec("db1", "1", (1, 10), params, TimeSpan::from_secs(2));
@@ -154,7 +156,7 @@ async fn timeout_error_includes_remedy_from_the_action() {
     let order =
         TaskOrder { action: "service.start".into(), ..exec("db1", "1", (1, 10), params, TimeSpan::from_secs(2)) };
     peer.execute(&order).await;
-    let fault = peer.finished(&order.task).await.fault.expect("it never runs");
+    let fault = peer.finished(&order.task).await.fault.expect("the service never starts");
     assert_eq!(fault.code, "BTN-0461", "{fault:?}");
     assert!(fault.message.contains("app did not start in time; last state:"), "{fault:?}");
     // The remedy must mention the service's log first, and increasing the timeout second.
@@ -163,7 +165,7 @@ async fn timeout_error_includes_remedy_from_the_action() {
 }
 
 #[tokio::test]
-async fn inconclusive_unless_check_prevents_rerunning_command() {
+async fn command_is_not_rerun_when_its_skip_check_is_inconclusive() {
     let mut env = AgentTestEnv::new();
     let mut coordinator = env.coordinator("c1").await;
     let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
@@ -185,7 +187,7 @@ async fn inconclusive_unless_check_prevents_rerunning_command() {
     std::fs::remove_file(env.path("quiet")).expect("removed");
     attempt.task.attempt += 1;
     peer.execute(&attempt).await;
-    assert_eq!(peer.finished(&attempt.task).await.outcome, TaskOutcome::Unchanged, "it has been seen");
+    assert_eq!(peer.finished(&attempt.task).await.outcome, TaskOutcome::Unchanged, "the check now sees the effect");
     assert_eq!(env.line_count("effects"), 1);
 }
 
@@ -252,7 +254,7 @@ async fn task_outcome_is_sent_to_current_leader() {
 }
 
 #[tokio::test]
-async fn agent_cancels_older_tasks_before_acknowledging_raised_fence() {
+async fn agent_cancels_older_tasks_before_acknowledging_new_fencing_token() {
     let mut env = AgentTestEnv::new();
     let mut coordinator = env.coordinator("c1").await;
     let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
@@ -309,7 +311,7 @@ async fn agent_enforces_policy_and_redacts_secrets_in_output() {
     let mut coordinator = env.coordinator("c1").await;
     let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
 
-    let denied = exec("db1", "1", (1, 10), serde_json::json!({ "argv": ["/bin/rm", "-rf", "/"] }), LONG);
+    let denied = exec("db1", "1", (1, 10), serde_json::json!({ "argv": ["/bin/rm", "--version"] }), LONG);
     peer.execute(&denied).await;
     let report = peer.finished(&denied.task).await;
     assert_eq!((report.outcome, report.fault.expect("a fault").code.as_str()), (TaskOutcome::Refused, "BTN-0403"));
@@ -449,10 +451,10 @@ async fn undo_task_waits_for_cancelled_task_to_exit() {
     assert_eq!(std::fs::read_to_string(env.path("effects")).expect("read"), "begun\nended\nundone\n");
 }
 
-/// Regression test. An abort can be abandoned while an undo action is still running, and the next run used to start
+/// Regression test. A run's abort can be abandoned while its undo action is still running. The next run used to start
 /// concurrently with that action.
 #[tokio::test]
-async fn new_run_waits_for_earlier_runs_task_to_exit() {
+async fn new_run_waits_until_task_of_earlier_run_exits() {
     let mut env = AgentTestEnv::new();
     let mut coordinator = env.coordinator("c1").await;
     let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
@@ -470,7 +472,7 @@ async fn new_run_waits_for_earlier_runs_task_to_exit() {
         Up::Progress(progress) => (progress.task == Some(wire::task_id(&next.task))).then(|| progress.note.clone()),
         _ => None,
     };
-    let note = peer.wait("why it waits", extract).await;
+    let note = peer.wait("the progress note about waiting", extract).await;
     assert_eq!(note, "waiting to cancel g-1/undo@db1#1, which is still running from an earlier run");
     assert_eq!(peer.finished(&next.task).await.outcome, TaskOutcome::Changed);
     assert_eq!(std::fs::read_to_string(env.path("effects")).expect("read"), "begun\nended\nnext\n");
@@ -480,9 +482,9 @@ async fn new_run_waits_for_earlier_runs_task_to_exit() {
 async fn coordinator_name_must_match_its_certificate() {
     let mut env = AgentTestEnv::new();
     let mut good = env.coordinator("c1").await;
-    let place = env.path("coordinator-c2");
+    let identity_directory = env.path("coordinator-c2");
     drop(env.coordinator("c2").await);
-    let mut impostor = MockCoordinator::start_as("c1", &place).await;
+    let mut impostor = MockCoordinator::start_as("c1", &identity_directory).await;
     env.start(&[&impostor, &good]);
     good.accept_session().await.announce_leader(1).await;
     impostor.accept_session().await;
@@ -503,5 +505,5 @@ async fn sighup_reopens_rotated_log_file() {
     until("a log", || env.line_count("agent.log") > 0).await;
     std::fs::rename(env.path("agent.log"), env.path("agent.log.1")).expect("renamed");
     env.signal(libc::SIGHUP);
-    until("a log of that name", || env.line_count("agent.log") > 0).await;
+    until("a new log file", || env.line_count("agent.log") > 0).await;
 }

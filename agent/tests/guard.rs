@@ -1,5 +1,5 @@
-//! Fencing tests with a real `baton-agent` supervising a real process. Exclusive components must not run on a host that
-//! is not primary, with or without a coordinator.
+//! Fencing tests with a real `baton-agent` supervising a real process. Primary-only components must not run on any
+//! other host, whether or not a coordinator is reachable.
 
 #[allow(dead_code, reason = "each file of tests uses a part")]
 #[path = "support/coordinator.rs"]
@@ -61,7 +61,7 @@ async fn component_started_on_standby_is_stopped_and_reported() {
     let standby = assignment(HostRole::Standby, 10, None, vec![daemon.borrow().watched(PROBE_INTERVAL)]);
     peer.assign((1, 10), &[standby]).await;
     peer.assigned(10).await;
-    peer.until("quiet", async |peer| {
+    peer.until("the host to be fenced", async |peer| {
         peer.lease_reports.iter().any(|lease_report| lease_report.quiet && lease_report.index == 10)
     })
     .await;
@@ -75,7 +75,7 @@ async fn component_started_on_standby_is_stopped_and_reported() {
         })
         .await;
     }
-    let intervention = peer.interventions.last().expect("a deed");
+    let intervention = peer.interventions.last().expect("an intervention");
     assert!(
         !intervention.failed && intervention.what.contains("stopped worker: it was running on db1"),
         "{intervention:?}"
@@ -104,11 +104,11 @@ async fn expired_lease_stops_component_without_network() {
     assert!(daemon.borrow_mut().is_running());
     drop(peer);
     drop(coordinator);
-    until("its end", || !daemon.borrow_mut().is_running()).await;
+    until("the component to stop", || !daemon.borrow_mut().is_running()).await;
 }
 
 #[tokio::test]
-async fn restarted_agent_fences_using_stored_role_assignments_without_coordinator() {
+async fn restarted_agent_stops_component_when_no_coordinator_responds() {
     let mut env = AgentTestEnv::new();
     let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));
     let mut coordinator = env.coordinator("c1").await;
@@ -120,13 +120,14 @@ async fn restarted_agent_fences_using_stored_role_assignments_without_coordinato
     drop(peer);
     assert!(daemon.borrow_mut().is_running(), "an agent that is dead stops nothing");
     let unresponsive = env.coordinator("c2").await;
-    // The stop happens long before the one-minute lease could expire.
+    // The restarted agent gets no lease renewal, so it stops the component long before the one-minute lease would
+    // expire.
     env.start(&[&unresponsive]);
-    until("its end", || !daemon.borrow_mut().is_running()).await;
+    until("the component to stop", || !daemon.borrow_mut().is_running()).await;
 }
 
 #[tokio::test]
-async fn agent_shutdown_stops_leased_components_first() {
+async fn agent_stops_primary_only_components_before_shutting_down() {
     let mut env = AgentTestEnv::new();
     let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));
     let mut coordinator = env.coordinator("c1").await;
@@ -158,11 +159,13 @@ async fn agent_shutdown_stops_leased_components_first() {
 
 #[tokio::test]
 async fn restarted_agent_keeps_component_running_if_lease_is_renewed_promptly() {
-    // If the first renewal arrives too late, the agent correctly stops the component, so retry the test.
+    // On a slow machine the first lease renewal may arrive too late, and the agent is then right to stop the component.
+    // Repeat the scenario until the renewal arrives in time.
     while !restart_renewed_in_time().await {}
 }
 
-/// Whether the agent got its first renewal in time. If so, it must have left the component alone.
+/// Restarts the agent, and returns whether its first lease renewal arrived in time. If it did, asserts that the
+/// component kept running.
 async fn restart_renewed_in_time() -> bool {
     let mut env = AgentTestEnv::new();
     let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));
@@ -190,7 +193,7 @@ async fn restart_renewed_in_time() -> bool {
 }
 
 #[tokio::test]
-async fn task_orders_received_before_process_pause_are_discarded() {
+async fn tasks_sent_while_agent_is_paused_past_its_lease_are_discarded() {
     let mut env = AgentTestEnv::new();
     let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));
     let mut coordinator = env.coordinator("c1").await;
@@ -210,16 +213,16 @@ async fn task_orders_received_before_process_pause_are_discarded() {
     env.signal(libc::SIGSTOP);
     let late = order("db1", "2", (1, 11), &script, LONG);
     peer.execute(&late).await;
-    // The injected fault: a pause longer than the lease.
+    // Keep the agent process paused for longer than its three-second lease.
     tokio::time::sleep(Duration::from_millis(4_500)).await;
     assert!(daemon.borrow_mut().is_running(), "the paused agent cannot stop it");
     env.signal(libc::SIGCONT);
-    until("its end", || !daemon.borrow_mut().is_running()).await;
-    // The agent opens a new session, and executes the task orders sent on it.
+    until("the component to stop", || !daemon.borrow_mut().is_running()).await;
+    // After the pause, the agent opens a new session. It executes only the tasks that are sent on that session.
     let (confirms, renews) = (peer.confirmed_term, peer.renewals.clone());
     let (mut peer, acknowledged) = coordinator.accept_as_leader(1).await;
     assert_eq!(env.line_count("effects"), 1);
-    assert!(!acknowledged.open_tasks.contains(&late.task), "it was not taken");
+    assert!(!acknowledged.open_tasks.contains(&late.task), "the stale task was not accepted");
     (peer.confirmed_term, peer.renewals) = (confirms, renews);
     let again = order("db1", "3", (1, 12), &script, LONG);
     peer.execute(&again).await;
@@ -254,7 +257,8 @@ async fn task_does_not_start_until_leader_is_confirmed() {
     assert_eq!(env.line_count("effects"), 1);
 }
 
-/// An abort does not undo refused tasks, but a task that an earlier agent process started must be undone.
+/// A task that began before an agent restart may have changed the host, so aborting the run must undo it. An abort
+/// skips tasks reported as "refused", so this task must be reported as "failed".
 #[tokio::test]
 async fn interrupted_task_that_cannot_resume_is_reported_failed_not_refused() {
     let mut env = AgentTestEnv::new();
@@ -270,16 +274,17 @@ async fn interrupted_task_that_cannot_resume_is_reported_failed_not_refused() {
     params["unless"] = shell("exit 1");
     let order = exec("db1", "1", (1, 10), params, TimeSpan::from_secs(10));
     peer.execute(&order).await;
-    peer.until("a half of it", async |_| env.line_count("effects") == 1).await;
+    peer.until("the task's partial effect", async |_| env.line_count("effects") == 1).await;
     env.kill();
-    // The restarted agent has no confirmed leader until the task times out.
+    // The mock coordinator never confirms its leadership to the restarted agent, so the task cannot resume and times
+    // out.
     let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
     let report = peer.finished(&order.task).await;
     assert_eq!((report.outcome, env.line_count("effects")), (TaskOutcome::Failed, 1), "{report:?}");
 }
 
 #[tokio::test]
-async fn role_assignments_with_stale_fence_or_wrong_leader_are_rejected() {
+async fn role_assignments_with_stale_token_or_wrong_leader_are_rejected() {
     let mut env = AgentTestEnv::new();
     let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));
     let (mut old, mut new) = (env.coordinator("c1").await, env.coordinator("c2").await);
@@ -298,17 +303,19 @@ async fn role_assignments_with_stale_fence_or_wrong_leader_are_rejected() {
     // Send a valid role assignment last. Once it is acknowledged, the agent has also processed the invalid ones.
     leader.assign((2, 12), &[of(HostRole::Primary, 12)]).await;
     leader.assigned(12).await;
-    leader.until("its word", async |peer| peer.lease_reports.iter().any(|lease_report| lease_report.index == 12)).await;
+    leader
+        .until("the lease report", async |peer| peer.lease_reports.iter().any(|lease_report| lease_report.index == 12))
+        .await;
     let log = || std::fs::read_to_string(env.path("log")).unwrap_or_default();
     deposed.until("refusals", async |_| log().matches("rejected assignment").count() == 4).await;
     assert!(daemon.borrow_mut().is_running());
     for answered in deposed.log.iter().chain(&leader.log) {
         assert!(!matches!(answered, Up::Assigned(answer) if answer.index == 9 || answer.index == 11), "{answered:?}");
     }
-    // A group that is not in the list no longer belongs to this host.
+    // Send an empty list of role assignments, which removes this host from the group.
     leader.assign((2, 13), &[]).await;
     leader.assigned(13).await;
-    leader.until("nothing", async |peer| peer.lease_reports.is_empty()).await;
+    leader.until("empty lease reports", async |peer| peer.lease_reports.is_empty()).await;
 }
 
 #[tokio::test]
@@ -329,12 +336,15 @@ async fn host_reports_fenced_only_after_all_components_stop() {
     peer.assign((1, 11), &[of(HostRole::Yielding, 11)]).await;
     // The new role assignment ends the lease. The component ignores SIGTERM, and the host must not be reported as
     // fenced while the component still runs.
-    peer.until("quiet", async |peer| {
+    peer.until("the host to be fenced", async |peer| {
         let Some(lease_report) = peer.lease_reports.iter().find(|lease_report| lease_report.index == 11) else {
             return false;
         };
         assert_eq!(lease_report.lease_left, TimeSpan(0));
-        assert!(!lease_report.quiet || !stubborn.borrow_mut().is_running(), "quiet, and it runs");
+        assert!(
+            !lease_report.quiet || !stubborn.borrow_mut().is_running(),
+            "reported as fenced while the component runs"
+        );
         lease_report.quiet
     })
     .await;
@@ -352,9 +362,9 @@ async fn component_stop_report_is_resent_after_restart_until_recorded() {
     drop(peer);
     drop(coordinator);
     daemon.borrow_mut().start();
-    until("its end", || !daemon.borrow_mut().is_running()).await;
+    until("the component to stop", || !daemon.borrow_mut().is_running()).await;
     let log = || std::fs::read_to_string(env.path("log")).unwrap_or_default();
-    until("its account", || log().contains("stopped worker")).await;
+    until("the log message about the stop", || log().contains("stopped worker")).await;
     env.kill();
 
     let mut coordinator = env.coordinator("c2").await;
@@ -370,7 +380,8 @@ async fn component_stop_report_is_resent_after_restart_until_recorded() {
         .await;
     let started_at = Instant::now();
     peer.until("the next again", async |_| started_at.elapsed() > Duration::from_secs(4)).await;
-    let first_new = peer.interventions.iter().position(|intervention| intervention.number > number).expect("it came");
+    let first_new =
+        peer.interventions.iter().position(|intervention| intervention.number > number).expect("a new intervention");
     assert!(
         peer.interventions[first_new..].iter().all(|intervention| intervention.number > number),
         "{:?}",
@@ -409,9 +420,9 @@ async fn component_process_death_is_reported_immediately() {
     let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));
     let mut coordinator = env.coordinator("c1").await;
     let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
-    let harmless =
+    let non_exclusive =
         baton_model::assignment::AssignedComponent { exclusive: false, ..daemon.borrow().watched(PROBE_INTERVAL) };
-    peer.assign((1, 10), &[assignment(HostRole::Standby, 10, None, vec![harmless])]).await;
+    peer.assign((1, 10), &[assignment(HostRole::Standby, 10, None, vec![non_exclusive])]).await;
     let health = |health: ComponentHealth| {
         move |peer: &AgentConnection| peer.health_reports.iter().any(|seen| seen.health == health)
     };
@@ -452,7 +463,7 @@ async fn hung_agent_stops_feeding_watchdog() {
         peer.until("a sign of life", async |_| !take().is_empty()).await;
     }
     env.signal(libc::SIGSTOP);
-    until("what was written before", || take().is_empty()).await;
+    until("earlier keepalives to drain", || take().is_empty()).await;
     // A fixed sleep, because the test asserts that nothing is written.
     tokio::time::sleep(Duration::from_millis(1_000)).await;
     assert_eq!(take(), b"", "a hung agent does not feed the watchdog");
@@ -461,10 +472,11 @@ async fn hung_agent_stops_feeding_watchdog() {
     drop(peer);
     let mut peer = coordinator.accept_session().await;
     peer.announce_leader(1).await;
-    // Once there is nothing left to fence, the device is disarmed with the magic close.
+    // A standby host has nothing to fence, so the agent disarms the watchdog by writing the magic close character.
     let standby = assignment(HostRole::Standby, 11, lease(60_000), vec![daemon.borrow().watched(PROBE_INTERVAL)]);
     peer.assign((1, 11), &[standby]).await;
-    peer.until("quiet", async |peer| peer.lease_reports.iter().any(|lease_report| lease_report.quiet)).await;
+    peer.until("the host to be fenced", async |peer| peer.lease_reports.iter().any(|lease_report| lease_report.quiet))
+        .await;
     let mut last = Vec::new();
     until("the end", || {
         last.extend(take());
@@ -474,7 +486,7 @@ async fn hung_agent_stops_feeding_watchdog() {
 }
 
 #[tokio::test]
-async fn crash_looping_agent_does_not_reset_first_renewal_timeout() {
+async fn agent_restarts_do_not_extend_wait_for_first_lease_renewal() {
     let mut env = AgentTestEnv::new();
     let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));
     let mut coordinator = env.coordinator("c1").await;
@@ -490,7 +502,7 @@ async fn crash_looping_agent_does_not_reset_first_renewal_timeout() {
     for round in 2..8 {
         env.start(&[&unresponsive]);
         until("its start", || started(&env) == round).await;
-        // Each agent process lives for less than the first renewal timeout.
+        // Kill each agent process before its wait for the first lease renewal times out.
         tokio::time::sleep(Duration::from_millis(600)).await;
         env.kill();
     }

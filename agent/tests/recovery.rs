@@ -1,7 +1,7 @@
-//! Kills the agent at random times during each observable action. The restarted agent must complete the action without
-//! repeating its effect, and never report an unknown outcome.
+//! Kills the agent at random times during actions whose effect can be checked. The restarted agent must complete the
+//! action without repeating its effect, and never report an unknown outcome.
 //!
-//! `sql.exec` needs the PostgreSQL server, and root to start it as another user.
+//! The `sql.exec` test needs a PostgreSQL server, and root privileges to start it as another user.
 
 #[path = "../actions/tests/slony/appliances.rs"]
 #[allow(dead_code, reason = "only a server is needed here")]
@@ -37,8 +37,8 @@ fn order(action: &str, params: Value) -> TaskOrder {
     TaskOrder { task, fence, action: action.to_owned(), params, timeout: TimeSpan::from_secs(60) }
 }
 
-/// Sends the task order, kills the agent, restarts it under the next leader, and waits for the report. The random
-/// sleeps only time the kills.
+/// Sends a task to the agent, and kills and restarts the agent a random number of times, each time under a new leader.
+/// Returns the task's final report.
 async fn run_with_kills(
     env: &mut AgentTestEnv,
     mut order: TaskOrder,
@@ -50,7 +50,7 @@ async fn run_with_kills(
     let kills = random.random_range(1..=KILLS_MAX);
     for round in 0..=kills {
         let mut peer = start_and_connect(env, &mut coordinator, u64::from(round) + 1).await;
-        // Each new leader resends the pending task order, possibly with a newer Raft log index.
+        // Each new leader resends the unfinished task, possibly with a newer Raft log index.
         order.fence.term = u64::from(round) + 1;
         order.fence.index += u64::from(round);
         peer.execute(&order).await;
@@ -126,7 +126,7 @@ async fn process_stop_completes_despite_agent_crashes() {
 }
 
 #[tokio::test]
-async fn file_properties_action_edits_file_once_despite_agent_crashes() {
+async fn properties_file_is_edited_once_despite_agent_crashes() {
     for seed in 0..ROUNDS {
         let mut env = AgentTestEnv::new();
         std::fs::write(env.path("a.properties"), "# kept\ndb.hosts = 10.0.0.1,10.0.0.2\nother=1\n").expect("written");
@@ -148,7 +148,7 @@ async fn file_properties_action_edits_file_once_despite_agent_crashes() {
 }
 
 #[tokio::test]
-async fn exec_action_with_creates_guard_runs_once_despite_agent_crashes() {
+async fn command_with_marker_file_runs_once_despite_agent_crashes() {
     for seed in 0..ROUNDS {
         let mut env = AgentTestEnv::new();
         let made = env.path_string("made");
@@ -162,14 +162,14 @@ async fn exec_action_with_creates_guard_runs_once_despite_agent_crashes() {
 }
 
 #[tokio::test]
-async fn wait_tcp_action_resumes_after_agent_crash() {
+async fn waiting_for_tcp_port_resumes_after_agent_crash() {
     for seed in 0..ROUNDS {
         let mut env = AgentTestEnv::new();
         let reserved = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
         let port = reserved.local_addr().expect("a port").port();
         drop(reserved);
         let open = std::sync::Mutex::new(None);
-        // The port is closed until the first kill.
+        // Open the port only after the agent has been killed once, so that the wait is still in progress at that kill.
         let between = async |round: u32| {
             if round == 0 {
                 let listener = std::net::TcpListener::bind(("127.0.0.1", port)).expect("the port is free");
@@ -183,7 +183,7 @@ async fn wait_tcp_action_resumes_after_agent_crash() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sql_exec_action_with_unless_applies_once_despite_agent_crashes() {
+async fn guarded_sql_update_is_applied_once_despite_agent_crashes() {
     let servers = appliances::SlonyFixture::start().await;
     let a = &servers.a;
     let connection = json!({ "host": a.address, "port": a.port, "database": "fdb", "user": "slony", "password": appliances::PASSWORD });

@@ -30,7 +30,7 @@ async fn sample(peer: &mut AgentConnection, action: &str, params: Value, timeout
 }
 
 #[tokio::test]
-async fn agent_runs_only_read_only_actions_outside_a_run() {
+async fn agent_rejects_mutating_actions_outside_a_run() {
     let mut env = AgentTestEnv::new();
     let mut coordinator = env.coordinator("c1").await;
     let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;

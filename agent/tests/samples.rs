@@ -12,7 +12,8 @@ const AGENT: &str = include_str!("../../deploy/samples/agent.toml");
 const POLICY: &str = include_str!("../../deploy/samples/policy.toml");
 const UNIT: &str = include_str!("../../deploy/systemd/baton-agent.service");
 const COORDINATORS_UNIT: &str = include_str!("../../deploy/systemd/baton-coordinator.service");
-/// The example host policy for a custom product. The files that the policy covers are included below.
+/// The example host policy for a custom product. It must allow every program and secret that the files in `OWN_FILES`
+/// use.
 const OWN_POLICY: &str = include_str!("../../deploy/samples/your-product/policy.toml");
 const OWN_FILES: [&str; 4] = [
     include_str!("../../deploy/samples/your-product/group.yaml"),
@@ -66,8 +67,8 @@ fn agent_systemd_unit_starts_after_dbus() {
 fn systemd_units_disable_start_limit_on_old_and_new_systemd() {
     for unit in [UNIT, COORDINATORS_UNIT] {
         let (of_unit, of_service) = unit.split_once("[Service]").expect("two sections");
-        let says = |section: &str, line: &str| section.lines().any(|one| one == line);
-        assert!(says(of_unit, "StartLimitIntervalSec=0") && says(of_service, "StartLimitInterval=0"), "{unit}");
+        let has_line = |section: &str, line: &str| section.lines().any(|one| one == line);
+        assert!(has_line(of_unit, "StartLimitIntervalSec=0") && has_line(of_service, "StartLimitInterval=0"), "{unit}");
     }
 }
 
@@ -91,7 +92,7 @@ fn systemd_units_survive_oom_kill_of_child_process() {
 }
 
 #[test]
-fn example_policy_allows_only_appliance_resources() {
+fn example_policy_allows_only_what_its_product_needs() {
     let policy = Policy::parse(Path::new("/etc/baton/policy.toml"), POLICY).expect("a policy");
     for service in ["dtService", "av-manager", "diagnose"] {
         policy.check_service(service).expect("allowed");
@@ -125,7 +126,7 @@ fn example_policy_allows_only_appliance_resources() {
 }
 
 #[test]
-fn custom_product_policy_allows_its_programs_and_secrets() {
+fn example_policy_for_custom_product_allows_its_programs_and_secrets() {
     let policy = Policy::parse(Path::new("/etc/baton/policy.toml"), OWN_POLICY).expect("a policy");
     for file in OWN_FILES {
         let lines = || file.lines().filter(|line| !line.trim_start().starts_with('#'));

@@ -35,14 +35,15 @@ fn self_test_writes_redacted_report_and_prints_warnings() {
     {
         assert!(printed.contains(warning), "no {warning:?} in\n{printed}");
     }
-    let mode = fs::metadata(path("answers.json")).expect("it is there").permissions().mode();
+    let mode = fs::metadata(path("answers.json")).expect("the report file exists").permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
     let text = fs::read_to_string(path("answers.json")).expect("read");
     assert!(!text.contains("hunter2"), "{text}");
     let report: Value = serde_json::from_str(&text).expect("JSON");
     assert_eq!((&report["evidence"], &report["host"]), (&1.into(), &"dm1".into()));
     let answers = report["answers"].as_array().expect("answers");
-    let settings = answers.iter().find(|answer| answer["question"] == "settings of the daemon").expect("it was asked");
+    let settings =
+        answers.iter().find(|answer| answer["question"] == "settings of the daemon").expect("the settings check ran");
     assert_eq!(settings["found"]["output"], "jobs.max=20\ndb.password=[hidden]");
 
     let (succeeded, printed) = run(&["--host", "dm9"]);

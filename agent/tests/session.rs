@@ -60,12 +60,12 @@ impl Clock for SuspendableClock {
 }
 
 #[tokio::test]
-async fn task_order_delayed_by_system_suspend_is_dropped_until_resent() {
+async fn task_delayed_by_system_suspend_is_dropped_until_resent() {
     baton_platform::tls::install_crypto_provider();
     let directory = tempfile::tempdir().expect("a directory");
     let authority = create_ca(directory.path());
     let mut coordinator = MockCoordinator::start(&authority, directory.path(), "c1").await;
-    let material =
+    let tls_identity =
         ReloadableTlsIdentity::load(agent_identity(&authority, directory.path(), "db1")).expect("an identity");
     let journal = Journal::open(&directory.path().join("journal.redb")).expect("a journal");
     let clock = SuspendableClock { system: SystemClock::new(), slept_ms: Arc::default() };
@@ -91,7 +91,7 @@ async fn task_order_delayed_by_system_suspend_is_dropped_until_resent() {
     let stop = CancellationToken::new();
     tokio::spawn(executor.run(stop.clone()));
     let session = session::CoordinatorSessionOptions {
-        connector: MtlsConnector::new(Arc::new(TcpDialer), material, ConnectOptions::default()),
+        connector: MtlsConnector::new(Arc::new(TcpDialer), tls_identity, ConnectOptions::default()),
         clock: shared,
         random: RandomSource::from_seed(1),
         backoff: BackoffOptions::default(),
@@ -103,7 +103,7 @@ async fn task_order_delayed_by_system_suspend_is_dropped_until_resent() {
         confirmations: Default::default(),
         gauge: Default::default(),
         directory: Default::default(),
-        distrust: RevokedCoordinators::new(1),
+        revoked_coordinators: RevokedCoordinators::new(1),
     };
     tokio::spawn(session::maintain_session(session, coordinator.address.clone(), handle, stop.clone()));
 
@@ -134,12 +134,13 @@ async fn task_order_delayed_by_system_suspend_is_dropped_until_resent() {
     peer.execute(&before).await;
     assert_eq!(peer.finished(&before.task).await.outcome, TaskOutcome::Changed);
 
-    // The process was not paused, so only the age of the last heartbeat response shows that the message is stale.
+    // Simulate a system suspend that outlasts the lease. The agent sees no process pause here, so only the age of the
+    // last heartbeat response shows that the next message is stale.
     clock.slept_ms.store(LEASE_DURATION.0 + 1_000, Ordering::SeqCst);
     let late = order("db1", "2", (1, 11), &script, LEASE_DURATION);
     peer.execute(&late).await;
     let mut new_peer = coordinator.accept_session().await;
-    assert!(!new_peer.announce_leader(1).await.open_tasks.contains(&late.task), "it was not taken");
+    assert!(!new_peer.announce_leader(1).await.open_tasks.contains(&late.task), "the stale task was not accepted");
     new_peer.confirmed_term = 1;
     new_peer.execute(&late).await;
     assert_eq!(new_peer.finished(&late.task).await.outcome, TaskOutcome::Changed);

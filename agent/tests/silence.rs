@@ -21,7 +21,7 @@ use baton_model::{
 use baton_proto::v1::{self as pb, from_agent::Message as Up, to_agent::Message as Down};
 use baton_wire::agent as wire;
 use daemon::{DummyDaemon, assignment, lease};
-use share::{HungShare, can_mount};
+use share::{HungNetworkShare, can_mount};
 use support::{
     exec, order,
     world::{AgentTestEnv, start_and_connect},
@@ -38,7 +38,7 @@ async fn hung_network_share_does_not_block_lease_or_other_tasks() {
     let mut env = AgentTestEnv::new();
     let root = env.directory.path().canonicalize().expect("real");
     let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));
-    let _share = HungShare::at(&root.join("share"));
+    let _share = HungNetworkShare::at(&root.join("share"));
     let mut coordinator = env.coordinator("c1").await;
     let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
     let primary = assignment(HostRole::Primary, 10, lease(20_000), vec![daemon.borrow().watched(PROBE_INTERVAL)]);
@@ -94,7 +94,7 @@ async fn fencing_works_while_log_pipe_is_full() {
     rustix::fs::mknodat(rustix::fs::CWD, &log, rustix::fs::FileType::Fifo, mode, 0).expect("a pipe");
     let mut full_pipe =
         File::options().read(true).write(true).custom_flags(libc::O_NONBLOCK).open(&log).expect("opened");
-    // The pipe has no room for another line.
+    // Fill the pipe, so that the agent's next log write blocks.
     while full_pipe.write(&[b'x'; 512]).is_ok_and(|written| written > 0) {}
     env.configuration = format!("log.file = {log:?}\n");
     let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));
@@ -104,5 +104,5 @@ async fn fencing_works_while_log_pipe_is_full() {
     peer.assign((1, 10), &[standby]).await;
     peer.assigned(10).await;
     daemon.borrow_mut().start();
-    peer.until("its end", async |_| !daemon.borrow_mut().is_running()).await;
+    peer.until("the component to stop", async |_| !daemon.borrow_mut().is_running()).await;
 }

@@ -33,7 +33,7 @@ impl SimulatedWatchdog for PanickingWatchdogTimer {
 }
 
 #[tokio::test]
-async fn supervisor_panic_cancels_its_stop_token() {
+async fn fencing_supervisor_signals_shutdown_when_it_panics() {
     let directory = tempfile::tempdir().expect("a directory");
     let journal = Journal::open(&directory.path().join("journal.redb")).expect("a journal");
     let clock = Arc::new(SystemClock::new());
@@ -59,7 +59,7 @@ async fn supervisor_panic_cancels_its_stop_token() {
     let (_executor, executor) = TaskExecutor::new(options, journal);
     let (random, watchdog) = (RandomSource::from_seed(1), Watchdog::simulated(Box::new(PanickingWatchdogTimer)));
     let options =
-        supervisor::SupervisorOptions { host_name, performer, clock, executor, permits: None, random, watchdog };
+        supervisor::FencingSupervisorOptions { host_name, performer, clock, executor, permits: None, random, watchdog };
     let stop = CancellationToken::new();
     let guard = supervisor::start(options, host_state, stop.clone()).expect("it starts");
     tokio::time::timeout(Duration::from_secs(30), stop.cancelled()).await.expect("the token is cancelled");

@@ -37,7 +37,8 @@ async fn wait_for_signal(probe: &mut HealthProbe, by: &str) {
     timeout(LONG, probe.changed()).await.unwrap_or_else(|_| panic!("no signal received for {by}"));
 }
 
-/// Polls until the probe is healthy, since signals for earlier changes may still arrive.
+/// Polls until the probe reports a healthy service. Waiting for a D-Bus signal is not enough, because it may belong to
+/// an earlier change.
 async fn wait_until_healthy(probe: &mut HealthProbe, host: &VirtualHost) {
     timeout(LONG, async {
         while !matches!(probe.check(&host.context()).await, ProbeResult::Healthy(_)) {
@@ -45,10 +46,11 @@ async fn wait_until_healthy(probe: &mut HealthProbe, host: &VirtualHost) {
         }
     })
     .await
-    .expect("it is never healthy");
+    .expect("the service becomes healthy");
 }
 
-/// Drains the signals for earlier changes. No more arrive until the probe runs again.
+/// Discards the D-Bus signals that earlier changes have queued for the probe. No more arrive until the probe runs
+/// again.
 async fn drain_signals(probe: &mut HealthProbe) {
     const SIGNALS_MAX: usize = 100;
     for _ in 0..SIGNALS_MAX {
@@ -64,7 +66,7 @@ async fn systemd_probe_still_detects_unit_failure_after_dbus_restart() {
     let units = [TARGET, ("moverd.service", "[Service]\nExecStart=/bin/sleep infinity\n")];
     let Some(host) = VirtualHost::boot(&units).await else { return };
     let probe_config = json!({ "service": { "name": "moverd", "manager": "systemd" } });
-    let mut probe = HealthProbe::new(&serde_json::from_value(probe_config).expect("a probe")).expect("it makes sense");
+    let mut probe = HealthProbe::new(&serde_json::from_value(probe_config).expect("a probe")).expect("a valid probe");
 
     let stopped = timeout(LONG, async {
         loop {
@@ -116,7 +118,7 @@ async fn systemd_probe_still_detects_unit_failure_after_dbus_restart() {
             }
         }
     });
-    assert_eq!(last.await.expect("in time"), ProbeResult::Died("inactive (dead)".to_owned()));
+    assert_eq!(last.await.expect("the unit stops before the timeout"), ProbeResult::Died("inactive (dead)".to_owned()));
 }
 
 /// A unit that stays in "deactivating" until a marker file is created.
@@ -130,7 +132,7 @@ ExecStop=/bin/sh -c ': > /run/stopping; until test -e /run/allowed; do sleep 0.0
 async fn systemd_unit_probed_while_deactivating_is_later_reported_dead() {
     let Some(host) = VirtualHost::boot(&[TARGET, ("moverd.service", SLOW_STOP_UNIT)]).await else { return };
     let probe_config = json!({ "service": { "name": "moverd", "manager": "systemd" } });
-    let mut probe = HealthProbe::new(&serde_json::from_value(probe_config).expect("a probe")).expect("it makes sense");
+    let mut probe = HealthProbe::new(&serde_json::from_value(probe_config).expect("a probe")).expect("a valid probe");
     host.systemctl(&["start", "moverd"]).await;
     wait_until_healthy(&mut probe, &host).await;
     host.systemctl(&["stop", "--no-block", "moverd"]).await;
@@ -145,12 +147,16 @@ async fn systemd_unit_probed_while_deactivating_is_later_reported_dead() {
             }
         }
     });
-    assert_eq!(ended.await.expect("in time"), ProbeResult::Died("inactive (dead)".to_owned()));
+    assert_eq!(
+        ended.await.expect("the unit stops before the timeout"),
+        ProbeResult::Died("inactive (dead)".to_owned())
+    );
 }
 
-/// The stop command only requests the stop and returns immediately. It has no `unless` check and is not idempotent.
+/// The test's stop command returns while systemd is still stopping the unit. The command cannot check its own result
+/// and must not be repeated, so only the health probe can tell when the unit has stopped.
 #[tokio::test]
-async fn host_is_not_fenced_while_systemd_unit_is_deactivating() {
+async fn host_is_not_reported_fenced_while_systemd_unit_is_stopping() {
     let Some(host) = VirtualHost::boot(&[TARGET, ("moverd.service", SLOW_STOP_UNIT)]).await else { return };
     let mut env = AgentTestEnv::new();
     env.policy = "programs = ['/bin/sh']\nservices = ['moverd']\n".to_owned();
@@ -173,23 +179,23 @@ async fn host_is_not_fenced_while_systemd_unit_is_deactivating() {
         stop: Some(StopAction { action: "exec.run".into(), params: json!({ "argv": argv }) }),
     };
     peer.assign((1, 10), &[assignment(HostRole::Standby, 10, None, vec![watched])]).await;
-    let quiet = |peer: &AgentConnection| peer.lease_reports.iter().any(|lease_report| lease_report.quiet);
+    let is_fenced = |peer: &AgentConnection| peer.lease_reports.iter().any(|lease_report| lease_report.quiet);
     let reports_stopping = |peer: &AgentConnection| {
-        let on_its_way = |what: &str| what.contains("deactivating");
-        peer.health_reports.iter().any(|seen| seen.health == ComponentHealth::Intruding && on_its_way(&seen.what))
+        let is_deactivating = |what: &str| what.contains("deactivating");
+        peer.health_reports.iter().any(|seen| seen.health == ComponentHealth::Intruding && is_deactivating(&seen.what))
     };
-    peer.until("its way down", async |peer| {
-        assert!(!quiet(peer), "{:?}", peer.health_reports);
+    peer.until("the unit to start deactivating", async |peer| {
+        assert!(!is_fenced(peer), "{:?}", peer.health_reports);
         reports_stopping(peer)
     })
     .await;
     let begun = Instant::now();
     peer.until("many intervals", async |peer| {
-        assert!(!quiet(peer), "{:?}", peer.health_reports);
+        assert!(!is_fenced(peer), "{:?}", peer.health_reports);
         begun.elapsed() > Duration::from_secs(2)
     })
     .await;
     std::fs::write(host.path("/run/allowed"), "").expect("written");
-    peer.until("quiet", async |peer| quiet(peer)).await;
+    peer.until("the host to be fenced", async |peer| is_fenced(peer)).await;
     assert_eq!(env.line_count("stops"), 1);
 }

@@ -30,39 +30,41 @@ use tokio::time::{Instant, timeout_at};
 use tonic::{Response, Status, Streaming, transport::Channel};
 
 use crate::{
-    exit::ExitStatus,
+    exit::CliExitStatus,
     failure::{CliError, code},
-    settings::ConnectionSettings,
+    settings::CoordinatorConnectionSettings,
 };
 
 mod retry;
 
-pub use retry::{RetryDecision, classify_status};
+pub use retry::{CoordinatorRetryDecision, classify_status};
 
 /// Timeout for connecting to one coordinator before trying the next. Connections to a failed site hang instead of being
 /// refused.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Retry delays, sized for a leader election, which takes less than a second.
+/// The delays between retries. They are short, because a Raft leader election takes less than a second.
 const BACKOFF: BackoffOptions =
     BackoffOptions { first: Duration::from_millis(50), max: Duration::from_secs(1), min: Duration::from_millis(20) };
-/// Maximum redirects followed without a delay. Coordinators that redirect to each other are in an election.
+/// Maximum number of leader redirects to follow without backing off. If coordinators keep redirecting to each other, a
+/// leader election is in progress.
 const REDIRECTS_MAX: u32 = 3;
 
-type OperatorStub = OperatorClient<Channel>;
+type OperatorGrpcClient = OperatorClient<Channel>;
 
 /// The response to a successful start request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StartedRun {
     pub run: RunId,
-    /// The data-loss estimate at the start, if the run may lose data.
+    /// The data-loss estimate at the time the run started. It is present only if the run may lose data.
     pub data_loss: Option<DataLossEstimate>,
 }
 
-/// Whether a call changes state. This selects the error message when there is no response.
+/// Whether a request to a coordinator only reads or changes state. If no response arrives, this decides which error the
+/// user sees.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum CoordinatorCallKind {
+enum CoordinatorRequestKind {
     Read,
-    /// The change may have been applied even if no response arrived.
+    /// A request that changes state. The change may have been applied even if no response arrived.
     Write,
 }
 
@@ -82,13 +84,13 @@ pub struct CoordinatorClient {
 
 impl CoordinatorClient {
     /// Loads the client certificate. Does not connect yet.
-    pub fn open(settings: &ConnectionSettings) -> Result<Self, CliError> {
+    pub fn open(settings: &CoordinatorConnectionSettings) -> Result<Self, CliError> {
         let tls = ReloadableTlsIdentity::load(&settings.identity)?;
         if !tls.material().valid_at(std::time::SystemTime::now()) {
             return Err(CliError::new(
-                ExitStatus::Usage,
+                CliExitStatus::Usage,
                 code::CERTIFICATE_EXPIRED,
-                format!("the certificate in {} has expired or is not yet valid.", settings.identity.display()),
+                format!("the client certificate in {} has expired or is not yet valid.", settings.identity.display()),
                 "Renew it with \"baton ca operator NAME --role ROLE --replace\", or correct the system clock.",
             ));
         }
@@ -113,7 +115,6 @@ impl CoordinatorClient {
         self.coordinators.iter().map(|address| (address.clone(), self.connector.channel(address))).collect()
     }
 
-    /// The request timeout.
     pub fn timeout(&self) -> Duration {
         self.timeout
     }
@@ -138,8 +139,8 @@ impl CoordinatorClient {
         Self { connector, coordinators, preferred: None, next: 0, channels: BTreeMap::new(), random, timeout }
     }
 
-    /// Returns the names of the coordinators at the configured addresses. Returns `None` if the last response came from
-    /// one of those addresses.
+    /// Returns the names of the coordinators at the configured addresses, if the last response came from some other
+    /// address after a redirect. Otherwise returns `None`.
     pub async fn configured_names(&self) -> Option<Vec<String>> {
         if self.preferred.as_ref().is_none_or(|answered| self.coordinators.contains(answered)) {
             return None;
@@ -157,8 +158,8 @@ impl CoordinatorClient {
     }
 
     pub async fn apply<T: DeserializeOwned>(&mut self, request: ApplyRequest) -> Result<T, CliError> {
-        check_apply(&request).map_err(|fault| CliError { exit: ExitStatus::Usage, fault })?;
-        let reply = self.call(CoordinatorCallKind::Write, |mut stub: OperatorStub| {
+        check_apply(&request).map_err(|fault| CliError { exit: CliExitStatus::Usage, fault })?;
+        let reply = self.call(CoordinatorRequestKind::Write, |mut stub: OperatorGrpcClient| {
             let request = request.clone();
             async move { stub.apply(request).await }
         });
@@ -166,7 +167,7 @@ impl CoordinatorClient {
     }
 
     pub async fn plan(&mut self, request: PlanRequest) -> Result<PlanView, CliError> {
-        let reply = self.call(CoordinatorCallKind::Read, |mut stub: OperatorStub| {
+        let reply = self.call(CoordinatorRequestKind::Read, |mut stub: OperatorGrpcClient| {
             let request = request.clone();
             async move { stub.plan(request).await }
         });
@@ -174,7 +175,7 @@ impl CoordinatorClient {
     }
 
     pub async fn start(&mut self, request: StartRequest) -> Result<StartedRun, CliError> {
-        let reply = self.call(CoordinatorCallKind::Write, |mut stub: OperatorStub| {
+        let reply = self.call(CoordinatorRequestKind::Write, |mut stub: OperatorGrpcClient| {
             let request = request.clone();
             async move { stub.start(request).await }
         });
@@ -184,7 +185,7 @@ impl CoordinatorClient {
     }
 
     pub async fn act<T: DeserializeOwned>(&mut self, request: ActRequest) -> Result<T, CliError> {
-        let reply = self.call(CoordinatorCallKind::Write, |mut stub: OperatorStub| {
+        let reply = self.call(CoordinatorRequestKind::Write, |mut stub: OperatorGrpcClient| {
             let request = request.clone();
             async move { stub.act(request).await }
         });
@@ -193,7 +194,7 @@ impl CoordinatorClient {
 
     pub async fn get<T: DeserializeOwned>(&mut self, kind: &str, name: &str) -> Result<T, CliError> {
         let request = GetRequest { kind: kind.to_owned(), name: name.to_owned() };
-        let reply = self.call(CoordinatorCallKind::Read, |mut stub: OperatorStub| {
+        let reply = self.call(CoordinatorRequestKind::Read, |mut stub: OperatorGrpcClient| {
             let request = request.clone();
             async move { stub.get(request).await }
         });
@@ -212,7 +213,7 @@ impl CoordinatorClient {
 
     pub async fn list<T: DeserializeOwned>(&mut self, kind: &str, group: &str) -> Result<T, CliError> {
         let request = ListRequest { kind: kind.to_owned(), group: group.to_owned() };
-        let reply = self.call(CoordinatorCallKind::Read, |mut stub: OperatorStub| {
+        let reply = self.call(CoordinatorRequestKind::Read, |mut stub: OperatorGrpcClient| {
             let request = request.clone();
             async move { stub.list(request).await }
         });
@@ -220,7 +221,7 @@ impl CoordinatorClient {
     }
 
     pub async fn cluster<T: DeserializeOwned>(&mut self, request: ClusterRequest) -> Result<T, CliError> {
-        let reply = self.call(CoordinatorCallKind::Write, |mut stub: OperatorStub| {
+        let reply = self.call(CoordinatorRequestKind::Write, |mut stub: OperatorGrpcClient| {
             let request = request.clone();
             async move { stub.cluster(request).await }
         });
@@ -229,7 +230,7 @@ impl CoordinatorClient {
 
     /// Downloads a task's file. An interrupted transfer restarts from the beginning.
     pub async fn read_task_file(&mut self, request: ReadTaskFileRequest) -> Result<Vec<u8>, CliError> {
-        self.call(CoordinatorCallKind::Read, |mut stub: OperatorStub| {
+        self.call(CoordinatorRequestKind::Read, |mut stub: OperatorGrpcClient| {
             let request = request.clone();
             async move { collect_chunks(stub.read_task_file(request).await?).await }
         })
@@ -238,7 +239,7 @@ impl CoordinatorClient {
 
     /// Downloads a backup of the cluster state. An interrupted transfer restarts from the beginning.
     pub async fn backup(&mut self) -> Result<Vec<u8>, CliError> {
-        self.call(CoordinatorCallKind::Read, |mut stub: OperatorStub| async move {
+        self.call(CoordinatorRequestKind::Read, |mut stub: OperatorGrpcClient| async move {
             collect_chunks(stub.backup(BackupRequest {}).await?).await
         })
         .await
@@ -247,7 +248,7 @@ impl CoordinatorClient {
     /// Streams updates of a run. The stream ends if its coordinator stops; the caller must then reopen it.
     pub async fn watch(&mut self, run: &RunId) -> Result<Streaming<WatchReply>, CliError> {
         let request = WatchRequest { run: run.to_string() };
-        self.call(CoordinatorCallKind::Read, |mut stub: OperatorStub| {
+        self.call(CoordinatorRequestKind::Read, |mut stub: OperatorGrpcClient| {
             let request = request.clone();
             async move { stub.watch(request).await }
         })
@@ -257,9 +258,9 @@ impl CoordinatorClient {
     /// Handles a broken stream: picks the next coordinator based on `status`, or returns a non-retryable error.
     pub fn handle_stream_error(&mut self, status: &Status) -> Result<(), CliError> {
         match classify_status(status) {
-            RetryDecision::Redirect(leader) => self.preferred = leader,
-            RetryDecision::TryAnother { .. } => self.try_next_coordinator(),
-            RetryDecision::Final(failure) => return Err(failure),
+            CoordinatorRetryDecision::Redirect(leader) => self.preferred = leader,
+            CoordinatorRetryDecision::TryAnother { .. } => self.try_next_coordinator(),
+            CoordinatorRetryDecision::Final(failure) => return Err(failure),
         }
         Ok(())
     }
@@ -269,7 +270,11 @@ impl CoordinatorClient {
         self.preferred.as_ref().unwrap_or(&self.coordinators[self.next])
     }
 
-    async fn call<T, F>(&mut self, effect: CoordinatorCallKind, send: impl Fn(OperatorStub) -> F) -> Result<T, CliError>
+    async fn call<T, F>(
+        &mut self,
+        effect: CoordinatorRequestKind,
+        send: impl Fn(OperatorGrpcClient) -> F,
+    ) -> Result<T, CliError>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
@@ -288,12 +293,12 @@ impl CoordinatorClient {
                 Ok(Err(status)) => status,
                 Err(_) => {
                     errors.insert(address, "no response".to_owned());
-                    return Err(self.timeout_failure(effect == CoordinatorCallKind::Write, answered, &errors));
+                    return Err(self.timeout_failure(effect == CoordinatorRequestKind::Write, answered, &errors));
                 }
             };
             match classify_status(&status) {
-                RetryDecision::Final(failure) => return Err(failure),
-                RetryDecision::Redirect(leader) => {
+                CoordinatorRetryDecision::Final(failure) => return Err(failure),
+                CoordinatorRetryDecision::Redirect(leader) => {
                     answered = true;
                     errors.insert(address.clone(), status.message().to_owned());
                     let known = leader.filter(|leader| *leader != address && redirects < REDIRECTS_MAX);
@@ -304,7 +309,7 @@ impl CoordinatorClient {
                     }
                     self.try_next_coordinator();
                 }
-                RetryDecision::TryAnother { reason, reached } => {
+                CoordinatorRetryDecision::TryAnother { reason, reached } => {
                     may_have_happened |= reached;
                     errors.insert(address, reason);
                     self.try_next_coordinator();
@@ -316,7 +321,7 @@ impl CoordinatorClient {
                 let wait = backoff.next(&self.random);
                 if Instant::now() + wait >= deadline {
                     return Err(self.timeout_failure(
-                        effect == CoordinatorCallKind::Write && may_have_happened,
+                        effect == CoordinatorRequestKind::Write && may_have_happened,
                         answered,
                         &errors,
                     ));
@@ -326,7 +331,7 @@ impl CoordinatorClient {
         }
     }
 
-    /// Adopts another client's preferred coordinator and connections.
+    /// Takes over the preferred coordinator and the open connections of another client.
     pub fn adopt_connections(&mut self, other: Self) {
         (self.preferred, self.next) = (other.preferred, other.next);
         self.channels.extend(other.channels);
@@ -342,7 +347,7 @@ impl CoordinatorClient {
         }
     }
 
-    fn stub(&mut self, address: &HostPort) -> OperatorStub {
+    fn stub(&mut self, address: &HostPort) -> OperatorGrpcClient {
         let connector = &self.connector;
         let channel = self.channels.entry(address.clone()).or_insert_with(|| connector.channel(address));
         OperatorClient::new(channel.clone())
@@ -378,7 +383,7 @@ impl CoordinatorClient {
                 "Check the addresses, and that the client certificate was issued by the cluster's CA.",
             )
         };
-        CliError { exit: ExitStatus::Unreachable, fault }
+        CliError { exit: CliExitStatus::Unreachable, fault }
     }
 }
 
@@ -398,7 +403,7 @@ pub fn parse_document<T: DeserializeOwned>(json: &[u8]) -> Result<T, CliError> {
 
 fn invalid_response(error: impl std::fmt::Display) -> CliError {
     CliError::new(
-        ExitStatus::Failed,
+        CliExitStatus::Failed,
         code::INVALID_RESPONSE,
         format!("cannot parse the coordinator's response: {error}."),
         "The coordinator may be newer than this CLI. Compare \"baton version\" with \"baton hosts\".",

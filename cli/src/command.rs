@@ -5,11 +5,11 @@ use serde::Serialize;
 use crate::{
     arguments::BatonSubcommand,
     client::CoordinatorClient,
-    exit::ExitStatus,
+    exit::CliExitStatus,
     failure::CliError,
     output::{style::OutputStyle, text},
-    settings::ConnectionSettings,
-    terminal::OutputStream,
+    settings::CoordinatorConnectionSettings,
+    terminal::StdOutputStream,
     values::{GlobalOptions, OutputFormat},
 };
 
@@ -65,12 +65,12 @@ pub struct CliSession {
 
 impl CliSession {
     pub fn new(global: GlobalOptions) -> Result<Self, CliError> {
-        let (style, stderr_style) = (OutputStream::Stdout.style(&global), OutputStream::Stderr.style(&global));
+        let (style, stderr_style) = (StdOutputStream::Stdout.style(&global), StdOutputStream::Stderr.style(&global));
         Ok(Self { format: global.output, style, stderr_style, global })
     }
 
-    pub fn settings(&self) -> Result<ConnectionSettings, CliError> {
-        ConnectionSettings::read(&self.global)
+    pub fn settings(&self) -> Result<CoordinatorConnectionSettings, CliError> {
+        CoordinatorConnectionSettings::read(&self.global)
     }
 
     pub fn client(&self) -> Result<CoordinatorClient, CliError> {
@@ -88,23 +88,23 @@ impl CliSession {
     /// Prints a result to stdout: `document` as JSON, or `text` in table format.
     pub fn print_result<T: Serialize>(&self, document: &T, text: impl FnOnce() -> String) -> Result<(), CliError> {
         match self.format {
-            OutputFormat::Table => OutputStream::Stdout.write(text().as_bytes()),
+            OutputFormat::Table => StdOutputStream::Stdout.write(text().as_bytes()),
             OutputFormat::Json => self.print_json(document),
         }
     }
 
     /// Prints one pretty-printed JSON document.
     pub fn print_json<T: Serialize>(&self, document: &T) -> Result<(), CliError> {
-        let mut json = serde_json::to_vec_pretty(document).expect("documents have string keys");
+        let mut json = serde_json::to_vec_pretty(document).expect("the document serializes to JSON");
         json.push(b'\n');
-        OutputStream::Stdout.write(&json)
+        StdOutputStream::Stdout.write(&json)
     }
 
     /// Prints a JSON document on one line, for streams of documents.
     pub fn print_json_line<T: Serialize>(&self, document: &T) -> Result<(), CliError> {
-        let mut json = serde_json::to_vec(document).expect("documents have string keys");
+        let mut json = serde_json::to_vec(document).expect("the document serializes to JSON");
         json.push(b'\n');
-        OutputStream::Stdout.write(&json)
+        StdOutputStream::Stdout.write(&json)
     }
 
     /// Prints a line to stderr.
@@ -112,21 +112,23 @@ impl CliSession {
         self.write_stderr(&format!("{}\n", text::printable(message.as_ref())))
     }
 
-    /// Prints rendered text to stderr unescaped. It contains colors, and any untrusted text in it is already escaped.
+    /// Prints already rendered text to stderr without escaping it, so that its color codes are kept. The renderer has
+    /// escaped any untrusted text.
     pub fn print_rendered(&self, rendered: &str) -> Result<(), CliError> {
         self.write_stderr(&format!("{rendered}\n"))
     }
 
-    /// Writes to stderr. With JSON output, stderr is reserved for the error document unless it is a terminal.
+    /// Writes `text` to stderr. With JSON output, the text is dropped unless stderr is a terminal, because scripts
+    /// expect only the JSON error document there.
     fn write_stderr(&self, text: &str) -> Result<(), CliError> {
-        if self.format == OutputFormat::Json && !OutputStream::Stderr.is_terminal() {
+        if self.format == OutputFormat::Json && !StdOutputStream::Stderr.is_terminal() {
             return Ok(());
         }
-        OutputStream::Stderr.write(text.as_bytes())
+        StdOutputStream::Stderr.write(text.as_bytes())
     }
 }
 
-pub async fn perform(session: &CliSession, command: BatonSubcommand) -> Result<ExitStatus, CliError> {
+pub async fn perform(session: &CliSession, command: BatonSubcommand) -> Result<CliExitStatus, CliError> {
     match command {
         BatonSubcommand::Status(command) => command.perform(session).await,
         BatonSubcommand::Hosts(command) => command.perform(session).await,

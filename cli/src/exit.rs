@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 /// The process exit status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ExitStatus {
+pub enum CliExitStatus {
     /// The command succeeded.
     Done,
     /// The run failed, or was aborted.
@@ -34,23 +34,23 @@ Exit codes:
     6  no coordinator can be reached
   130  Ctrl-C while watching; the run continues";
 
-impl ExitStatus {
+impl CliExitStatus {
     pub fn code(self) -> u8 {
         match self {
-            ExitStatus::Done => 0,
-            ExitStatus::Failed => 1,
-            ExitStatus::Usage => 2,
-            ExitStatus::Waiting => 3,
-            ExitStatus::NotFound => 4,
-            ExitStatus::Refused => 5,
-            ExitStatus::Unreachable => 6,
-            ExitStatus::Detached => 130,
+            CliExitStatus::Done => 0,
+            CliExitStatus::Failed => 1,
+            CliExitStatus::Usage => 2,
+            CliExitStatus::Waiting => 3,
+            CliExitStatus::NotFound => 4,
+            CliExitStatus::Refused => 5,
+            CliExitStatus::Unreachable => 6,
+            CliExitStatus::Detached => 130,
         }
     }
 }
 
-impl From<ExitStatus> for ExitCode {
-    fn from(exit: ExitStatus) -> Self {
+impl From<CliExitStatus> for ExitCode {
+    fn from(exit: CliExitStatus) -> Self {
         ExitCode::from(exit.code())
     }
 }

@@ -1,6 +1,6 @@
-//! The CLI's error type: a fault and its exit code.
+//! The CLI's error type, which pairs a [`Fault`] with the process exit status.
 //!
-//! Every unsuccessful exit passes through here, with an error code, a message and a remedy.
+//! A failed command reports its error code, message and remedy through this type.
 
 use std::io::Write as _;
 
@@ -9,7 +9,7 @@ use baton_platform::{ca::CaError, config::ConfigError, tls::TlsError};
 use serde_json::json;
 use tonic::{Code, Status};
 
-use crate::{exit::ExitStatus, values::OutputFormat};
+use crate::{exit::CliExitStatus, values::OutputFormat};
 
 /// The CLI's own error codes, each documented under docs/errors.
 pub mod code {
@@ -36,7 +36,7 @@ pub mod code {
     pub const CHANGE_WAITS: &str = "BTN-0202";
     pub const NO_PORT: &str = "BTN-0285";
     pub const OLD_CA_STILL_NEEDED: &str = "BTN-0340";
-    /// Coordinator error codes that the CLI reuses for the same checks.
+    /// The following codes belong to the coordinators. The CLI uses them when it performs the same checks itself.
     pub const FILES: &str = "BTN-0099";
     pub const NOT_ACCEPTED: &str = "BTN-0170";
     pub const WRONG_NAME: &str = "BTN-0171";
@@ -47,20 +47,20 @@ pub mod code {
     pub const INVALID_BACKUP: &str = "BTN-0290";
 }
 
-/// A fault with its exit code.
+/// An error that ends a CLI command: the error code, message and remedy to print, and the process exit status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CliError {
-    pub exit: ExitStatus,
+    pub exit: CliExitStatus,
     pub fault: Fault,
 }
 
 impl CliError {
-    pub fn new(exit: ExitStatus, code: &str, message: impl Into<String>, remedy: impl Into<String>) -> Self {
+    pub fn new(exit: CliExitStatus, code: &str, message: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self { exit, fault: Fault::new(code, message, remedy) }
     }
 
     /// Converts a library error whose message starts with its error code, as all Baton errors do.
-    pub fn from_message(exit: ExitStatus, text: &str) -> Self {
+    pub fn from_message(exit: CliExitStatus, text: &str) -> Self {
         match text.split_once(' ') {
             Some((code, message)) if code.starts_with("BTN-") => Self::new(exit, code, message, ""),
             _ => Self::new(exit, code::ARGUMENT, text, ""),
@@ -80,15 +80,15 @@ impl CliError {
                 .unwrap_or(details),
             None => "a command is missing",
         };
-        Self::new(ExitStatus::Usage, code::ARGUMENT, format!("{}.", crate::output::text::one_line(message)), usage)
+        Self::new(CliExitStatus::Usage, code::ARGUMENT, format!("{}.", crate::output::text::one_line(message)), usage)
     }
 
     /// Converts a fault from a coordinator. The gRPC status determines the exit code.
     pub fn from_status(status: &Status, fault: Fault) -> Self {
         let exit = match status.code() {
-            Code::NotFound => ExitStatus::NotFound,
-            Code::InvalidArgument => ExitStatus::Usage,
-            _ => ExitStatus::Refused,
+            Code::NotFound => CliExitStatus::NotFound,
+            Code::InvalidArgument => CliExitStatus::Usage,
+            _ => CliExitStatus::Refused,
         };
         Self { exit, fault }
     }
@@ -109,18 +109,18 @@ impl CliError {
 
 impl From<CaError> for CliError {
     fn from(error: CaError) -> Self {
-        Self::from_message(ExitStatus::Usage, &error.to_string())
+        Self::from_message(CliExitStatus::Usage, &error.to_string())
     }
 }
 
 impl From<TlsError> for CliError {
     fn from(error: TlsError) -> Self {
-        Self::from_message(ExitStatus::Usage, &error.to_string())
+        Self::from_message(CliExitStatus::Usage, &error.to_string())
     }
 }
 
 impl From<ConfigError> for CliError {
     fn from(error: ConfigError) -> Self {
-        Self::from_message(ExitStatus::Usage, &error.to_string())
+        Self::from_message(CliExitStatus::Usage, &error.to_string())
     }
 }

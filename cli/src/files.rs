@@ -15,33 +15,33 @@ use baton_model::{
 };
 
 use crate::{
-    exit::ExitStatus,
+    exit::CliExitStatus,
     failure::{CliError, code},
 };
 
 /// The path and content of each file, in the order given or found. Paths always use `/`, as the coordinators expect.
-pub type SourceFiles = Vec<(String, String)>;
+pub type ConfigFileContents = Vec<(String, String)>;
 
 /// The loaded files and their diagnostics.
 pub struct LoadedConfigFiles {
-    pub files: SourceFiles,
+    pub files: ConfigFileContents,
     pub diagnostics: Vec<ConfigDiagnostic>,
 }
 
 /// Reads and validates the files, including each group's runbooks (resolved relative to the group file).
 pub fn load_files(paths: &[PathBuf]) -> Result<LoadedConfigFiles, CliError> {
-    let mut groups = SourceFiles::new();
-    let mut others = SourceFiles::new();
+    let mut groups = ConfigFileContents::new();
+    let mut others = ConfigFileContents::new();
     let mut diagnostics = Vec::new();
     for path in paths {
         let decoded = read(path).map_err(|error| {
-            let message = format!("cannot read {}: {error}.", path.display());
-            CliError::new(ExitStatus::Usage, code::FILE, message, "Specify a group file or a runbook file.")
+            let message = format!("cannot read the configuration file {}: {error}.", path.display());
+            CliError::new(CliExitStatus::Usage, code::FILE, message, "Specify a group file or a runbook file.")
         })?;
         let text = match decoded {
             Ok(text) => text,
-            Err(foreign) => {
-                diagnostics.push(foreign);
+            Err(encoding_error) => {
+                diagnostics.push(encoding_error);
                 continue;
             }
         };
@@ -64,8 +64,8 @@ pub fn load_files(paths: &[PathBuf]) -> Result<LoadedConfigFiles, CliError> {
 }
 
 /// Loads the groups' runbooks, with a diagnostic for each one that cannot be read.
-fn load_runbooks(groups: &SourceFiles) -> (SourceFiles, Vec<ConfigDiagnostic>) {
-    let (mut files, mut missing) = (SourceFiles::new(), Vec::new());
+fn load_runbooks(groups: &ConfigFileContents) -> (ConfigFileContents, Vec<ConfigDiagnostic>) {
+    let (mut files, mut missing) = (ConfigFileContents::new(), Vec::new());
     for (path, text) in groups {
         // Skip a group that does not parse; validation reports the error.
         let Ok(group) = parse_group(path, text) else { continue };
@@ -78,7 +78,7 @@ fn load_runbooks(groups: &SourceFiles) -> (SourceFiles, Vec<ConfigDiagnostic>) {
             };
             match found {
                 Ok(Ok(text)) => files.push((normalize_path(&runbook_path, MAIN_SEPARATOR), text)),
-                Ok(Err(foreign)) => missing.push(foreign),
+                Ok(Err(encoding_error)) => missing.push(encoding_error),
                 Err(error) => missing.push(unreadable_runbook(path, text, name.as_str(), &runbook_path, &error)),
             }
         }
@@ -89,12 +89,12 @@ fn load_runbooks(groups: &SourceFiles) -> (SourceFiles, Vec<ConfigDiagnostic>) {
 /// Returns a file's text, or a diagnostic if its encoding is unsupported.
 fn read(path: &Path) -> io::Result<Result<String, ConfigDiagnostic>> {
     let bytes = std::fs::read(path)?;
-    Ok(baton_encoding::decode(bytes).map_err(|foreign| ConfigDiagnostic {
+    Ok(baton_encoding::decode(bytes).map_err(|encoding_error| ConfigDiagnostic {
         file: path.display().to_string(),
-        line: foreign.line as u32,
-        column: foreign.column as u32,
+        line: encoding_error.line as u32,
+        column: encoding_error.column as u32,
         code: file_code::ENCODING,
-        message: foreign.message,
+        message: encoding_error.message,
         remedy: baton_encoding::REMEDY.to_owned(),
     }))
 }
@@ -115,7 +115,8 @@ fn canonical_path(path: &str) -> PathBuf {
 }
 
 fn unreadable_runbook(group: &str, text: &str, name: &str, path: &Path, error: &std::io::Error) -> ConfigDiagnostic {
-    // Locate the line that names the runbook. This works only for plain block-style YAML.
+    // Find the line of the group file that names the runbook, so that the diagnostic can point to it. This works only
+    // for plain block-style YAML.
     let begins =
         |line: &str| line.trim_start().strip_prefix(name).is_some_and(|rest| rest.trim_start().starts_with(':'));
     let text = baton_encoding::normalize_line_endings(text);
@@ -149,7 +150,7 @@ mod tests {
 
     /// Coordinators resolve a runbook by joining the group file's directory with the path given in that file.
     #[test]
-    fn runbook_path_matches_coordinator_lookup_path() {
+    fn runbook_is_sent_under_path_that_coordinators_expect() {
         const GROUP: &str = "group: pom\nmembers:\n  db1: {hosts: {database: db1}}\n  db2: {hosts: {database: db2}}\n\
             primary: db1\nhosts:\n  db1: { address: 127.0.0.1 }\n  db2: { address: 127.0.0.2 }\n\
             runbooks:\n  switchover: books/switchover.yaml\n";

@@ -1,4 +1,5 @@
-//! The parts of the help that clap cannot derive: commands grouped by task, examples, and hints for guessed commands.
+//! The parts of `baton --help` that clap cannot derive: commands grouped by task, examples, and hints for users who
+//! type a command from another tool.
 
 use std::ffi::OsString;
 

@@ -1,7 +1,9 @@
 //! The operator CLI: sends requests to the coordinators and prints the responses.
 //!
-//! It makes no decisions: the coordinators determine what a plan does, whether a run may start, and its outcome. A run
-//! continues without the CLI. Data goes to stdout, messages to stderr. Modules in reading order:
+//! The CLI makes no decisions. The coordinators determine what a plan does, whether a run may start, and its outcome. A
+//! run continues even if the CLI exits. Data goes to stdout, and messages go to stderr.
+//!
+//! The modules are listed in reading order.
 
 pub mod arguments;
 pub mod help;
@@ -24,7 +26,7 @@ use clap::FromArgMatches as _;
 
 use crate::{arguments::BatonCliArgs, command::CliSession, failure::CliError, values::OutputFormat};
 
-/// Parses the process arguments, runs the command and returns the exit code ([`exit::ExitStatus`]).
+/// Parses the process arguments, runs the command and returns the exit code ([`exit::CliExitStatus`]).
 pub fn start() -> ExitCode {
     baton_platform::tls::install_crypto_provider();
     let command_line: Vec<_> = std::env::args_os().collect();
@@ -42,7 +44,7 @@ pub fn start() -> ExitCode {
     };
     let format = arguments.global.output;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.expect("a runtime needs only memory and an epoll descriptor");
+    let runtime = runtime.expect("the Tokio runtime can be created");
     let done = runtime.block_on(async {
         let session = CliSession::new(arguments.global)?;
         command::perform(&session, arguments.command).await

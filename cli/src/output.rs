@@ -13,7 +13,7 @@ mod stdin;
 pub mod plan;
 pub mod replication;
 pub mod run;
-pub mod bookings;
+pub mod scheduled_runs;
 pub mod drills;
 pub mod tree;
 pub mod changes;

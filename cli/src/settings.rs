@@ -11,9 +11,9 @@ use baton_platform::{address::HostPort, config, os};
 use serde::Deserialize;
 
 use crate::{
-    exit::ExitStatus,
+    exit::CliExitStatus,
     failure::{CliError, code},
-    values::{AddressList, GlobalOptions},
+    values::{GlobalOptions, HostPortList},
 };
 
 /// The default `--timeout` for each coordinator request. For a dry run, it includes querying every host.
@@ -31,15 +31,15 @@ struct CliConfigFile {
 
 /// The settings needed to connect to the coordinators.
 #[derive(Debug, Clone)]
-pub struct ConnectionSettings {
+pub struct CoordinatorConnectionSettings {
     /// The coordinator addresses. Never empty.
     pub coordinators: Vec<HostPort>,
-    /// The identity directory.
+    /// The directory that holds the client certificate and its key.
     pub identity: PathBuf,
     pub timeout: Duration,
 }
 
-impl ConnectionSettings {
+impl CoordinatorConnectionSettings {
     /// Resolves the settings. Options override the environment, which overrides the config file.
     pub fn read(global: &GlobalOptions) -> Result<Self, CliError> {
         Self::resolve(global, &|name| std::env::var_os(name))
@@ -69,7 +69,7 @@ impl ConnectionSettings {
         let coordinators = if coordinators.is_empty() { file.coordinators } else { coordinators };
         if coordinators.is_empty() {
             return Err(CliError::new(
-                ExitStatus::Usage,
+                CliExitStatus::Usage,
                 code::NO_COORDINATOR_NAMED,
                 "no coordinator is configured.",
                 format!(
@@ -82,7 +82,7 @@ impl ConnectionSettings {
         let identity = identity.or_else(|| file.identity.map(|path| directory.join(path)));
         let Some(identity) = identity else {
             return Err(CliError::new(
-                ExitStatus::Usage,
+                CliExitStatus::Usage,
                 code::NO_IDENTITY_NAMED,
                 "no identity is configured: the coordinators require a client certificate.",
                 "Pass --identity DIR or set BATON_IDENTITY. Create an identity with \"baton ca operator \
@@ -99,11 +99,11 @@ fn directory_of(path: &Path) -> PathBuf {
 
 /// Parses the value of BATON_COORDINATORS.
 fn addresses(value: &str) -> Result<Vec<HostPort>, CliError> {
-    let list = value.parse::<AddressList>().map_err(|error| {
+    let list = value.parse::<HostPortList>().map_err(|error| {
         CliError::new(
-            ExitStatus::Usage,
+            CliExitStatus::Usage,
             code::ARGUMENT,
-            format!("BATON_COORDINATORS: {error}."),
+            format!("cannot parse the environment variable BATON_COORDINATORS: {error}."),
             "Separate addresses with commas.",
         )
     })?;
@@ -127,13 +127,14 @@ mod tests {
         let read = |global: &GlobalOptions, variables: &[(&str, &str)]| {
             let value =
                 |name: &str| variables.iter().find(|(known, _)| *known == name).map(|(_, value)| OsString::from(value));
-            ConnectionSettings::resolve(global, &value).map(|settings| (settings.coordinators, settings.identity))
+            CoordinatorConnectionSettings::resolve(global, &value)
+                .map(|settings| (settings.coordinators, settings.identity))
         };
-        let addresses = |text: &str| text.parse::<AddressList>().unwrap().0;
+        let addresses = |text: &str| text.parse::<HostPortList>().unwrap().0;
         let set = [("BATON_COORDINATORS", "a:1, b:2"), ("BATON_IDENTITY", "me"), ("BATON_CONFIG", "")];
         assert_eq!(read(&GlobalOptions::default(), &set).unwrap(), (addresses("a:1,b:2"), "me".into()));
         let typed = GlobalOptions {
-            coordinator: vec![AddressList(addresses("c:3"))],
+            coordinator: vec![HostPortList(addresses("c:3"))],
             identity: Some("you".into()),
             ..GlobalOptions::default()
         };

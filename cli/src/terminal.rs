@@ -5,7 +5,7 @@ use std::io::{self, BufRead as _, IsTerminal as _, Write as _};
 use baton_platform::os;
 
 use crate::{
-    exit::ExitStatus,
+    exit::CliExitStatus,
     failure::{CliError, code},
     output::style::OutputStyle,
     values::GlobalOptions,
@@ -18,18 +18,18 @@ const WIDTH_MIN: usize = 40;
 
 /// A standard output stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum OutputStream {
+pub enum StdOutputStream {
     /// Carries data.
     Stdout,
     /// Carries messages and prompts.
     Stderr,
 }
 
-impl OutputStream {
+impl StdOutputStream {
     pub fn is_terminal(self) -> bool {
         match self {
-            OutputStream::Stdout => io::stdout().is_terminal(),
-            OutputStream::Stderr => io::stderr().is_terminal(),
+            StdOutputStream::Stdout => io::stdout().is_terminal(),
+            StdOutputStream::Stderr => io::stderr().is_terminal(),
         }
     }
 
@@ -41,8 +41,8 @@ impl OutputStream {
     /// Returns the current size as (columns, rows).
     pub fn size(self) -> Option<(usize, usize)> {
         let size = match self {
-            OutputStream::Stdout => terminal_size::terminal_size_of(io::stdout()),
-            OutputStream::Stderr => terminal_size::terminal_size_of(io::stderr()),
+            StdOutputStream::Stdout => terminal_size::terminal_size_of(io::stdout()),
+            StdOutputStream::Stderr => terminal_size::terminal_size_of(io::stderr()),
         };
         size.map(|(width, height)| (usize::from(width.0), usize::from(height.0)))
     }
@@ -70,14 +70,17 @@ impl OutputStream {
     /// Writes all bytes. If the pipe is closed (`| head`), exits silently with the same status as SIGPIPE.
     pub fn write(self, bytes: &[u8]) -> Result<(), CliError> {
         let written = match self {
-            OutputStream::Stdout => io::stdout().write_all(bytes).and_then(|()| io::stdout().flush()),
-            OutputStream::Stderr => io::stderr().write_all(bytes),
+            StdOutputStream::Stdout => io::stdout().write_all(bytes).and_then(|()| io::stdout().flush()),
+            StdOutputStream::Stderr => io::stderr().write_all(bytes),
         };
         match written {
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => std::process::exit(128 + 13),
-            Err(error) => {
-                Err(CliError::new(ExitStatus::Failed, code::OUTPUT, format!("cannot write the output: {error}."), ""))
-            }
+            Err(error) => Err(CliError::new(
+                CliExitStatus::Failed,
+                code::OUTPUT,
+                format!("cannot write the output: {error}."),
+                "",
+            )),
             Ok(()) => Ok(()),
         }
     }
@@ -90,11 +93,16 @@ pub fn is_interactive() -> bool {
 
 /// Prints a prompt to stderr and reads one line. Returns an empty string at end of input.
 pub fn prompt(question: &str) -> Result<String, CliError> {
-    OutputStream::Stderr.write(question.as_bytes())?;
+    StdOutputStream::Stderr.write(question.as_bytes())?;
     let mut line = String::new();
     let read = io::stdin().lock().read_line(&mut line);
     read.map_err(|error| {
-        CliError::new(ExitStatus::Refused, code::NOT_CONFIRMED, format!("cannot read the answer: {error}."), "")
+        CliError::new(
+            CliExitStatus::Refused,
+            code::NOT_CONFIRMED,
+            format!("cannot read the answer to the confirmation prompt: {error}."),
+            "",
+        )
     })?;
     Ok(line.trim().to_owned())
 }
@@ -104,7 +112,7 @@ pub fn confirm(question: &str) -> Result<(), CliError> {
     if !is_interactive() {
         let message = "confirmation is required, but there is no terminal.";
         let remedy = "Nothing was changed. Pass --yes in non-interactive use.";
-        return Err(CliError::new(ExitStatus::Refused, code::NOT_CONFIRMED, message, remedy));
+        return Err(CliError::new(CliExitStatus::Refused, code::NOT_CONFIRMED, message, remedy));
     }
     let answer = prompt(question)?;
     if answer == "yes" { Ok(()) } else { Err(not_confirmed(&answer, "changed")) }
@@ -115,7 +123,7 @@ pub fn confirm(question: &str) -> Result<(), CliError> {
 pub fn not_confirmed(answer: &str, action: &str) -> CliError {
     let message = format!("not confirmed: expected \"yes\", got {answer:?}.");
     CliError::new(
-        ExitStatus::Refused,
+        CliExitStatus::Refused,
         code::NOT_CONFIRMED,
         message,
         format!("Nothing was {action}. To continue, type yes in full."),
@@ -143,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn escape_sequences_require_terminal_that_supports_them() {
+    fn escape_sequences_are_used_only_on_ansi_capable_terminal() {
         assert!(interprets_escapes(true, || true));
         assert!(!interprets_escapes(true, || false) && !interprets_escapes(false, || true));
     }

@@ -13,7 +13,7 @@ use clap::{Args, ValueEnum};
 pub struct GlobalOptions {
     /// A coordinator address, as HOST:PORT; can be repeated or comma-separated [env: BATON_COORDINATORS]
     #[arg(long, global = true, value_name = "ADDR")]
-    pub coordinator: Vec<AddressList>,
+    pub coordinator: Vec<HostPortList>,
     /// The directory with your ca.pem, cert.pem and key.pem [env: BATON_IDENTITY]
     #[arg(long, global = true, value_name = "DIR")]
     pub identity: Option<PathBuf>,
@@ -42,9 +42,9 @@ pub enum OutputFormat {
 
 /// A comma-separated list of addresses, such as `a:1,b:2`.
 #[derive(Debug, Clone)]
-pub struct AddressList(pub Vec<HostPort>);
+pub struct HostPortList(pub Vec<HostPort>);
 
-impl FromStr for AddressList {
+impl FromStr for HostPortList {
     type Err = AddressError;
 
     fn from_str(text: &str) -> Result<Self, AddressError> {

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use crate::{
     agents::sessions::AgentSessionRegistry,
-    monitoring::sampler::{HostSampleCollector, REFRESH_TIMEOUT},
+    monitoring::sampler::{HostStatusSampler, REFRESH_TIMEOUT},
     state::replica::StateReplica,
 };
 
@@ -33,39 +33,40 @@ pub mod role_drift;
 pub mod validate_runbooks;
 pub mod automatic_plan;
 
-pub use decision::{AdmissionDecision, RunTrigger};
-use decision::{AdmissionEvidence, decide, needs_ready_target};
+pub use decision::{RunAdmissionDecision, RunTrigger};
+use decision::{RunAdmissionEvidence, decide, needs_ready_target};
 
-/// How long the target of a planned move may take to reach the primary's current position.
+/// How long the target of a planned switchover may take to reach the primary's current replication position.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 const CATCH_UP_POLL_MIN: Duration = Duration::from_millis(20);
 const CATCH_UP_POLL_MAX: Duration = Duration::from_secs(1);
-/// How long a failover waits for a sample of the primary, which may hang.
+/// How long a failover waits for the primary's replication status. The timeout is short because the primary may be
+/// hung.
 const FAILED_PRIMARY_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy)]
 pub struct RunAdmissionChecker<'a> {
     pub log: &'a RaftLog<StateReplica>,
-    pub sampler: &'a HostSampleCollector,
+    pub sampler: &'a HostStatusSampler,
     pub sessions: &'a AgentSessionRegistry,
 }
 
 impl RunAdmissionChecker<'_> {
     /// Decides whether the run may start from the cached replication samples, without querying any host.
-    pub fn check_cached(&self, plan: &ExecutionPlan, trigger: RunTrigger) -> AdmissionDecision {
+    pub fn check_cached(&self, plan: &ExecutionPlan, trigger: RunTrigger) -> RunAdmissionDecision {
         decide(plan, trigger, &self.evidence(plan, &[]))
     }
 
     /// Decides whether a previewed plan could start. Refreshes the replication samples first. If `dry_run` is true,
     /// also dry-runs every step on the hosts.
-    pub async fn preview(&self, plan: &ExecutionPlan, dry_run: bool) -> (AdmissionDecision, Vec<TaskDryRunResult>) {
+    pub async fn preview(&self, plan: &ExecutionPlan, dry_run: bool) -> (RunAdmissionDecision, Vec<TaskDryRunResult>) {
         let observe = async { if dry_run { dry_run::all_steps(self.sessions, plan).await } else { Vec::new() } };
         let (observations, ()) = tokio::join!(observe, self.refresh(plan, RunTrigger::Operator));
         (decide(plan, RunTrigger::Operator, &self.evidence(plan, &observations)), observations)
     }
 
     /// Decides whether a run may start, immediately before it is started.
-    pub async fn check_start(&self, plan: &ExecutionPlan, trigger: RunTrigger) -> AdmissionDecision {
+    pub async fn check_start(&self, plan: &ExecutionPlan, trigger: RunTrigger) -> RunAdmissionDecision {
         let known = self.evidence(plan, &[]);
         if known.state_refusal.is_some() {
             return decide(plan, trigger, &known);
@@ -77,7 +78,7 @@ impl RunAdmissionChecker<'_> {
         let must_catch_up = plan.kind == RunbookKind::Planned && needs_ready_target(plan, &evidence);
         if must_catch_up && dry_run::precheck_refusal(plan, &observations).is_none() {
             let caught_up = self.wait_for_catch_up(plan).await;
-            evidence = AdmissionEvidence {
+            evidence = RunAdmissionEvidence {
                 missed_catch_up: (!caught_up).then_some(CATCH_UP_TIMEOUT),
                 ..self.evidence(plan, &observations)
             };
@@ -113,8 +114,8 @@ impl RunAdmissionChecker<'_> {
         self.sampler.replication(&plan.group).remove(plan.new.as_ref()?)
     }
 
-    /// Waits until the target has applied the primary's last reported position. Returns false on timeout. Stops early
-    /// on a problem that waiting cannot solve.
+    /// Waits until the target member has applied the primary's last reported replication position. Returns false if the
+    /// target is still behind at the timeout, or when it has a problem that waiting cannot solve.
     async fn wait_for_catch_up(&self, plan: &ExecutionPlan) -> bool {
         let primary = self.sampler.replication(&plan.group).remove(&plan.old);
         let positions = primary.map(|primary| primary.status.positions).unwrap_or_default();
@@ -135,7 +136,7 @@ impl RunAdmissionChecker<'_> {
         }
     }
 
-    fn evidence<'o>(&self, plan: &ExecutionPlan, observations: &'o [TaskDryRunResult]) -> AdmissionEvidence<'o> {
+    fn evidence<'o>(&self, plan: &ExecutionPlan, observations: &'o [TaskDryRunResult]) -> RunAdmissionEvidence<'o> {
         let drift = self.sampler.drift(&plan.group);
         let replication = self.sampler.replication(&plan.group);
         let required = plan
@@ -154,7 +155,7 @@ impl RunAdmissionChecker<'_> {
                 |member: &&MemberName| may_hold_unreplicated_writes(state, plan, member, replication.get(*member));
             let members = state.groups.get(&plan.group).into_iter().flat_map(|group| &group.definition.members);
             let with_unreplicated_writes: BTreeSet<MemberName> = members.filter(may_hold_writes).cloned().collect();
-            AdmissionEvidence {
+            RunAdmissionEvidence {
                 state_refusal: start_blocker(state, plan),
                 drift_refusal: drift.as_ref().and_then(|drift| role_drift::drift_refusal(state, drift, plan)),
                 target_has_taken_over: drift

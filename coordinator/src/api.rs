@@ -1,4 +1,4 @@
-//! The gRPC services. They authorize the caller, translate the request, and delegate it.
+//! The coordinator's gRPC services. Each service authorizes the caller, translates the request, and delegates the work.
 
 pub mod agent;
 pub mod operator;

@@ -1,8 +1,8 @@
-//! Authorization of operator calls, in one table that docs/security.md reproduces.
+//! Defines the permissions that each operator API call requires, in one table that docs/security.md reproduces.
 //!
-//! The certificate's role is checked first, and is the only check without a leader. If there is an access file, the
-//! lesser of both permissions applies. The file is checked after a read barrier, so that a follower never denies a call
-//! based on a stale one.
+//! The role in the operator's certificate is checked first. It is the only check while the cluster has no leader. If
+//! there is an access file, the call must be allowed by that file too. The file is checked after a read barrier, so
+//! that a follower never denies a call based on a stale copy.
 
 use baton_model::{
     access::{self, AccessRules, OperatorPermissions, WildcardNamePattern},
@@ -42,13 +42,13 @@ pub enum OperatorApiCall {
     Sign,
 }
 
-/// How an access file can limit a call.
+/// Which of an operator's group and runbook restrictions in the access file apply to an API call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PermissionScope {
     /// The call concerns no group.
     None,
     Group,
-    /// Limited to groups and to their runbooks.
+    /// The operator's group and runbook restrictions both apply.
     Runbook,
     /// The call affects all groups, so an operator who is limited to some may not make it.
     AllGroups,
@@ -58,7 +58,7 @@ pub enum PermissionScope {
 #[derive(Debug, Clone, Copy)]
 pub struct PermissionRule {
     pub call: OperatorApiCall,
-    /// The name in docs/security.md.
+    /// The call's name in the table in docs/security.md.
     pub name: &'static str,
     pub required_role: OperatorRole,
     pub scope: PermissionScope,
@@ -209,7 +209,7 @@ impl OperatorApiCall {
     }
 }
 
-/// The group and the runbook of a call, as far as they are known.
+/// The group and the runbook that an API call refers to, if known.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct AuthorizationTarget<'a> {
     pub group: Option<&'a GroupName>,
@@ -222,7 +222,7 @@ impl<'a> AuthorizationTarget<'a> {
     }
 }
 
-/// The error if the access file denies the call.
+/// Returns an error if the access file denies the API call to this operator.
 pub fn access_denial(
     access: &AccessRules,
     actor: &str,
@@ -242,7 +242,7 @@ pub fn access_denial(
     Some(Fault::new("BTN-0224", format!("the access file {reason}."), remedy))
 }
 
-/// The reason, if a call is outside the scope of the operator's permissions.
+/// Returns the reason for denial if the call refers to a group or runbook that the operator has not been granted.
 fn scope_violation(
     right: &OperatorPermissions,
     scope: PermissionScope,

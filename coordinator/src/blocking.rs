@@ -14,7 +14,8 @@ const CONCURRENT_JOBS_MAX: usize = 2;
 
 static PERMITS: Semaphore = Semaphore::const_new(CONCURRENT_JOBS_MAX);
 
-/// Runs the work once a permit is free. If the caller is cancelled while waiting, the work does not run.
+/// Runs the work once fewer than `CONCURRENT_JOBS_MAX` jobs are running. If the caller is cancelled while waiting, the
+/// work does not run.
 pub async fn run_queued<T>(work: impl FnOnce() -> T) -> T {
     let _permit = match is_multi_threaded() {
         true => Some(PERMITS.acquire().await.expect("the semaphore is never closed")),
@@ -23,7 +24,7 @@ pub async fn run_queued<T>(work: impl FnOnce() -> T) -> T {
     run_now(work)
 }
 
-/// Runs the work immediately: a failover must not wait behind read-only requests.
+/// Runs the work immediately, bypassing the queue, so that a failover never waits behind read-only requests.
 pub fn run_now<T>(work: impl FnOnce() -> T) -> T {
     #[cfg(test)]
     let work = || {

@@ -37,7 +37,7 @@ pub struct CoordinatorConfig {
     #[serde(default)]
     pub raft: RaftConfig,
     #[serde(default)]
-    pub delivery: AgentDeliveryConfig,
+    pub delivery: AgentTimingConfig,
     /// HTTP endpoints for load balancers and scripts. Disabled if omitted.
     #[serde(default)]
     pub http: Option<baton_web::HttpConfig>,
@@ -125,10 +125,10 @@ pub struct SecretsConfig {
     pub command: Vec<String>,
 }
 
-/// Timing of agent heartbeats and order delivery.
+/// Timing of agent heartbeats and of the commands sent to agents.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct AgentDeliveryConfig {
+pub struct AgentTimingConfig {
     /// Time between an agent's heartbeats, in milliseconds.
     pub heartbeat_ms: u64,
     /// How long a host must be unreachable from a majority of coordinators before `unreachable: skip` skips it, in
@@ -136,7 +136,7 @@ pub struct AgentDeliveryConfig {
     pub unreachable_after_ms: u64,
 }
 
-impl Default for AgentDeliveryConfig {
+impl Default for AgentTimingConfig {
     fn default() -> Self {
         Self { heartbeat_ms: 2_000, unreachable_after_ms: 10_000 }
     }

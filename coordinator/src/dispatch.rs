@@ -1,4 +1,4 @@
-//! Sends fenced orders to agents.
+//! Sends task commands to agents. Each command carries a fencing token, so that agents can reject a deposed leader.
 
 pub mod dispatcher;
 pub mod peer_checks;

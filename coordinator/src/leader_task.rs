@@ -1,8 +1,8 @@
-//! The trait of the leader's background tasks, and the driver that runs each of them.
+//! Defines the trait for background tasks that run on the Raft leader, and the driver that runs them.
 //!
-//! The driver owns the timer, follows the leadership, and discards a task's state when a leader term begins or ends.
-//! A task never runs twice at the same time, and a tick is not interrupted by a change of leader. Slow work belongs in
-//! [`baton_platform::supervisor::spawn_child`].
+//! The driver owns the timer, watches for leadership changes, and discards a task's state when a leader term begins or
+//! ends. A task never runs twice at the same time, and a change of leader does not interrupt a tick. Slow work belongs
+//! in [`baton_platform::supervisor::spawn_child`].
 
 use std::{future::pending, time::Duration};
 
@@ -21,13 +21,13 @@ pub trait LeaderTask: Send + 'static {
     const WAKES_ON_ELECTION: bool = false;
 
     /// State that is valid for one leader term.
-    type LeaseHolderDisconnectTimes: Default + Send;
+    type TermState: Default + Send;
 
     /// Does one round of work as the leader. Returns the longest time until the next round.
     fn tick(
         &mut self,
         activation: LeaderTaskActivation,
-        state: &mut Self::LeaseHolderDisconnectTimes,
+        state: &mut Self::TermState,
     ) -> impl Future<Output = Duration> + Send;
 
     /// Called instead of `tick` while this coordinator is not the leader.
@@ -38,8 +38,8 @@ pub trait LeaderTask: Send + 'static {
         pending()
     }
 
-    /// Clears per-term state that the task shares with request handlers, and therefore cannot keep in `LeaseHolderDisconnectTimes`.
-    /// `term` is the new leader term, or `None` if this coordinator is no longer the leader.
+    /// Clears per-term state that the task shares with request handlers, and that the driver therefore cannot discard
+    /// for it. `term` is the new leader term, or `None` if this coordinator is no longer the leader.
     fn reset(&mut self, _term: Option<u64>) {}
 }
 
@@ -73,7 +73,7 @@ impl LeaderTaskDriver {
 }
 
 async fn drive<T: LeaderTask>(mut task: T, mut leadership: watch::Receiver<LeadershipState>, stop: CancellationToken) {
-    let (mut term, mut state) = (None, T::LeaseHolderDisconnectTimes::default());
+    let (mut term, mut state) = (None, T::TermState::default());
     let mut next = Instant::now() + T::INTERVAL;
     // Check the leadership immediately, because this coordinator may already be the leader.
     leadership.mark_changed();
@@ -87,7 +87,7 @@ async fn drive<T: LeaderTask>(mut task: T, mut leadership: watch::Receiver<Leade
         };
         let current = leader_term(&leadership.borrow_and_update());
         if current != term {
-            (term, state) = (current, T::LeaseHolderDisconnectTimes::default());
+            (term, state) = (current, T::TermState::default());
             task.reset(term);
         }
         if reason == LeaderTaskActivationReason::Election && !T::WAKES_ON_ELECTION {
@@ -136,7 +136,7 @@ mod tests {
         const NAME: &'static str = "recorder";
         const INTERVAL: Duration = NEVER;
         const WAKES_ON_ELECTION: bool = WAKES;
-        type LeaseHolderDisconnectTimes = u32;
+        type TermState = u32;
 
         async fn tick(&mut self, activation: LeaderTaskActivation, ticks: &mut u32) -> Duration {
             *ticks += 1;
@@ -159,7 +159,7 @@ mod tests {
         }
     }
 
-    struct TaskDriverFixture {
+    struct LeaderTaskDriverFixture {
         supervisor: TaskSupervisor,
         leadership: watch::Sender<LeadershipState>,
         calls: mpsc::UnboundedReceiver<RecordedLeaderTaskCall>,
@@ -170,7 +170,7 @@ mod tests {
         LeadershipState { term, is_self: true, ready: true, ..LeadershipState::default() }
     }
 
-    impl TaskDriverFixture {
+    impl LeaderTaskDriverFixture {
         /// Starts a task on the leader of term 1.
         fn start<const WAKES: bool>() -> Self {
             let (calls_sender, calls) = mpsc::unbounded_channel();
@@ -192,7 +192,7 @@ mod tests {
 
     #[tokio::test]
     async fn leader_task_runs_on_election_event_and_timer() {
-        let mut fixture = TaskDriverFixture::start::<true>();
+        let mut fixture = LeaderTaskDriverFixture::start::<true>();
         fixture.expect(&[RecordedLeaderTaskCall::Reset(Some(1)), RecordedLeaderTaskCall::Tick(1, Election, 1)]).await;
         fixture.events.send(()).expect("the task runs");
         fixture.expect(&[RecordedLeaderTaskCall::Tick(1, Event, 2), RecordedLeaderTaskCall::Tick(1, Timer, 3)]).await;
@@ -200,7 +200,7 @@ mod tests {
 
     #[tokio::test]
     async fn leader_task_state_is_discarded_when_term_changes() {
-        let mut fixture = TaskDriverFixture::start::<true>();
+        let mut fixture = LeaderTaskDriverFixture::start::<true>();
         fixture.expect(&[RecordedLeaderTaskCall::Reset(Some(1)), RecordedLeaderTaskCall::Tick(1, Election, 1)]).await;
         fixture.leadership.send_replace(leading(3));
         fixture.expect(&[RecordedLeaderTaskCall::Reset(Some(3)), RecordedLeaderTaskCall::Tick(3, Election, 1)]).await;
@@ -209,19 +209,19 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn election_resets_periodic_leader_task_without_running_it() {
-        let mut fixture = TaskDriverFixture::start::<false>();
+    async fn election_resets_periodic_task_state_without_running_task() {
+        let mut fixture = LeaderTaskDriverFixture::start::<false>();
         fixture.expect(&[RecordedLeaderTaskCall::Reset(Some(1))]).await;
         fixture.events.send(()).expect("the task runs");
         fixture.expect(&[RecordedLeaderTaskCall::Tick(1, Event, 1)]).await;
     }
 
     #[tokio::test]
-    async fn task_fails_when_leadership_is_no_longer_reported() {
-        let TaskDriverFixture { supervisor, leadership, calls: _calls, events: _events } =
-            TaskDriverFixture::start::<false>();
+    async fn leader_task_fails_when_leadership_channel_closes() {
+        let LeaderTaskDriverFixture { supervisor, leadership, calls: _calls, events: _events } =
+            LeaderTaskDriverFixture::start::<false>();
         drop(leadership);
-        let failure = tokio::time::timeout(Duration::from_secs(30), supervisor.failed()).await.expect("it fails");
+        let failure = tokio::time::timeout(Duration::from_secs(30), supervisor.failed()).await.expect("the task fails");
         assert_eq!((failure.task, failure.cause), ("recorder", BackgroundTaskFailureCause::Ended));
     }
 }

@@ -1,7 +1,7 @@
 //! The coordinator: the I/O layer around the pure crates.
 //!
 //! Only the proposer writes the log, only the engine changes state, only the dispatcher sends orders. This crate
-//! connects them, and delegates every decision that it can to `baton-engine` and `baton-planner`. Read in this order:
+//! connects them, and delegates every decision that it can to `baton-engine` and `baton-planner`.
 
 // The futures that lead from a request down to a Raft commit are nested deeper than the default limit.
 #![recursion_limit = "256"]

@@ -125,14 +125,18 @@ fn run(arguments: CoordinatorArgs) -> Result<()> {
     if arguments.may_restart {
         let name = node::check_identity(&config, &tls)?;
         let connector = MtlsConnector::new(Arc::new(TcpDialer), tls, ConnectOptions::default());
-        let runtime =
-            tokio::runtime::Builder::new_current_thread().enable_all().build().context("start the runtime")?;
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .context("cannot start the async runtime")?;
         return Ok(runtime.block_on(restart_check::may_restart(&config, &name, &connector, &SystemClock::new()))?);
     }
     if let Some(file) = arguments.restore {
         node::check_identity(&config, &tls)?;
-        let runtime =
-            tokio::runtime::Builder::new_current_thread().enable_all().build().context("start the runtime")?;
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .context("cannot start the async runtime")?;
         let (node, clock) = (node::local_node(&config)?, SystemClock::new());
         let connector = MtlsConnector::new(Arc::new(TcpDialer), tls, ConnectOptions::default());
         let unreachable = runtime.block_on(restore::check_surviving_logs(&config, &node, &connector))?;
@@ -147,7 +151,10 @@ fn run(arguments: CoordinatorArgs) -> Result<()> {
     }
     warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     loop {
-        let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().context("start the runtime")?;
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .enable_all()
+            .build()
+            .context("cannot start the async runtime")?;
         runtime.block_on(serve(&config, &tls, arguments.bootstrap))?;
         // After a loss of quorum, an operator may have requested force-quorum. That requires an in-process restart.
         if !restore::is_requested(&config.data) {
@@ -163,13 +170,14 @@ async fn serve(config: &CoordinatorConfig, tls: &Arc<ReloadableTlsIdentity>, boo
     let _signals = SignalHandler::listen(stop.clone(), move || {
         reload.reload();
     })
-    .context("listen for signals")?;
-    let listener =
-        TcpConnectionListener::bind(config.listen).await.with_context(|| format!("listen on {}", config.listen))?;
+    .context("cannot listen for signals")?;
+    let listener = TcpConnectionListener::bind(config.listen)
+        .await
+        .with_context(|| format!("cannot listen on {}", config.listen))?;
     let http_listener = match &config.http {
         Some(http) => {
             let bound = TcpConnectionListener::bind(http.listen).await;
-            Some(bound.with_context(|| format!("listen for load balancers on {}", http.listen))?)
+            Some(bound.with_context(|| format!("cannot listen for load balancers on {}", http.listen))?)
         }
         None => None,
     };
@@ -202,12 +210,13 @@ async fn serve(config: &CoordinatorConfig, tls: &Arc<ReloadableTlsIdentity>, boo
 
 /// Writes the identity to the directory named in the configuration file, or next to that file if it does not exist yet.
 fn join(config: &Path, line: Option<String>) -> Result<()> {
-    let line = enrolment::read_invitation(line).context("read the invitation")?;
+    let line = enrolment::read_invitation(line).context("cannot read the invitation")?;
     let identity = match config.exists() {
         true => ConfigSource::read(config)?.parse::<CoordinatorConfig>()?.identity,
         false => enrolment::default_identity_dir(config, "coordinator"),
     };
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("start the runtime")?;
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_all().build().context("cannot start the async runtime")?;
     let joining = enrolment::join(&line, "coordinator", &identity, |progress| eprintln!("{progress}"));
     let joined = runtime.block_on(joining)?;
     println!("{} was written to {}", joined.identity, identity.display());

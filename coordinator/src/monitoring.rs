@@ -1,4 +1,4 @@
-//! Periodic checks by the leader: samples, configuration drift and outages.
+//! The leader's periodic monitoring: replication status, configuration drift and outage durations.
 
 pub mod config_drift;
 pub mod outage_timer;

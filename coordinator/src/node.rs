@@ -38,18 +38,18 @@ use crate::{
     agents::sessions::AgentSessionRegistry,
     api::{agent::AgentApi, certificates::CertificatesApi, operator::OperatorApi, peer::PeerApi},
     cluster::{
-        backup, bootstrap, feature_upgrade::FeatureLevelUpgrade, leader_transfer::LeaderTransferTask,
-        membership_repair::MembershipRepair, quarantine, recovery::ClusterRecovery, restore,
+        backup, bootstrap, feature_upgrade::FeatureLevelUpgradeTask, leader_transfer::LeaderTransferTask,
+        membership_repair::MembershipRepairTask, quarantine, recovery::ClusterRecovery, restore,
     },
     config::CoordinatorConfig,
-    dispatch::dispatcher::{DispatcherDeps, TaskOrderDispatcher},
-    http::{metrics::CoordinatorMetrics, status::HttpStatus},
+    dispatch::dispatcher::{AgentTaskDispatcher, DispatcherDeps},
+    http::{metrics::CoordinatorMetrics, status::HttpStatusProvider},
     leader_task::LeaderTaskDriver,
     leases::renewal::LeaseRenewalManager,
-    monitoring::{config_drift::ConfigDriftChecker, outage_timer::OutageTimer, sampler::HostSampleCollector},
+    monitoring::{config_drift::ConfigDriftChecker, outage_timer::OutageTimer, sampler::HostStatusSampler},
     notifications::{
         delivery::NotificationSender,
-        notifier::{AlertNotifier, NotifierTask},
+        notifier::{AlertNotifier, AlertNotifierTask},
     },
     peers::{
         address_book::PeerAddressBook,
@@ -140,7 +140,7 @@ pub async fn run<L: ConnectionListener>(
         StateReplica::new(env.observer, AuditTrail::in_directory(env.data.as_ref().map(|data| data.join("audit"))));
     let log = RaftLog::open(options, env.storage, replica, addresses).await;
     let log = log.map_err(|error| anyhow::Error::msg(log_errors::cannot_open_log(&name, &config.data, &error)))?;
-    // The configured members are only checked if the log has no membership yet.
+    // Validate the configured members only if the Raft log has no membership yet, because only then will they be used.
     if should_bootstrap
         && let Some(warning) = config.bootstrap_problems().first()
         && !log.is_initialized().await?
@@ -159,7 +159,7 @@ pub async fn run<L: ConnectionListener>(
     let proposer = RaftProposer::new(log.clone(), env.clock.clone(), name.clone(), reachability.clone());
     let (lease_renewal, lease_renewal_task) =
         LeaseRenewalManager::new(log.clone(), sessions.clone(), env.clock.clone());
-    let sampler = HostSampleCollector::new(log.clone(), proposer.clone(), sessions.clone());
+    let sampler = HostStatusSampler::new(log.clone(), proposer.clone(), sessions.clone());
     let automatic_failover = AutomaticFailoverMonitor::new(
         log.clone(),
         proposer.clone(),
@@ -177,7 +177,7 @@ pub async fn run<L: ConnectionListener>(
         lease_renewal: lease_renewal.clone(),
         automatic_failover: automatic_failover.clone(),
     };
-    let dispatcher = TaskOrderDispatcher::new(deps, events, TimeSpan(config.delivery.unreachable_after_ms));
+    let dispatcher = AgentTaskDispatcher::new(deps, events, TimeSpan(config.delivery.unreachable_after_ms));
     let background = CancellationToken::new();
     let tasks = TaskSupervisor::new(stop.clone());
     let leader_tasks =
@@ -202,15 +202,15 @@ pub async fn run<L: ConnectionListener>(
         last_attempt: None,
     };
     leader_tasks.start(leader_transfer);
-    let feature_upgrade = FeatureLevelUpgrade { log: log.clone(), proposer: proposer.clone() };
+    let feature_upgrade = FeatureLevelUpgradeTask { log: log.clone(), proposer: proposer.clone() };
     leader_tasks.start(feature_upgrade);
     let announcer = CoordinatorAddressAnnouncer {
         log: log.clone(),
         cluster: config.cluster.clone(),
         node_id: log.id(),
-        node: members.get(&config.id).context("find this coordinator in [members]")?.clone(),
+        node: members.get(&config.id).context("cannot find this coordinator in [members]")?.clone(),
     };
-    let membership_repair = MembershipRepair {
+    let membership_repair = MembershipRepairTask {
         log: log.clone(),
         announcements: announcements.clone(),
         connector: env.connector.clone(),
@@ -261,8 +261,8 @@ pub async fn run<L: ConnectionListener>(
     tasks.spawn("clock polling", reachability.clone().poll_clocks(background.clone()));
 
     let accept = TlsAcceptOptions::default();
-    // Use a separate token instead of `stop`. While the gRPC server drains its connections it polls nothing else, so
-    // the Raft log would never be shut down.
+    // Stop the gRPC server with a separate token instead of `stop`. While the server drains its connections it polls
+    // nothing else, so the Raft log would never be shut down.
     let closed = CancellationToken::new();
     let incoming = IncomingTlsConnections::start(env.listener, env.tls.clone(), accept.clone(), closed.clone());
     if let Some(address) = incoming.local_addr() {
@@ -292,16 +292,16 @@ pub async fn run<L: ConnectionListener>(
         lease_renewal,
         greetings: announcements.clone(),
         election_max: TimeSpan(config.raft.election_max_ms),
-        home: restore::RecoveryHandle { data: env.data.clone(), stop: stop.clone() },
+        home: restore::DisasterRecoveryHandle { data: env.data.clone(), stop: stop.clone() },
     };
-    leader_tasks.start(NotifierTask { notifier, alert_source: Arc::new(operators.clone()) });
+    leader_tasks.start(AlertNotifierTask { notifier, alert_source: Arc::new(operators.clone()) });
     leader_tasks.start(SchedulerTask { scheduler, watch: Arc::new(operators.clone()) });
     let metrics = config.http.filter(|http| http.metrics);
     let metrics = metrics.map(|_| CoordinatorMetrics::new(operators.clone(), env.tls.clone(), env.clock.now_unix_ms()));
     if let Some(metrics) = &metrics {
         tasks.spawn("metrics", metrics.clone().run(background.clone()));
     }
-    let http_status = HttpStatus::new(log.clone(), sessions.clone(), env.clock.clone(), metrics);
+    let http_status = HttpStatusProvider::new(log.clone(), sessions.clone(), env.clock.clone(), metrics);
     if let Some(listener) = env.http_listener {
         tasks.spawn("HTTP server", baton_web::serve(listener, http_status.clone(), background.clone()));
     }
@@ -311,7 +311,7 @@ pub async fn run<L: ConnectionListener>(
     let reflection = tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(baton_proto::DESCRIPTORS)
         .build_v1()
-        .context("offer reflection")?;
+        .context("cannot start the gRPC reflection service")?;
     let authorize =
         Arc::new(|request: &tonic::Request<()>| require_coordinator(request).map(drop).map_err(tonic::Status::from));
     let admission_tls = env.tls.clone();
@@ -349,7 +349,7 @@ pub async fn run<L: ConnectionListener>(
         }
     };
     tokio::select! {
-        served = server.serve_with_incoming_shutdown(incoming, closing) => served.context("serve")?,
+        served = server.serve_with_incoming_shutdown(incoming, closing) => served.context("the gRPC server failed")?,
         // Stop waiting for connections after a timeout, because a new session or a stalled client may keep one open.
         // The Raft log is closed, so nothing is lost.
         () = async {
@@ -401,7 +401,7 @@ fn log_options(config: &CoordinatorConfig, name: &str) -> RaftOptions {
 }
 
 /// Keeps the gRPC health service in sync with `/health`.
-async fn report_health(http_status: Arc<HttpStatus>, reporter: HealthReporter, stop: CancellationToken) {
+async fn report_health(http_status: Arc<HttpStatusProvider>, reporter: HealthReporter, stop: CancellationToken) {
     let mut reported = ServingStatus::NotServing;
     loop {
         let status =
@@ -447,7 +447,7 @@ pub fn check_identity(config: &CoordinatorConfig, tls: &ReloadableTlsIdentity) -
 
 /// This coordinator's name and address, as its peers see them.
 pub fn local_node(config: &CoordinatorConfig) -> Result<RaftNode> {
-    members(config)?.remove(&config.id).context("find this coordinator in [members]")
+    members(config)?.remove(&config.id).context("cannot find this coordinator in [members]")
 }
 
 fn members(config: &CoordinatorConfig) -> Result<BTreeMap<u64, RaftNode>> {

@@ -78,7 +78,7 @@ impl RaftProposer {
     pub fn now(&self) -> Moment {
         let latest = self.log.with(|replica| replica.state.latest);
         let wall = self.wall_time();
-        let mut log_time = self.log_time.lock().expect("arithmetic does not panic");
+        let mut log_time = self.log_time.lock().expect("the log time lock is not poisoned");
         log_time.now(wall, latest, self.clock.monotonic_ms())
     }
 
@@ -137,7 +137,8 @@ impl RaftProposer {
         self.log.with(|replica| replica.state.level)
     }
 
-    /// Rejects an entry that some coordinator does not support, because that coordinator would stop at it.
+    /// Rejects a proposal that needs a feature level which some coordinator lacks. That coordinator would stop when it
+    /// reached the log entry.
     async fn check_feature_level(&self, proposal: &Proposal) -> Result<(), ProposalError> {
         // No check is needed if the cluster is already at this binary's feature level, because this binary writes
         // nothing newer.
@@ -179,8 +180,8 @@ impl RaftProposer {
         }
     }
 
-    /// Logs an operator's change together with the head of the audit trail. An external log collector then holds
-    /// evidence that no coordinator can alter.
+    /// Logs an operator's change together with the digest of the latest audit trail line. An external log collector
+    /// then holds evidence that no coordinator can alter.
     fn log_operator_change(&self, proposal: &Proposal, answer: &ProposalResult) {
         let ChangeAuthor { who: actor, why: reason, .. } = &proposal.author;
         if !matches!(actor, ChangeActor::Operator(_)) || *answer == ProposalResult::Already {
@@ -224,9 +225,9 @@ mod tests {
         let storage = StorageOptions::file(directory.join("log.redb"));
         let log = RaftLog::open(RaftOptions::new(1, "c1"), storage, StateReplica::default(), unreachable_peer)
             .await
-            .expect("it opens");
+            .expect("the Raft log opens");
         log.initialize([(1, node("c1"))].into()).await.expect("a cluster");
-        log.leadership().wait_for(|leadership| leadership.ready).await.expect("it leads");
+        log.leadership().wait_for(|leadership| leadership.ready).await.expect("the node becomes leader");
         log
     }
 
@@ -252,7 +253,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn command_needing_newer_feature_level_is_rejected_while_learner_unreachable() {
+    async fn command_needing_newer_feature_level_is_rejected_if_learner_is_unreachable() {
         let directory = tempfile::tempdir().expect("a directory");
         let log = cluster_of_one(directory.path()).await;
         // The learner never responds. It is still a member, and will read the log when it starts.
@@ -266,7 +267,7 @@ mod tests {
         }
         assert!(!refused.contains("c1"), "{refused}");
         assert_eq!((proposer.level(), *log.applied().borrow()), (FeatureLevel::FIRST, before));
-        // A command that the first release supports is committed.
+        // A command that needs only the first feature level is still committed.
         let known = LogCommand::RaiseGeneration { generation: 1 };
         assert_eq!(
             proposer.propose(proposer.local_actor(), "", None, known).await.expect("an answer"),
@@ -281,7 +282,7 @@ mod tests {
         let storage = StorageOptions::file(directory.path().join("log.redb"));
         let log = RaftLog::open(RaftOptions::new(1, "c1"), storage, StateReplica::default(), unreachable_peer)
             .await
-            .expect("it opens");
+            .expect("the Raft log opens");
         let refused =
             propose_newest_command(&RaftProposer::standalone(log, "c1")).await.expect_err("there is no leader");
         assert!(matches!(refused, ProposalError::Log(_)), "{refused}");

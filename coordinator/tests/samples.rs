@@ -5,7 +5,7 @@ mod process;
 
 use std::path::Path;
 
-use baton_coordinator::config::{AgentDeliveryConfig, CoordinatorConfig, RaftConfig};
+use baton_coordinator::config::{AgentTimingConfig, CoordinatorConfig, RaftConfig};
 
 const SAMPLE: &str = include_str!("../../deploy/samples/coordinator.toml");
 
@@ -27,7 +27,7 @@ fn sample_config_lists_three_members_including_local_node() {
 fn sample_config_defaults_match_real_defaults() {
     let config = read(SAMPLE);
     assert_eq!(format!("{:?}", config.raft), format!("{:?}", RaftConfig::default()));
-    assert_eq!(format!("{:?}", config.delivery), format!("{:?}", AgentDeliveryConfig::default()));
+    assert_eq!(format!("{:?}", config.delivery), format!("{:?}", AgentTimingConfig::default()));
 }
 
 #[test]

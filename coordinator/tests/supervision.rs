@@ -40,7 +40,8 @@ impl ConnectionListener for IdleListener {
     }
 }
 
-/// Panics once, when the monotonic time is first read. Only leader tasks read it on an idle coordinator.
+/// A clock that panics once, when the monotonic time is first read. On an idle coordinator only the leader's background
+/// tasks read it, so the panic occurs in one of them.
 struct PanickingClock {
     system: SystemClock,
     panics: AtomicBool,
@@ -85,7 +86,7 @@ async fn run_with(bug: InjectedPanicLocation) -> Result<anyhow::Result<()>, Join
     let mut config: CoordinatorConfig =
         baton_platform::config::parse(&sample, Path::new("coordinator.toml")).expect("valid");
     config.members.retain(|_, member| member.name == "c1");
-    let world = node::CoordinatorDependencies {
+    let dependencies = node::CoordinatorDependencies {
         clock: Arc::new(PanickingClock { system, panics: AtomicBool::new(bug == InjectedPanicLocation::LeaderTask) }),
         connector: MtlsConnector::new(Arc::new(TcpDialer), tls.clone(), ConnectOptions::default()),
         tls,
@@ -96,7 +97,7 @@ async fn run_with(bug: InjectedPanicLocation) -> Result<anyhow::Result<()>, Join
         http_listener: Some(IdleListener { panics: bug == InjectedPanicLocation::HttpListener }),
         observer: None,
     };
-    let running = tokio::spawn(node::run(config, world, true, CancellationToken::new()));
+    let running = tokio::spawn(node::run(config, dependencies, true, CancellationToken::new()));
     tokio::time::timeout(Duration::from_secs(30), running).await.expect("the coordinator ends")
 }
 

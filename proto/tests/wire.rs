@@ -8,20 +8,20 @@ use std::{collections::BTreeSet, fmt::Write as _, fs, path::PathBuf};
 use prost::Message as _;
 use prost_types::{DescriptorProto, FileDescriptorSet};
 
-fn fields(name: &str, message: &DescriptorProto, lines: &mut BTreeSet<String>) {
+fn collect_field_lines(name: &str, message: &DescriptorProto, lines: &mut BTreeSet<String>) {
     for field in &message.field {
         let (label, kind) = (field.label().as_str_name(), field.r#type().as_str_name());
         let mut line = format!("{name}.{} = {} {label} {kind}", field.name(), field.number());
         if !field.type_name().is_empty() {
-            write!(line, " {}", field.type_name()).expect("into memory");
+            write!(line, " {}", field.type_name()).expect("writing to a String cannot fail");
         }
         if let Some(of) = field.oneof_index {
-            write!(line, " in {}", message.oneof_decl[of as usize].name()).expect("into memory");
+            write!(line, " in {}", message.oneof_decl[of as usize].name()).expect("writing to a String cannot fail");
         }
         lines.insert(line);
     }
     for nested in &message.nested_type {
-        fields(&format!("{name}.{}", nested.name()), nested, lines);
+        collect_field_lines(&format!("{name}.{}", nested.name()), nested, lines);
     }
 }
 
@@ -30,7 +30,7 @@ fn current_wire_schema() -> BTreeSet<String> {
     let mut lines = BTreeSet::new();
     for file in set.file.iter().filter(|file| file.package().starts_with("baton.")) {
         for message in &file.message_type {
-            fields(&format!("{}.{}", file.package(), message.name()), message, &mut lines);
+            collect_field_lines(&format!("{}.{}", file.package(), message.name()), message, &mut lines);
         }
         for of in &file.enum_type {
             lines.extend(of.value.iter().map(|value| format!("{} {} = {}", of.name(), value.name(), value.number())));

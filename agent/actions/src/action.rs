@@ -1,6 +1,8 @@
-//! The actions. Each can check whether the host is in the desired state, and bring it there. Every change to a host
-//! goes through [`HostAction`]. Actions know nothing of fences, journals or sessions: the caller decides whether one may
-//! run.
+//! Host actions: the operations that the agent performs on its host. Each action can check whether the host is in the
+//! desired state, and can bring the host into that state.
+//!
+//! Every change to a host goes through [`HostAction`]. Actions do not deal with fencing tokens, the task journal or
+//! coordinator sessions. The caller decides whether an action may run.
 
 use async_trait::async_trait;
 use baton_model::outcome::{DryRunObservation, Fault};
@@ -30,8 +32,8 @@ pub use registry::bind;
 /// An action bound to its parameters, ready to run on this host.
 #[async_trait]
 pub trait HostAction: Send + Sync {
-    /// Rejects invalid parameters without inspecting the host. [`bind`] calls it on parameters that implement this
-    /// trait themselves; other actions validate in their constructor.
+    /// Rejects invalid parameters without inspecting the host. [`bind`] calls this method when the parameter struct
+    /// itself implements the trait. Other actions validate their parameters in their constructor.
     fn validate(&self) -> Result<(), Fault> {
         Ok(())
     }
@@ -40,8 +42,8 @@ pub trait HostAction: Send + Sync {
     /// wait for a response, but not for the state to be reached.
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault>;
 
-    /// Checks that the host's policy allows the action. Only actions that must inspect the host to learn what they
-    /// would do need this check.
+    /// Checks that the host's policy allows the action. An action needs to override this method only if it must inspect
+    /// the host to find out what it would do.
     async fn check_policy(&self, _context: &ActionContext) -> Result<(), Fault> {
         Ok(())
     }
@@ -56,8 +58,8 @@ pub trait HostAction: Send + Sync {
     /// processes and queries that it started.
     async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure>;
 
-    /// Runs the action like [`HostAction::act`], for a caller that relies on the effect but cannot verify it, such as
-    /// when a service is stopped after its lease has expired.
+    /// Runs the action like [`HostAction::act`], for a caller that has no way to verify the effect afterwards. One
+    /// example is stopping a service after the primary's lease has expired.
     ///
     /// Fails with [`exec::UNVERIFIED_EFFECT_CODE`] if the action's result does not prove that it took effect.
     async fn act_unverified(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
@@ -99,13 +101,12 @@ pub struct ActionEffect {
     pub summary: String,
     /// The result data, which a runbook step can save for later steps with `register`.
     pub data: Value,
-    /// Whether the action changed anything. Set only if the action knows this better than a comparison of the host's
-    /// state before and after it.
+    /// Whether the action changed anything on the host. If this is `None`, the answer comes from comparing the host's
+    /// state before and after the action.
     pub changed: Option<bool>,
 }
 
 impl ActionEffect {
-    /// An effect with only a summary.
     pub fn new(summary: impl Into<String>) -> Self {
         Self { summary: summary.into(), ..Self::default() }
     }

@@ -1,5 +1,7 @@
-//! Access to the machine: programs, processes, users, services and databases. Actions decide what to do, and only this
-//! module touches the host. Tests replace parts of it through [`HostEnvironment`]. It is independent of runs and runbooks.
+//! Low-level access to the machine: programs, processes, users, services and databases.
+//!
+//! Actions decide what to do and call this module to do it. The module knows nothing about runs or runbooks. Tests
+//! replace parts of it through [`HostEnvironment`].
 
 use std::{fmt, path::PathBuf, sync::Arc};
 
@@ -35,7 +37,8 @@ pub mod file_permissions;
 
 use start_condition::StartPermitProvider;
 
-/// How to reach the machine's services. Tests and simulated hosts override it.
+/// The settings and interfaces through which actions reach this machine's service managers. Tests and simulated hosts
+/// override them.
 #[derive(Debug, Clone)]
 pub struct HostEnvironment {
     /// The D-Bus address of the system bus, or `None` for the default.
@@ -44,20 +47,20 @@ pub struct HostEnvironment {
     pub init_scripts: PathBuf,
     /// On a simulated host, the simulator that answers probes in place of the real machine.
     pub simulator: Option<Arc<dyn HostSimulator>>,
-    /// The source of start permits, which systemd units check before they start. It is `None` if this agent controls
-    /// the start of no systemd units.
+    /// Decides whether a systemd unit may start on this host. Units ask for this permission before they start. It is
+    /// `None` if this agent controls the start of no systemd units.
     pub permits: Option<Arc<dyn StartPermitProvider>>,
-    /// Finds processes of a service that its service manager does not know about. It is `None` when the agent fences a
-    /// component, which uses that component's own probe instead.
+    /// Finds processes of a service that its service manager does not know about. It is `None` during fencing, when the
+    /// agent checks each component with that component's own probe instead.
     pub stray_process_detector: Option<Arc<dyn StrayProcessDetector>>,
-    /// The systemd units on this host that belong to other groups' components. They are not treated as members of a
-    /// wrapper unit such as Debian's `postgresql`.
+    /// The systemd units on this host that belong to other failover groups. When Baton expands a wrapper unit such as
+    /// Debian's `postgresql` into its member units, it leaves these out.
     ///
-    /// The list is set for fencing and for start conditions, and is empty for runbook tasks.
+    /// The list is set for fencing and for checks of whether a unit may start. It is empty for runbook tasks.
     pub other_groups_units: Vec<String>,
 }
 
-/// Simulates the machine for probes and forced stops.
+/// Replaces the real machine on a simulated host. It answers health probes and kills services.
 #[async_trait]
 pub trait HostSimulator: Send + Sync {
     async fn answer(&self, probe: &ComponentProbe) -> ProbeResult;

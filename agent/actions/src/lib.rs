@@ -1,7 +1,7 @@
-//! Everything that observes or changes a host: the actions, and the host access layer below them.
+//! The actions that inspect or change a host, and the host access layer that they use.
 //!
-//! The modules are listed in reading order. Orders, fences, leases and the journal are deliberately absent: the caller
-//! decides whether an action may run.
+//! This crate does not decide whether an action may run. Task dispatch, fencing tokens, leases and the journal are the
+//! caller's responsibility. The modules are listed in reading order.
 
 pub mod policy;
 pub mod secrets;

@@ -1,5 +1,5 @@
-//! Collects a task's output. The report gets its head and tail, and a file on the host holds more ([`file`]). Output is
-//! truncated and redacted as it arrives, before it is stored, so memory use is bounded whatever a program prints.
+//! Collects a task's output. The task report includes the head and tail, and a file on the host stores more ([`file`]).
+//! Output is truncated and redacted as it arrives, so memory use stays bounded however much a program prints.
 
 use std::{
     collections::VecDeque,
@@ -35,7 +35,7 @@ struct TaskOutputBuffer {
 }
 
 impl TaskOutputSink {
-    /// Opens the output, with a file if there is a directory.
+    /// Creates the output sink. If `directory` is given, the output is also written to a file in it.
     pub fn open(directory: Option<&Path>, redactor: Arc<SecretRedactor>) -> io::Result<Self> {
         let file = directory.map(TaskOutputFile::open).transpose()?;
         let stream = RedactingStream::new(redactor);
@@ -43,7 +43,6 @@ impl TaskOutputSink {
         Ok(Self { inner: Mutex::new(inner) })
     }
 
-    /// Appends a line.
     pub fn line(&self, line: impl AsRef<str>) {
         let mut text = line.as_ref().to_owned();
         text.push('\n');
@@ -56,7 +55,7 @@ impl TaskOutputSink {
         inner.store(&clean);
     }
 
-    /// The amount of output so far, for [`TaskOutputSink::last_line`].
+    /// Returns the number of output bytes so far, for use as the offset in [`TaskOutputSink::last_line`].
     pub fn length(&self) -> u64 {
         self.lock().length()
     }
@@ -120,14 +119,14 @@ impl TaskOutputBuffer {
 pub fn last_line(text: &str) -> Option<String> {
     static ESCAPES: LazyLock<Regex> =
         LazyLock::new(|| Regex::new(r"\x1b\[[0-9;?]*[A-Za-z]").expect("the pattern is fixed and a test uses it"));
-    // Text that a carriage return overwrites, like the progress of a copy, counts as a line of its own.
+    // Also split at carriage returns, so that each update of a progress display counts as a separate line.
     let lines = text.rsplit(['\n', '\r']).map(|line| {
         let plain = ESCAPES.replace_all(line, "");
         plain.chars().map(|character| if character.is_control() { ' ' } else { character }).collect::<String>()
     });
     let mut lines = lines.map(|line| line.trim().to_owned()).filter(|line| !line.is_empty());
     let last = lines.next()?;
-    // A caret under an error position, or a document's closing bracket, is meaningless alone.
+    // Prefer a line that contains letters or digits. A lone caret or closing bracket would not explain the error.
     let has_text = |line: &String| line.contains(char::is_alphanumeric);
     let line = if has_text(&last) { last } else { lines.find(has_text).unwrap_or(last) };
     match line.char_indices().nth(LINE_CHARACTERS_MAX) {

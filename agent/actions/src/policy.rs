@@ -55,12 +55,12 @@ pub struct PolicyFile {
     pub start_conditions: Vec<String>,
     /// PostgreSQL servers that may be stopped, started, promoted and overwritten: `15/main`, or a data directory.
     pub postgres: Vec<String>,
-    /// Whether the policy also applies to the probes in group files. Files from older versions lack this key, and their
-    /// groups' probes must keep working.
+    /// Whether the policy also applies to the probes in group files. Off by default, because policy files from older
+    /// versions lack this key and their probes must keep working.
     pub probes: bool,
 }
 
-/// A policy that was read from its file.
+/// The agent's local access policy, parsed from the policy file.
 #[derive(Debug, Clone, Default)]
 pub struct Policy {
     file: PathBuf,
@@ -90,7 +90,6 @@ pub enum PolicyError {
 }
 
 impl Policy {
-    /// Reads a policy file.
     pub fn load(path: &Path) -> Result<Self, PolicyError> {
         let source = ConfigSource::read(path).map_err(|error| match error {
             ConfigError::Read { path, source } => PolicyError::Read { path, source },
@@ -99,7 +98,7 @@ impl Policy {
         Self::from_source(path, &source)
     }
 
-    /// Allows everything. For checks that an administrator runs with their own permissions.
+    /// Returns a policy that allows everything, for checks that an administrator runs with their own permissions.
     pub fn unlimited() -> Self {
         let all = |pattern: &str| vec![Pattern::new(pattern).expect("a pattern")];
         Self {
@@ -191,8 +190,8 @@ impl Policy {
     pub fn check_service(&self, name: &str) -> Result<(), Fault> {
         self.check_name("BTN-0401", "service", "services", &self.services, name)
     }
-    /// Returns the real path: absolute, without `..`, all links followed. The caller must use this path, because it is
-    /// the one that was checked.
+    /// Checks that the policy allows a path, and returns its canonical form with all symlinks resolved. The caller must
+    /// use the returned path, because that is the one that was checked.
     pub fn check_path(&self, path: &str) -> Result<PathBuf, Fault> {
         self.check_path_with_hook(path, &allow_any_path)
     }
@@ -265,13 +264,13 @@ impl Policy {
     /// allows its target. See [`Policy::check_with_hook`].
     pub fn check_executable_with_hook(&self, executable: &Path, enter: PathAccessHook<'_>) -> Result<(), Fault> {
         let listed = |pattern: &Pattern| pattern.matches_path_with(executable, PATH_MATCH_OPTIONS);
-        let leads_there = |pattern: &Pattern| {
+        let resolves_to_executable = |pattern: &Pattern| {
             is_literal(pattern.as_str())
                 && real_path(Path::new(pattern.as_str()), enter)
                     .is_ok_and(|real| paths::is_same_path(&real, executable))
         };
-        // The patterns are compared first, because that needs no disk.
-        if self.programs.iter().any(listed) || self.programs.iter().any(leads_there) {
+        // Match the patterns first, because resolving symlinks needs disk access.
+        if self.programs.iter().any(listed) || self.programs.iter().any(resolves_to_executable) {
             Ok(())
         } else {
             Err(self.denial("BTN-0403", "program", "programs", &executable.display().to_string()))
@@ -285,7 +284,8 @@ impl Policy {
         });
         if allowed { Ok(()) } else { Err(self.denial("BTN-0404", "database", "databases", &whole)) }
     }
-    /// The agent's own user is always allowed: without `user`, a program runs as that user anyway.
+    /// Checks that programs may run as this user. The agent's own user is always allowed, because programs run as that
+    /// user by default.
     pub fn check_user(&self, user: &str) -> Result<(), Fault> {
         if users::is_agent_user(user) {
             return Ok(());
@@ -311,8 +311,8 @@ impl Policy {
     pub fn check_postgres(&self, server: &str) -> Result<(), Fault> {
         self.check_name("BTN-0844", "PostgreSQL server", "postgres", &self.postgres, server)
     }
-    /// Checks that this service's units may be made to require the agent's start permit. The service has the same name
-    /// as in `services`.
+    /// Checks that the agent may add a start condition to this service's systemd units, so that they start only when
+    /// the agent permits it. `service` is named as in the policy's `services` list.
     pub fn check_start_condition(&self, service: &str) -> Result<(), Fault> {
         self.check_name("BTN-0519", "start condition of", "start_conditions", &self.start_conditions, service)
     }

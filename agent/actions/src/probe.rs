@@ -1,6 +1,7 @@
-//! Probes whether a component is running. Each probe performs one check; the caller decides when to probe, how many
-//! results make a verdict, and how to react. Probes change nothing. A check that could not be performed never counts as
-//! "not running".
+//! Probes whether a component is running, without changing anything.
+//!
+//! Each call performs one check. The caller decides when to probe, how many failed checks count as a failure, and how
+//! to react. A check that could not be performed never counts as "not running".
 
 use baton_model::{
     action::{Action, exec, process::ProcessRunningParams, service, sql::SqlQueryParams, wait},
@@ -32,11 +33,11 @@ pub const RESULT_CHARS_MAX: usize = 300;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ProbeResult {
     Healthy(String),
-    /// The component is starting or stopping: not serving, but not gone.
+    /// The component is starting or stopping. It is not serving requests, but its process still exists.
     Transitioning(String),
     /// The component does not respond correctly, but may still be running.
     Unhealthy(String),
-    /// The component is not running, as proven by the rule in the group file.
+    /// The component is not running, as proven by the probe's `stopped` expression in the group file.
     Stopped(String),
     /// The component was running earlier, and the kernel or systemd has reported that it died. This is returned only
     /// once; later checks return `Unhealthy`.
@@ -131,7 +132,7 @@ impl HealthProbe {
                 verify: page.verify,
                 every: UNUSED_POLL_INTERVAL,
             }),
-            // The policy also checks the program's user and environment, as for a step.
+            // Include the user and environment, so that the policy checks them as it does for a runbook step.
             ComponentProbe::Command(command) => Action::ExecRun(exec::ExecRunParams {
                 argv: command.argv.clone(),
                 environment: command.environment.clone(),
@@ -153,8 +154,8 @@ impl HealthProbe {
     ///
     /// This is cancel safe: dropping the future kills any program that it started.
     pub async fn check(&mut self, context: &ActionContext) -> ProbeResult {
-        if let Some(respondent) = &context.host().simulator {
-            return respondent.answer(&self.spec).await;
+        if let Some(simulator) = &context.host().simulator {
+            return simulator.answer(&self.spec).await;
         }
         // The policy may have changed since the last check.
         let policy = context.policy();
@@ -171,7 +172,7 @@ impl HealthProbe {
             (Ok(()), HealthProbeKind::Service(service)) => service.check(context).await,
             (Ok(()), HealthProbeKind::Process(process)) => process.check().await,
             (Ok(()), HealthProbeKind::Program(program)) => program.check(context).await,
-            (Ok(()), HealthProbeKind::Endpoint(question)) => question.check(context).await,
+            (Ok(()), HealthProbeKind::Endpoint(endpoint)) => endpoint.check(context).await,
             (Ok(()), HealthProbeKind::Query(query)) => query::check(query, context).await,
         };
         let result = match result {
@@ -184,8 +185,9 @@ impl HealthProbe {
         })
     }
 
-    /// Whether the last check found the component's process down although the same program runs in a container. The
-    /// containerized process is known to be a different one, because both ran at the same time earlier.
+    /// Whether the last check found the component's process down on the host, although the same program runs in a
+    /// container. The containerized process is known to be unrelated, because both processes ran at the same time
+    /// earlier.
     pub fn is_down_despite_container_match(&self) -> bool {
         matches!(&self.kind, HealthProbeKind::Process(process) if process.is_down_despite_container_match())
     }

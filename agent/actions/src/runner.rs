@@ -1,6 +1,8 @@
-//! Runs actions with this host's policy, secrets and host access. Observations, dry runs and samples need no order and
-//! change nothing, so they run here directly. The executor and the supervisor prepare their actions here too, so the
-//! same policy applies to all.
+//! Runs actions with this host's policy, secrets and host access.
+//!
+//! State checks, dry runs and replication status samples change nothing, so they run here directly, without a task
+//! order from the coordinator. The task executor and the supervisor also prepare their actions here, so the same policy
+//! applies to all actions.
 
 use std::{future::Future, sync::Arc, time::Duration};
 
@@ -28,7 +30,7 @@ pub const CANCEL_TIMEOUT: Duration = Duration::from_secs(10);
 /// its own.
 pub type ActionFactory = Arc<dyn Fn(&Action) -> Result<Box<dyn HostAction>, Fault> + Send + Sync>;
 
-/// What actions need on this host. It is cheap to clone.
+/// Prepares and runs actions with this host's policy, secrets and host access. Cheap to clone.
 #[derive(Clone)]
 pub struct ActionRunner {
     /// The host's current policy, which is replaced on SIGHUP. A running task keeps the policy that it started with.
@@ -67,7 +69,7 @@ impl ActionRunner {
         .expect("without a directory nothing is opened")
     }
 
-    /// Observes the current state and returns the result truncated and redacted.
+    /// Runs an action's read-only state check, and returns the result with secrets redacted and errors truncated.
     pub async fn observe(&self, perform: &dyn HostAction, timeout: Duration) -> Result<DryRunObservation, Fault> {
         let context = self.context(timeout);
         let observed = observation_or_timeout(timeout, perform.observe(&context)).await;
@@ -91,7 +93,7 @@ impl ActionRunner {
         let perform = self.prepare(action, blocking::io_timeout(timeout)).await?;
         let observation = self.observe(perform.as_ref(), remaining()).await?;
         match observation {
-            // Nothing would be done, so no permission is needed.
+            // The host is already in the desired state, so the action would change nothing and needs no permission.
             DryRunObservation::InPlace { .. } => return Ok(observation),
             DryRunObservation::Differs { .. } => self.check_permitted(perform.as_ref(), remaining()).await?,
             DryRunObservation::CannotTell { .. } => {}
@@ -113,7 +115,10 @@ impl ActionRunner {
         }
         let context = self.context(timeout);
         let result = run_until_abandoned(&context, perform.act(&context)).await.ok_or_else(|| {
-            let message = format!("{} did not finish within {timeout:?}", action.name());
+            let message = format!(
+                "cannot collect the replication sample: action {} did not finish within {timeout:?}",
+                action.name()
+            );
             Fault::new("BTN-0440", message, "Check why the sampled action is slow, or sample less often.")
         })?;
         match result {

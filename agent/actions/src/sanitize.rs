@@ -1,5 +1,5 @@
-//! Sanitizes errors and observations before they leave the host: redacts secrets, then truncates. Every response passes
-//! through here.
+//! Redacts secrets from errors and dry-run results, and truncates long errors, before they leave the host. Every agent
+//! response passes through this module.
 
 use baton_model::outcome::{DryRunObservation, Fault};
 

@@ -1,5 +1,7 @@
-//! Resolves secrets: the name in an order becomes a value only on this host. The value must never appear in the log, on
-//! the wire, in output, in a plan or in an error, so nothing here prints, stores or compares one.
+//! Resolves secret names to values. A task order carries only the name, and the value is looked up on this host.
+//!
+//! A value must never appear in logs, network messages, task output, plans or errors. This module therefore never
+//! prints, stores or compares one.
 
 use async_trait::async_trait;
 use baton_model::{
@@ -31,8 +33,8 @@ impl SecretProvider for SecretStore {
     }
 }
 
-/// Fills in the secrets of a text. The policy must allow each secret. Each value is given to the redactor before it is
-/// used.
+/// Substitutes secret values into a text. The policy must allow each secret. Each value is registered with the redactor
+/// before it is used.
 pub async fn resolve(
     text: &TextWithSecrets,
     secrets: &dyn SecretProvider,

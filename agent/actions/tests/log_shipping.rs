@@ -15,7 +15,7 @@ mod restores;
 #[path = "log_shipping/shipping.rs"]
 mod shipping;
 
-/// Not a test: this is the process of one instance (see [`fixture::World::start`]).
+/// This is not a real test. The other tests run it as a child process to serve one simulated SQL Server instance.
 #[test]
 #[ignore = "the process of one instance, started by the tests"]
 fn instance_process() {

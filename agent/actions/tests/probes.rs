@@ -1,5 +1,5 @@
-//! Tests the query probe with a real PostgreSQL: the expected answer, another answer, and a server that
-//! is gone.
+//! Tests the SQL probe against a real PostgreSQL server: an expected result, an unexpected result, and a stopped
+//! server.
 
 use std::{
     fs,
@@ -40,7 +40,7 @@ fn context() -> ActionContext {
     context_of(None)
 }
 
-/// The context of a run's step, or of an observation without a run.
+/// Builds the action context for a runbook step, or for a check outside any run if `step` is `None`.
 fn context_of(step: Option<&str>) -> ActionContext {
     let task = |step: &str| TaskId {
         run: "pom-1".parse().expect("a run"),
@@ -98,7 +98,7 @@ impl TestPostgresServer {
         if !rustix::process::geteuid().is_root() {
             return None;
         }
-        let user = users::by_name("nobody").expect("every system has nobody");
+        let user = users::by_name("nobody").expect("the user nobody exists");
         Some((user.uid, user.gid))
     }
 
@@ -126,7 +126,7 @@ impl Drop for TestPostgresServer {
 
 fn sql_probe(sql: &str, expect: &str, connection: &Value) -> HealthProbe {
     let probe = json!({ "sql": { "connection": connection, "sql": sql, "expect": expect } });
-    HealthProbe::new(&serde_json::from_value(probe).expect("a probe")).expect("it makes sense")
+    HealthProbe::new(&serde_json::from_value(probe).expect("a probe")).expect("valid probe parameters")
 }
 
 /// Asserts that dry runs, prechecks, probes and replication samples cannot write to the database, while a runbook step
@@ -134,7 +134,7 @@ fn sql_probe(sql: &str, expect: &str, connection: &Value) -> HealthProbe {
 async fn assert_observations_are_read_only(connection: &Value) {
     let build_action = |name: &str, mut params: Value| {
         params["connection"] = connection.clone();
-        bind(&Action::parse(name, &params).expect("parameters")).expect("they make sense")
+        bind(&Action::parse(name, &params).expect("parameters")).expect("valid parameters")
     };
     let table =
         json!({ "statements": [{ "sql": "CREATE TABLE t (n bigint)" }, { "sql": "INSERT INTO t VALUES (0)" }] });
@@ -173,7 +173,7 @@ async fn assert_observations_are_read_only(connection: &Value) {
     assert!(matches!(observed, DryRunObservation::InPlace { .. }), "{observed:?}");
     let step =
         build_action("sql.query", json!({ "sql": "UPDATE t SET n = n + 1 RETURNING n", "expect": "rows[0].n == 1" }));
-    step.act(&context_of(Some("1"))).await.expect("as it always did");
+    step.act(&context_of(Some("1"))).await.expect("a runbook step may write");
     let observed = total(1).observe(&context()).await.expect("a sum");
     assert!(matches!(observed, DryRunObservation::InPlace { .. }), "{observed:?}");
 }

@@ -20,7 +20,7 @@ mod blocked;
 
 use appliances::{DATABASES, SlonyFixture, SlonyTestServer, signal, wait_until};
 
-/// Inserts rows as fast as possible, and returns those that were acknowledged.
+/// Spawns a task that inserts rows as fast as possible, and returns the ids of the acknowledged inserts.
 fn writer(client: tokio_postgres::Client, stop: Arc<AtomicBool>) -> tokio::task::JoinHandle<BTreeSet<i64>> {
     tokio::spawn(async move {
         let mut acknowledged = BTreeSet::new();
@@ -32,7 +32,8 @@ fn writer(client: tokio_postgres::Client, stop: Arc<AtomicBool>) -> tokio::task:
                 Ok(row) => {
                     acknowledged.insert(row.get(0));
                 }
-                // A locked set refuses writes. If the server dies, the session ends.
+                // Stop when the connection is lost. Retry after a database error, because a locked Slony set refuses
+                // writes temporarily.
                 Err(error) if error.as_db_error().is_none() => break,
                 Err(_) => tokio::time::sleep(Duration::from_millis(5)).await,
             }
@@ -71,18 +72,18 @@ fn parse_inserted_ids(sql: &str) -> BTreeSet<i64> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn forced_failover_lists_exactly_the_lost_rows() {
-    let world = SlonyFixture::replicated().await;
-    let (a, b) = (&world.a, &world.b);
+    let fixture = SlonyFixture::replicated().await;
+    let (a, b) = (&fixture.a, &fixture.b);
     let both = json!({ "origin": a.server(), "subscriber": b.server() });
-    let proven = world.act("slony.verify", both.clone()).await.expect("replication is proven");
+    let proven = fixture.act("slony.verify", both.clone()).await.expect("replication is proven");
     assert_eq!(
         proven.data["not_proven"].as_array().map(Vec::len),
         Some(4),
         "the keyless table of each side: {proven:?}"
     );
-    world.act("slony.origin", json!({ "server": a.server(), "local_id": 1 })).await.expect("A is origin");
-    world.act("slony.origin", json!({ "server": b.server(), "is": false })).await.expect("B is not");
-    world.assert_fails_with("slony.origin", json!({ "server": b.server() }), "BTN-0741").await;
+    fixture.act("slony.origin", json!({ "server": a.server(), "local_id": 1 })).await.expect("A is origin");
+    fixture.act("slony.origin", json!({ "server": b.server(), "is": false })).await.expect("B is not");
+    fixture.assert_fails_with("slony.origin", json!({ "server": b.server() }), "BTN-0741").await;
 
     // The origin (appliance A) dies while clients write. The subscriber's slon daemons are stopped just before, so that
     // some rows are certainly lost.
@@ -96,22 +97,22 @@ async fn forced_failover_lists_exactly_the_lost_rows() {
     }
     let (a_slons, b_slons) = (a.slon_pids(), b.slon_pids());
     assert_eq!((a_slons.len(), b_slons.len()), (4, 4), "a watchdog and a worker for each database");
-    world.stop_slons(b).await;
+    fixture.stop_slons(b).await;
     assert_eq!(a.slon_pids(), a_slons, "the other appliance's slons were not touched");
     for database in DATABASES {
         let reached = ids(a, database).await.len() as i64;
         wait_for_rows(a, database, reached + 50).await;
     }
     a.kill();
-    let mut ledgers = Vec::new();
+    let mut acknowledged_per_database = Vec::new();
     for writer in writers {
-        ledgers.push(writer.await.expect("a ledger"));
+        acknowledged_per_database.push(writer.await.expect("the acknowledged ids"));
     }
 
-    let evidence = world.act("slony.evidence", json!({ "server": b.server() })).await.expect("evidence").data;
+    let evidence = fixture.act("slony.evidence", json!({ "server": b.server() })).await.expect("evidence").data;
     // Advance the sequences by more values than the old origin can allocate during this test, even on a slow machine.
     let advance = json!({ "server": b.server(), "by": 1_000_000 });
-    world.assert_changes("slony.advance_sequences", advance.clone()).await;
+    fixture.assert_changes("slony.advance_sequences", advance.clone()).await;
     let last = b
         .client("fdb")
         .await
@@ -120,11 +121,11 @@ async fn forced_failover_lists_exactly_the_lost_rows() {
         .expect("a row")
         .get::<_, i64>(0);
     let only_fdb = json!({ "fdb": evidence["fdb"] });
-    world.assert_fails_with("slony.drop", json!({ "server": b.server(), "evidence": only_fdb }), "BTN-0748").await;
-    let state = world.act("slony.state", json!({ "server": b.server() })).await.expect("a state").data;
+    fixture.assert_fails_with("slony.drop", json!({ "server": b.server(), "evidence": only_fdb }), "BTN-0748").await;
+    let state = fixture.act("slony.state", json!({ "server": b.server() })).await.expect("a state").data;
     assert_eq!(state["fdb"]["role"], "subscriber", "nothing was dropped");
-    world.assert_changes("slony.drop", json!({ "server": b.server(), "evidence": evidence })).await;
-    world.assert_unchanged("slony.advance_sequences", advance).await;
+    fixture.assert_changes("slony.drop", json!({ "server": b.server(), "evidence": evidence })).await;
+    fixture.assert_unchanged("slony.advance_sequences", advance).await;
     let after = b
         .client("fdb")
         .await
@@ -134,16 +135,16 @@ async fn forced_failover_lists_exactly_the_lost_rows() {
         .get::<_, i64>(0);
     assert_eq!(last, after, "moved once");
 
-    world.assert_fails_with("slony.init", json!({ "origin": b.server(), "primary": "A" }), "BTN-0740").await;
+    fixture.assert_fails_with("slony.init", json!({ "origin": b.server(), "primary": "A" }), "BTN-0740").await;
     let baton = async || {
         let row = b.client("fdb").await.query_one("SELECT to_regnamespace('baton') IS NOT NULL", &[]).await;
         row.expect("a row").get::<_, bool>(0)
     };
-    assert!(baton().await, "the record of the move");
-    world.assert_changes("slony.init", json!({ "origin": b.server(), "primary": "B" })).await;
+    assert!(baton().await, "Baton's schema records the sequence advance");
+    fixture.assert_changes("slony.init", json!({ "origin": b.server(), "primary": "B" })).await;
     assert!(!baton().await, "Baton's schema is gone after re-initialization");
-    world.act("slony.origin", json!({ "server": b.server(), "local_id": 1 })).await.expect("B is node 1");
-    world.act("slony.verify", json!({ "origin": b.server() })).await.expect("the origin's side is proven");
+    fixture.act("slony.origin", json!({ "server": b.server(), "local_id": 1 })).await.expect("B is node 1");
+    fixture.act("slony.verify", json!({ "origin": b.server() })).await.expect("the origin's side is proven");
     for database in DATABASES {
         b.client(database)
             .await
@@ -160,15 +161,15 @@ async fn forced_failover_lists_exactly_the_lost_rows() {
         .query_one("INSERT INTO session (note) VALUES ('late') RETURNING id", &[])
         .await
         .expect("A takes it");
-    ledgers[0].insert(late.get(0));
+    acknowledged_per_database[0].insert(late.get(0));
     let lost = json!({ "server": a.server(), "evidence": evidence });
-    world.assert_fails_with("slony.lost_rows", lost.clone(), "BTN-0782").await;
-    world.stop_slons(a).await;
-    let report = world.act("slony.lost_rows", lost.clone()).await.expect("the list").data;
-    for (database, ledger) in DATABASES.iter().zip(&ledgers) {
+    fixture.assert_fails_with("slony.lost_rows", lost.clone(), "BTN-0782").await;
+    fixture.stop_slons(a).await;
+    let report = fixture.act("slony.lost_rows", lost.clone()).await.expect("the list").data;
+    for (database, acknowledged) in DATABASES.iter().zip(&acknowledged_per_database) {
         let survived = ids(b, database).await;
-        let expected: BTreeSet<i64> = ledger.difference(&survived).copied().collect();
-        let listed = parse_inserted_ids(&world.task_file(&format!("lost-rows-{database}.sql")));
+        let expected: BTreeSet<i64> = acknowledged.difference(&survived).copied().collect();
+        let listed = parse_inserted_ids(&fixture.task_file(&format!("lost-rows-{database}.sql")));
         assert!(expected.len() >= 50 && expected.is_subset(&listed), "every acknowledged row that B lacks is listed");
         // If the crash prevented a commit from being acknowledged, the row is on the old origin but not in the test's
         // list of acknowledged writes.
@@ -176,66 +177,69 @@ async fn forced_failover_lists_exactly_the_lost_rows() {
         let on_a = ids(a, database).await;
         assert!(unacknowledged.len() <= 1 && unacknowledged.iter().all(|id| on_a.contains(id)), "{unacknowledged:?}");
         assert_eq!(report[database]["tables"]["public.session"]["inserted"], json!(listed.len()));
-        assert_eq!(world.task_file(&format!("lost-rows-{database}.csv")).lines().count(), listed.len() + 1);
+        assert_eq!(fixture.task_file(&format!("lost-rows-{database}.csv")).lines().count(), listed.len() + 1);
     }
     let counted: u64 = DATABASES.iter().map(|database| report[*database]["count"].as_u64().expect("a count")).sum();
     assert_eq!(report["rows"], json!(counted), "runbooks check this total before continuing");
     let swapped = json!({ "origin": a.server(), "subscriber": b.server(), "primary": "A" });
-    world.assert_fails_with("slony.subscribe", swapped, "BTN-0766").await;
+    fixture.assert_fails_with("slony.subscribe", swapped, "BTN-0766").await;
     let join = json!({ "origin": b.server(), "subscriber": a.server(), "primary": "B" });
-    world.assert_fails_with("slony.join", join.clone(), "BTN-0765").await;
-    world.assert_fails_with("slony.drop", json!({ "server": a.server(), "evidence": evidence }), "BTN-0748").await;
-    world.assert_changes("slony.drop", json!({ "server": a.server(), "evidence": report })).await;
+    fixture.assert_fails_with("slony.join", join.clone(), "BTN-0765").await;
+    fixture.assert_fails_with("slony.drop", json!({ "server": a.server(), "evidence": evidence }), "BTN-0748").await;
+    fixture.assert_changes("slony.drop", json!({ "server": a.server(), "evidence": report })).await;
 
     // Repeat the rejoin from its first step twice: once after the Slony schema was dropped, and once after the node has
     // joined.
-    let listed = world.task_file("lost-rows-fdb.sql");
-    world.clear_task_directory();
-    let again = world.act("slony.lost_rows", lost.clone()).await.expect("listed before");
+    let listed = fixture.task_file("lost-rows-fdb.sql");
+    fixture.clear_task_directory();
+    let again = fixture.act("slony.lost_rows", lost.clone()).await.expect("listed before");
     assert_eq!(again.data, report);
     assert!(again.summary.contains("listed earlier"), "{}", again.summary);
-    assert_eq!(world.task_file("lost-rows-fdb.sql"), listed);
-    world.assert_unchanged("slony.drop", json!({ "server": a.server(), "evidence": report })).await;
-    world.assert_changes("slony.join", join.clone()).await;
-    let again = world.act("slony.lost_rows", lost.clone()).await.expect("listed before").data;
+    assert_eq!(fixture.task_file("lost-rows-fdb.sql"), listed);
+    fixture.assert_unchanged("slony.drop", json!({ "server": a.server(), "evidence": report })).await;
+    fixture.assert_changes("slony.join", join.clone()).await;
+    let again = fixture.act("slony.lost_rows", lost.clone()).await.expect("listed before").data;
     assert_eq!(again["rows"], report["rows"]);
-    world.assert_fails_with("slony.drop", json!({ "server": a.server(), "evidence": report }), "BTN-0748").await;
-    world.assert_changes("slony.drop", json!({ "server": a.server(), "evidence": again })).await;
-    // No list was archived for a different `slony.evidence` result, so with that result the lost rows are unknown.
+    fixture.assert_fails_with("slony.drop", json!({ "server": a.server(), "evidence": report }), "BTN-0748").await;
+    fixture.assert_changes("slony.drop", json!({ "server": a.server(), "evidence": again })).await;
+    // Lost rows are archived per `slony.evidence` result. With different evidence there is no archived list, so the
+    // action fails.
     let mut foreign = evidence.clone();
     foreign["fdb"]["applied"]["seqno"] = json!(1);
-    world.assert_fails_with("slony.lost_rows", json!({ "server": a.server(), "evidence": foreign }), "BTN-0783").await;
+    fixture
+        .assert_fails_with("slony.lost_rows", json!({ "server": a.server(), "evidence": foreign }), "BTN-0783")
+        .await;
 
-    world.assert_changes("slony.join", join.clone()).await;
+    fixture.assert_changes("slony.join", join.clone()).await;
     let turned = json!({ "origin": a.server(), "subscriber": b.server(), "primary": "B" });
-    world.assert_fails_with("slony.subscribe", turned, "BTN-0740").await;
-    world.assert_fails_with("slony.subscribe", join.clone(), "BTN-0767").await;
-    world.start_slons(b).await;
-    world.start_slons(a).await;
-    let copied = world.assert_changes("slony.subscribe", join).await;
+    fixture.assert_fails_with("slony.subscribe", turned, "BTN-0740").await;
+    fixture.assert_fails_with("slony.subscribe", join.clone(), "BTN-0767").await;
+    fixture.start_slons(b).await;
+    fixture.start_slons(a).await;
+    let copied = fixture.assert_changes("slony.subscribe", join).await;
     assert!(copied.summary.contains("rows in 3 tables were replaced"), "{}", copied.summary);
     let back = json!({ "origin": b.server(), "subscriber": a.server() });
-    world.act("slony.verify", back.clone()).await.expect("replication is proven the other way");
-    world.act("slony.caught_up", back).await.expect("caught up");
+    fixture.act("slony.verify", back.clone()).await.expect("replication is proven the other way");
+    fixture.act("slony.caught_up", back).await.expect("caught up");
 
-    // The rescued rows keep their keys.
-    for (database, ledger) in DATABASES.iter().zip(&ledgers) {
-        let sql = world.task_file(&format!("lost-rows-{database}.sql"));
+    // Replay the lost rows on the new origin. Their original primary keys must still be free.
+    for (database, acknowledged) in DATABASES.iter().zip(&acknowledged_per_database) {
+        let sql = fixture.task_file(&format!("lost-rows-{database}.sql"));
         b.client(database).await.batch_execute(&sql).await.expect("the file is valid, and every key is free");
-        assert!(ledger.is_subset(&ids(b, database).await), "nothing is lost any more");
+        assert!(acknowledged.is_subset(&ids(b, database).await), "nothing is lost any more");
     }
 }
 
-/// This covers the vendor's procedure for "if the database on the primary appliance is still accessible". Everything
-/// except the Slony schema is copied.
+/// This covers the vendor's recovery procedure for the case "if the database on the primary appliance is still
+/// accessible". Everything except the Slony schema is copied.
 #[tokio::test(flavor = "multi_thread")]
-async fn slony_copy_transfers_readable_databases_without_replication_schema() {
-    let world = SlonyFixture::replicated().await;
-    let (a, b) = (&world.a, &world.b);
+async fn slony_copy_transfers_everything_except_slony_schema() {
+    let fixture = SlonyFixture::replicated().await;
+    let (a, b) = (&fixture.a, &fixture.b);
     let copy = json!({ "from": a.server(), "to": b.server() });
-    world.assert_fails_with("slony.copy", copy.clone(), "BTN-0786").await;
-    world.stop_slons(a).await;
-    world.stop_slons(b).await;
+    fixture.assert_fails_with("slony.copy", copy.clone(), "BTN-0786").await;
+    fixture.stop_slons(a).await;
+    fixture.stop_slons(b).await;
     // Add data that Slony would not replicate: rows in a table without a primary key, and rows written after the last
     // SYNC.
     for database in DATABASES {
@@ -244,8 +248,8 @@ async fn slony_copy_transfers_readable_databases_without_replication_schema() {
         a.client(database).await.batch_execute(sql).await.expect("written");
     }
     b.client("fdb").await.batch_execute("INSERT INTO keyless VALUES ('only on B')").await.expect("written");
-    world.assert_changes("slony.drop", json!({ "server": b.server() })).await;
-    let copied = world.assert_changes("slony.copy", copy.clone()).await;
+    fixture.assert_changes("slony.drop", json!({ "server": b.server() })).await;
+    let copied = fixture.assert_changes("slony.copy", copy.clone()).await;
     let saved = copied.data["fdb"]["saved_to"].as_str().expect("the replaced tables are saved");
     let restored = std::process::Command::new("pg_restore").args(["-f", "-", saved]).output().expect("it starts");
     assert!(String::from_utf8_lossy(&restored.stdout).contains("only on B"), "{restored:?}");
@@ -269,48 +273,48 @@ async fn slony_copy_transfers_readable_databases_without_replication_schema() {
         let sql = format!("CREATE TABLE odd (t text, note text); INSERT INTO odd VALUES ('same', '{note}')");
         appliance.client(DATABASES[0]).await.batch_execute(&sql).await.expect("made");
     }
-    let observed = format!("{:?}", world.observe("slony.copy", copy.clone()).await);
+    let observed = format!("{:?}", fixture.observe("slony.copy", copy.clone()).await);
     assert!(
         observed.contains("session has 501 rows instead of 500") && observed.contains("odd has different contents"),
         "{observed}"
     );
     a.kill();
-    let observed = world.observe("slony.copy", copy.clone()).await;
+    let observed = fixture.observe("slony.copy", copy.clone()).await;
     assert!(matches!(observed, Ok(baton_model::outcome::DryRunObservation::CannotTell { .. })), "{observed:?}");
-    world.assert_fails_with("slony.copy", copy, "BTN-0710").await;
+    fixture.assert_fails_with("slony.copy", copy, "BTN-0710").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn truncated_list_of_lost_rows_is_marked_incomplete() {
-    let world = SlonyFixture::replicated().await;
-    let (a, b) = (&world.a, &world.b);
-    world.stop_slons(a).await;
-    let evidence = world.act("slony.evidence", json!({ "server": b.server() })).await.expect("evidence").data;
+    let fixture = SlonyFixture::replicated().await;
+    let (a, b) = (&fixture.a, &fixture.b);
+    fixture.stop_slons(a).await;
+    let evidence = fixture.act("slony.evidence", json!({ "server": b.server() })).await.expect("evidence").data;
     let sql = "INSERT INTO keyless SELECT repeat('x', 1 << 20) FROM generate_series(1, 70)";
     a.client("fdb").await.batch_execute(sql).await.expect("written");
     let lost =
-        world.act("slony.lost_rows", json!({ "server": a.server(), "evidence": evidence })).await.expect("a list");
+        fixture.act("slony.lost_rows", json!({ "server": a.server(), "evidence": evidence })).await.expect("a list");
     assert_eq!((&lost.data["fdb"]["complete"], &lost.data["edb"]["complete"]), (&json!(false), &json!(true)));
     assert!(lost.data["rows"] == 70 && lost.summary.contains("INCOMPLETE"), "{lost:?}");
-    assert!(world.task_file("lost-rows-fdb.csv").contains("incomplete,,6 more rows of public.keyless"));
+    assert!(fixture.task_file("lost-rows-fdb.csv").contains("incomplete,,6 more rows of public.keyless"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn slony_switchover_and_switchback_lose_no_concurrent_writes() {
-    let world = SlonyFixture::replicated().await;
-    let (a, b) = (&world.a, &world.b);
+    let fixture = SlonyFixture::replicated().await;
+    let (a, b) = (&fixture.a, &fixture.b);
     let forward = json!({ "old_origin": a.server(), "new_origin": b.server() });
     let back = json!({ "old_origin": b.server(), "new_origin": a.server() });
 
     // A stopped slon daemon is detected before anything is locked.
-    world.stop_slons(b).await;
-    world.assert_fails_with("slony.move_set", forward.clone(), "BTN-0771").await;
+    fixture.stop_slons(b).await;
+    fixture.assert_fails_with("slony.move_set", forward.clone(), "BTN-0771").await;
     a.client("fdb")
         .await
         .execute("INSERT INTO session (note) VALUES ('still')", &[])
         .await
         .expect("A still takes writes");
-    world.start_slons(b).await;
+    fixture.start_slons(b).await;
 
     let stop = Arc::new(AtomicBool::new(false));
     let mut writers = Vec::new();
@@ -318,46 +322,46 @@ async fn slony_switchover_and_switchback_lose_no_concurrent_writes() {
         writers.push(writer(appliance.client("fdb").await, stop.clone()));
     }
     wait_for_rows(b, "fdb", 20).await;
-    let moved = world.assert_changes("slony.move_set", forward.clone()).await;
+    let moved = fixture.assert_changes("slony.move_set", forward.clone()).await;
     assert!(moved.data["outage_ms"].as_u64().is_some_and(|outage| outage > 0), "{moved:?}");
-    world.act("slony.verify", json!({ "origin": b.server(), "subscriber": a.server() })).await.expect("proven");
+    fixture.act("slony.verify", json!({ "origin": b.server(), "subscriber": a.server() })).await.expect("proven");
     // A slon daemon that loses its connection reconnects after ten seconds, and the action waits for it.
     let lost = "SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity \
                 WHERE datname = current_database() AND application_name LIKE 'slon.local%'";
     assert_ne!(a.client("fdb").await.execute(lost, &[]).await.expect("ended"), 0, "sessions of A's slon");
-    world.assert_changes("slony.move_set", back).await;
+    fixture.assert_changes("slony.move_set", back).await;
     stop.store(true, Ordering::Relaxed);
-    let mut ledger = BTreeSet::new();
+    let mut acknowledged = BTreeSet::new();
     for writer in writers {
-        ledger.extend(writer.await.expect("a ledger"));
+        acknowledged.extend(writer.await.expect("the acknowledged ids"));
     }
-    world.act("slony.caught_up", json!({ "origin": a.server(), "subscriber": b.server() })).await.expect("caught up");
+    fixture.act("slony.caught_up", json!({ "origin": a.server(), "subscriber": b.server() })).await.expect("caught up");
     for appliance in [a, b] {
-        let missing: Vec<i64> = ledger.difference(&ids(appliance, "fdb").await).copied().collect();
-        assert!(missing.is_empty(), "{} lacks {missing:?} of {}", appliance.name, ledger.len());
+        let missing: Vec<i64> = acknowledged.difference(&ids(appliance, "fdb").await).copied().collect();
+        assert!(missing.is_empty(), "{} lacks {missing:?} of {}", appliance.name, acknowledged.len());
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn slony_verify_detects_split_brain_missed_by_origin_check() {
-    let world = SlonyFixture::replicated().await;
-    let (a, b) = (&world.a, &world.b);
-    // Slony's FAILOVER is refused while the old origin answers.
+    let fixture = SlonyFixture::replicated().await;
+    let (a, b) = (&fixture.a, &fixture.b);
+    // `slony.failover` is refused while the old origin is still reachable.
     let failover = json!({ "failed": a.server(), "backup": b.server() });
-    world.assert_fails_with("slony.failover", failover.clone(), "BTN-0774").await;
-    world.stop_slons(a).await;
-    world.stop_slons(b).await;
+    fixture.assert_fails_with("slony.failover", failover.clone(), "BTN-0774").await;
+    fixture.stop_slons(a).await;
+    fixture.stop_slons(b).await;
     a.kill();
-    world.assert_changes("slony.failover", failover).await;
+    fixture.assert_changes("slony.failover", failover).await;
     // Slony's FAILOVER does not fence the old origin, so after a restart it also reports that it is the origin.
     a.start();
     for appliance in [a, b] {
-        world
+        fixture
             .act("slony.origin", json!({ "server": appliance.server() }))
             .await
-            .expect("the vendor's row says t, on both");
+            .expect("both nodes report that they are the origin");
     }
-    let fault = world
+    let fault = fixture
         .assert_fails_with("slony.verify", json!({ "origin": b.server(), "subscriber": a.server() }), "BTN-0776")
         .await;
     assert!(fault.message.contains("split brain"), "{fault}");
@@ -365,32 +369,32 @@ async fn slony_verify_detects_split_brain_missed_by_origin_check() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn frozen_server_causes_error_instead_of_hang() {
-    let world = SlonyFixture::start().await;
-    let a = &world.a;
+    let fixture = SlonyFixture::start().await;
+    let a = &fixture.a;
     let postmaster = appliances::processes(|arguments| {
-        arguments.iter().any(|one| one.starts_with(&format!("{}/A/data", world.home.path().display())))
+        arguments.iter().any(|one| one.starts_with(&format!("{}/A/data", fixture.home.path().display())))
     });
     assert!(!postmaster.is_empty());
     postmaster.iter().for_each(|pid| signal(*pid, libc::SIGSTOP));
     let started = std::time::Instant::now();
-    let fault = world.assert_fails_with("slony.evidence", json!({ "server": a.server() }), "BTN-0710").await;
+    let fault = fixture.assert_fails_with("slony.evidence", json!({ "server": a.server() }), "BTN-0710").await;
     assert!(started.elapsed() < Duration::from_secs(8) && fault.message.contains("frozen"), "{fault}");
     postmaster.iter().for_each(|pid| signal(*pid, libc::SIGCONT));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn slony_start_is_idempotent_and_stop_kills_orphaned_workers() {
-    let world = SlonyFixture::replicated().await;
-    let b = &world.b;
+    let fixture = SlonyFixture::replicated().await;
+    let b = &fixture.b;
     let start = json!({ "server": b.server(), "scripts": b.scripts() });
     let before = b.slon_pids();
-    world.assert_unchanged("slony.start", start).await;
+    fixture.assert_unchanged("slony.start", start).await;
     assert_eq!(b.slon_pids(), before, "no second slon");
-    // The watchdogs are killed. Their workers keep running and ignore TERM.
+    // Kill the slon watchdog processes. Their worker processes keep running and ignore SIGTERM.
     let watchdogs: Vec<i32> = DATABASES
         .iter()
         .map(|database| {
-            std::fs::read_to_string(world.home.path().join(format!("B/slon_{database}.pid")))
+            std::fs::read_to_string(fixture.home.path().join(format!("B/slon_{database}.pid")))
                 .expect("a pid file")
                 .trim()
                 .parse()
@@ -399,14 +403,14 @@ async fn slony_start_is_idempotent_and_stop_kills_orphaned_workers() {
         .collect();
     watchdogs.iter().for_each(|pid| signal(*pid, libc::SIGKILL));
     wait_until("the watchdogs are dead", || b.slon_pids().len() == 2);
-    world.stop_slons(b).await;
+    fixture.stop_slons(b).await;
     assert!(b.slon_pids().is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn sql_exec_runs_one_transaction_with_bound_parameters() {
-    let world = SlonyFixture::start().await;
-    let a = &world.a;
+    let fixture = SlonyFixture::start().await;
+    let a = &fixture.a;
     let connection = json!({ "host": a.address, "port": a.port, "database": "fdb", "user": "slony", "password": appliances::PASSWORD });
     let grant = |name: &str| {
         json!({ "connection": connection,
@@ -416,32 +420,36 @@ async fn sql_exec_runs_one_transaction_with_bound_parameters() {
             "unless": { "sql": "SELECT capabilities & 192 = 192 FROM appliance WHERE name = $1", "params": ["B"] } })
     };
     a.client("fdb").await.execute("UPDATE appliance SET capabilities = 255 WHERE name = 'A'", &[]).await.expect("set");
-    world.assert_fails_with("sql.exec", grant("nobody'; DROP TABLE session; --"), "BTN-0720").await;
+    fixture.assert_fails_with("sql.exec", grant("nobody'; DROP TABLE session; --"), "BTN-0720").await;
     let query = |expect: &str, wait: bool| {
         json!({ "connection": connection, "sql": "SELECT name, capabilities, now() AS at, 1.50::numeric AS n, ARRAY[1,2] AS list, NULL::text AS none FROM appliance ORDER BY name",
             "expect": expect, "wait": wait })
     };
-    world.act("sql.query", query("rows[0].capabilities == 255 && size(rows) == 2", false)).await.expect("rolled back");
-    let effect = world.act("sql.exec", grant("B")).await.expect("granted");
+    fixture
+        .act("sql.query", query("rows[0].capabilities == 255 && size(rows) == 2", false))
+        .await
+        .expect("rolled back");
+    let effect = fixture.act("sql.exec", grant("B")).await.expect("granted");
     assert_eq!(effect.data, json!({ "rows": [1, 1] }));
-    let observed = world.observe("sql.exec", grant("B")).await;
+    let observed = fixture.observe("sql.exec", grant("B")).await;
     assert!(matches!(observed, Ok(baton_model::outcome::DryRunObservation::InPlace { .. })), "{observed:?}");
-    let rows = world
+    let rows = fixture
         .act("sql.query", query("rows[0].capabilities == 63 && rows[1].capabilities == 192", false))
         .await
         .expect("as expected");
     let row: &Value = &rows.data["rows"][0];
     assert_eq!((&row["n"], &row["list"], &row["none"]), (&json!("1.50"), &json!([1, 2]), &Value::Null));
-    world.assert_fails_with("sql.query", query("rows[0].capabilities == 1", false), "BTN-0723").await;
+    fixture.assert_fails_with("sql.query", query("rows[0].capabilities == 1", false), "BTN-0723").await;
 
-    // A waiting query sees the change. A cancelled query is also cancelled on the server.
+    // A query with `wait` retries until it sees the concurrent update. Cancelling a query also cancels it on the
+    // server.
     let client = a.client("fdb").await;
-    let (waited, _) = tokio::join!(world.act("sql.query", query("rows[0].capabilities == 7", true)), async {
+    let (waited, _) = tokio::join!(fixture.act("sql.query", query("rows[0].capabilities == 7", true)), async {
         client.execute("UPDATE appliance SET capabilities = 7 WHERE name = 'A'", &[]).await.expect("set")
     });
-    waited.expect("it came true");
+    waited.expect("the expectation was eventually met");
     let cancel = CancellationToken::new();
-    let context = world.context(cancel.clone(), Duration::from_secs(60));
+    let context = fixture.context(cancel.clone(), Duration::from_secs(60));
     let sleeping =
         SlonyFixture::action("sql.query", json!({ "connection": connection, "sql": "SELECT pg_sleep(3600)::text" }));
     let running = tokio::spawn(async move { sleeping.act(&context).await });

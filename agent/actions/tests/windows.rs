@@ -53,7 +53,7 @@ fn context(timeout: Duration) -> ActionContext {
     context_in(None, timeout)
 }
 
-/// `run` is the directory of a run. Without it the context belongs to no task.
+/// Builds an action context for a task whose run directory is `run`. With `None`, the context belongs to no task.
 fn context_in(run: Option<&Path>, timeout: Duration) -> ActionContext {
     let task = |_: &Path| TaskId {
         run: "pom-1".parse().expect("a run"),
@@ -132,7 +132,7 @@ fn utf16(text: &str) -> Vec<u8> {
     text.encode_utf16().flat_map(u16::to_le_bytes).collect()
 }
 
-/// The peer does not speak TLS; the error shows whether the system CAs were loaded.
+/// Attempts a TLS handshake with a plain TCP listener. The error message shows whether the system CAs were loaded.
 #[tokio::test]
 #[ignore = "helper process for another test"]
 async fn helper_process_loads_windows_ca_store() {
@@ -239,7 +239,7 @@ async fn program_gets_windows_environment_and_reports_exit_code() {
     assert_eq!(fault_code(act("exec.run", json!({ "argv": ["/bin/true"] })).await), "BTN-0531");
 }
 
-/// The agent's own environment dates from its start.
+/// The agent's own environment is fixed when it starts, but programs must also see variables that were set later.
 #[tokio::test]
 async fn program_sees_variables_set_after_agent_start() {
     let registry = |verb: &str, rest: &[&str]| {
@@ -309,7 +309,8 @@ fn tls_uses_windows_ca_store_or_requests_ca_file() {
     assert!(finished.status.success() && output.contains("1 passed"), "{output}");
 }
 
-/// Linux has `tcp_user_timeout` for this; Windows does not.
+/// On Linux, `tcp_user_timeout` detects an unresponsive database. Windows has no such option, so the deadline must end
+/// the query.
 #[tokio::test]
 async fn query_to_unresponsive_database_times_out_at_deadline() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");

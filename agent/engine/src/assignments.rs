@@ -1,10 +1,13 @@
-//! Decides which assignments this host accepts from a coordinator. An older assignment never replaces a newer one.
+//! Decides which role assignments this host accepts from a coordinator. An older role assignment never replaces a newer
+//! one.
 //!
-//! A new list may omit a group that this host belonged to. The group's exclusive components may still be installed,
-//! with an old primary's data, and systemd or an operator could start them. The host therefore keeps supervising them,
-//! as a standby that belongs to no member. Such a *former group* lasts until a list includes the group again, even
-//! without exclusive components. Components that another group now uses on this host are excluded. On disk it is an
-//! ordinary assignment, so older agents supervise it too.
+//! A new list may omit a group that this host used to belong to. That group's primary-only (exclusive) components may
+//! still be installed with an old primary's data, and systemd or an operator could start them. The host therefore keeps
+//! supervising them as a standby that belongs to no member.
+//!
+//! Such a *former group* is retained until a list includes the group again, even without exclusive components.
+//! Components that another group now uses on this host are excluded. On disk, a former group is an ordinary role
+//! assignment, so older agents supervise it too.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -19,16 +22,20 @@ use baton_model::{
 
 use crate::{
     decide,
-    ledger::{JournalChange, JournalLedger, StoredAssignments},
+    ledger::{JournalChange, JournalContents, StoredRoleAssignments},
 };
 
 mod footprint;
 
-pub use footprint::ComponentResourceFootprint;
+pub use footprint::ComponentHostResources;
 
 /// Validates a list of role assignments. Returns the journal changes to persist before they take effect, or the reason
 /// for rejecting them.
-pub fn admit(ledger: &JournalLedger, from: &str, assigning: &RoleAssignmentList) -> Result<Vec<JournalChange>, Fault> {
+pub fn admit(
+    ledger: &JournalContents,
+    from: &str,
+    assigning: &RoleAssignmentList,
+) -> Result<Vec<JournalChange>, Fault> {
     let fence = assigning.fence;
     decide::check_leader(ledger, from, fence.leader_term())?;
     let current = &ledger.assigned;
@@ -77,11 +84,11 @@ pub fn admit(ledger: &JournalLedger, from: &str, assigning: &RoleAssignmentList)
         }
     }
     let mut list = assigning.assignments.clone();
-    let in_use: Vec<ComponentResourceFootprint> = assigning
+    let in_use: Vec<ComponentHostResources> = assigning
         .assignments
         .iter()
         .flat_map(|assignment| &assignment.components)
-        .map(ComponentResourceFootprint::of)
+        .map(ComponentHostResources::of)
         .collect();
     let omitted = current.list.iter().filter(|existing| !groups.contains(&existing.group));
     let retained = omitted.filter_map(|existing| {
@@ -90,7 +97,7 @@ pub fn admit(ledger: &JournalLedger, from: &str, assigning: &RoleAssignmentList)
     });
     // Limit the number of former groups that are retained, because more groups would not fit into a heartbeat.
     list.extend(retained.take(GROUPS_MAX.saturating_sub(assigning.assignments.len())));
-    let assigned = StoredAssignments { generation: fence.generation, index: fence.index, list };
+    let assigned = StoredRoleAssignments { generation: fence.generation, index: fence.index, list };
     if assigned == **current {
         return Ok(Vec::new());
     }
@@ -99,7 +106,7 @@ pub fn admit(ledger: &JournalLedger, from: &str, assigning: &RoleAssignmentList)
 
 /// Returns the role assignment to retain for a group that no longer includes this host. `in_use` holds the components
 /// that current groups use on this host.
-fn former_assignment(existing: &RoleAssignment, in_use: &[ComponentResourceFootprint]) -> Option<RoleAssignment> {
+fn former_assignment(existing: &RoleAssignment, in_use: &[ComponentHostResources]) -> Option<RoleAssignment> {
     let is_supervised = match existing.part {
         HostRole::Standby | HostRole::Yielding => true,
         // Keep supervising a former primary only if its group uses a lease. Without a lease, nothing guarantees that an
@@ -108,7 +115,7 @@ fn former_assignment(existing: &RoleAssignment, in_use: &[ComponentResourceFootp
         HostRole::Shared => false,
     };
     let is_in_use = |component: &AssignedComponent| {
-        let footprint = ComponentResourceFootprint::of(component);
+        let footprint = ComponentHostResources::of(component);
         in_use.iter().any(|other| other.overlaps(&footprint))
     };
     let exclusive = existing.components.iter().filter(|component| component.exclusive && !is_in_use(component));
@@ -117,13 +124,14 @@ fn former_assignment(existing: &RoleAssignment, in_use: &[ComponentResourceFootp
     is_supervised.then(|| RoleAssignment { member: None, part: HostRole::Standby, components, ..existing.clone() })
 }
 
-/// Whether this is a former group, which no longer includes this host.
+/// Whether the role assignment is for a former group: one that no longer includes this host, but whose primary-only
+/// components are still supervised.
 pub fn is_former(assignment: &RoleAssignment) -> bool {
     assignment.part == HostRole::Standby && assignment.member.is_none()
 }
 
-/// Whether the component may keep running while it counts as stopped, as a read-only replica does. This is the case if
-/// its stop action defines its own stopped state, as `pg.stop` does.
+/// Whether the component's process may keep running while the component counts as stopped, like a read-only replica.
+/// This is the case if its stop action defines its own stopped state, as `pg.stop` does.
 pub fn may_serve_stopped(component: &AssignedComponent) -> bool {
     let stop = component.stop.as_ref().and_then(|stop| Action::parse(&stop.action, &stop.params).ok());
     match stop {
@@ -142,7 +150,7 @@ pub fn server_of(component: &AssignedComponent) -> Option<PgServer> {
     }
 }
 
-impl StoredAssignments {
+impl StoredRoleAssignments {
     pub fn of(&self, group: &GroupName) -> Option<&RoleAssignment> {
         self.list.iter().find(|assignment| assignment.group == *group)
     }
@@ -151,12 +159,12 @@ impl StoredAssignments {
     }
 }
 
-/// Returns the systemd units of the exclusive components that other groups have on this host.
+/// Returns the systemd units of the primary-only components that other groups have on this host.
 pub fn units_of_other_groups(list: &[RoleAssignment], group: &GroupName) -> Vec<String> {
     let others = list.iter().filter(|of| of.group != *group).flat_map(|of| &of.components);
     others
         .filter(|component| component.exclusive)
-        .flat_map(|component| ComponentResourceFootprint::of(component).units().to_vec())
+        .flat_map(|component| ComponentHostResources::of(component).units().to_vec())
         .collect()
 }
 
@@ -165,7 +173,7 @@ pub fn shortest_lease(list: &[RoleAssignment]) -> Option<TimeSpan> {
     list.iter().filter_map(|assignment| assignment.lease).map(|lease| lease.lasts).min()
 }
 
-/// The shortest `stop_within` among the current groups that have exclusive components on this host.
+/// Returns the shortest `stop_within` timeout among the current groups that have primary-only components on this host.
 pub fn shortest_stop(list: &[RoleAssignment]) -> Option<TimeSpan> {
     let must_stop = |assignment: &&RoleAssignment| assignment.components.iter().any(|component| component.exclusive);
     let present = list.iter().filter(|assignment| !is_former(assignment));

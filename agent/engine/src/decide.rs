@@ -1,8 +1,8 @@
-//! Decides how the agent handles a coordinator's message: run the task, resend its outcome, reject it, or observe
-//! first.
+//! Decides how the agent handles a task order from a coordinator: run the task, resend its outcome, reject it, or check
+//! the host's state first.
 //!
-//! Each decision depends only on the ledger and the message, and returns the changes that must be journaled before it
-//! takes effect.
+//! Each decision depends only on the message and the ledger (the agent's journaled state). It returns the changes that
+//! must be written to the journal before the decision takes effect.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use baton_model::{
     time::Moment,
 };
 
-use crate::ledger::{AcceptedLeader, ClusterIdentity, JournalChange, JournalLedger, JournaledTaskState};
+use crate::ledger::{AcceptedLeader, ClusterIdentity, JournalChange, JournalContents, JournaledTaskState};
 
 /// Maximum number of tasks whose outcome the coordinators have not acknowledged. Further task orders are rejected.
 pub const TASKS_MAX: usize = 4096;
@@ -29,7 +29,8 @@ pub enum TaskOrderDecision {
     /// The task is already running: persist these journal changes, which record the newer fencing token, and accept the
     /// task order again.
     AlreadyRunning(Vec<JournalChange>),
-    /// The task is known and may have had an effect, but is not running because the agent restarted.
+    /// The task was received before the agent restarted and may have taken effect. Check the host's state before
+    /// running it again.
     ObserveFirst(Vec<JournalChange>),
     /// The task has finished: resend its outcome.
     RepeatOutcome(TaskReport),
@@ -48,7 +49,7 @@ pub enum TaskExecutionState {
 }
 
 pub fn admit(
-    ledger: &JournalLedger,
+    ledger: &JournalContents,
     from: &str,
     host: &HostName,
     order: &TaskOrder,
@@ -91,8 +92,8 @@ pub fn admit(
     if let Err(fault) = may_begin(ledger, task, order.fence) {
         return TaskOrderDecision::Refuse { fault, seen: current };
     }
-    // The coordinator resends every task order that it still wants with the latest Raft log index, so an order with a
-    // lower index is superseded.
+    // The coordinator resends every pending task order with its latest Raft log index. A task order with a lower index
+    // has therefore been superseded.
     if order.fence.index < current.index {
         return TaskOrderDecision::Refuse {
             fault: superseded_error(task, order.fence.index, current.index),
@@ -100,15 +101,15 @@ pub fn admit(
         };
     }
     if ledger.unacknowledged().count() >= TASKS_MAX || ledger.tasks.len() >= ENTRIES_MAX {
-        let message = format!("the task journal on {host} is full ({} tasks)", ledger.tasks.len());
+        let message = format!("task order rejected: the task journal on {host} is full ({} tasks)", ledger.tasks.len());
         return refuse("BTN-0436", message, "Check why the coordinators are not acknowledging task outcomes.");
     }
     let mut changes = Vec::new();
     if order.fence.index > ledger.high_water_mark(&task.run) {
         changes.push(JournalChange::Mark(task.run.clone(), order.fence.index));
     }
-    // A group has one run at a time, so a task order for this run proves that earlier runs have finished. Raising the
-    // low-water mark removes their journal entries, which keeps the journal small.
+    // A group has only one run at a time, so a task order for this run proves that earlier runs have finished. Raise
+    // the lowest accepted run number, which also removes the earlier runs' journal entries.
     if task.run.number > ledger.low_water_mark(&task.run.group) {
         changes.push(JournalChange::Floor(task.run.group.clone(), task.run.number));
     }
@@ -119,7 +120,7 @@ pub fn admit(
 
 /// Handles a known task that the coordinator has resent with a newer fencing token. Only the token in its journal entry
 /// is updated.
-fn refresh_fence(ledger: &JournalLedger, entry: &JournaledTaskState, order: &TaskOrder) -> Vec<JournalChange> {
+fn refresh_fence(ledger: &JournalContents, entry: &JournaledTaskState, order: &TaskOrder) -> Vec<JournalChange> {
     let task = &order.task;
     let mut entry = entry.clone();
     let (JournaledTaskState::Received { order: known, .. } | JournaledTaskState::Started { order: known, .. }) =
@@ -153,7 +154,7 @@ fn superseded_error(task: &TaskId, index: u64, mark: u64) -> Fault {
 }
 
 /// Checks that `from` is the leader that announced this term to this host.
-pub(crate) fn check_leader(ledger: &JournalLedger, from: &str, leader_term: LeaderTerm) -> Result<(), Fault> {
+pub(crate) fn check_leader(ledger: &JournalContents, from: &str, leader_term: LeaderTerm) -> Result<(), Fault> {
     let current = &ledger.leader;
     if leader_term < current.term {
         let message = format!(
@@ -179,7 +180,7 @@ pub(crate) fn check_leader(ledger: &JournalLedger, from: &str, leader_term: Lead
 }
 
 /// Checks that a task may start. Called when the task order arrives, and again just before the action takes effect.
-pub fn may_begin(ledger: &JournalLedger, task: &TaskId, fence: FencingToken) -> Result<(), Fault> {
+pub fn may_begin(ledger: &JournalContents, task: &TaskId, fence: FencingToken) -> Result<(), Fault> {
     let floor = ledger.low_water_mark(&task.run.group);
     if task.run.number < floor {
         let message = format!(
@@ -197,15 +198,15 @@ pub fn may_begin(ledger: &JournalLedger, task: &TaskId, fence: FencingToken) -> 
 }
 
 /// Whether this run has an unfinished task on this host whose fencing token has a Raft log index below `index`.
-pub fn has_open_task_below(ledger: &JournalLedger, run: &RunId, index: u64) -> bool {
+pub fn has_open_task_below(ledger: &JournalContents, run: &RunId, index: u64) -> bool {
     ledger.tasks.iter().any(|(task, entry)| {
         task.run == *run && entry.is_open() && entry.order().is_some_and(|order| order.fence.index < index)
     })
 }
 
-/// Whether this task must wait for older tasks of its run, which a newer fencing token is stopping. It must wait
-/// because it may be the undo of one of them.
-pub fn waits_for_superseded(ledger: &JournalLedger, task: &TaskId, fence: FencingToken) -> bool {
+/// Whether this task must wait for superseded tasks of the same run to stop. The wait is needed because this task may
+/// be the undo of one of them.
+pub fn waits_for_superseded(ledger: &JournalContents, task: &TaskId, fence: FencingToken) -> bool {
     let raised = ledger.fence_index(&task.run);
     fence.index >= raised && has_open_task_below(ledger, &task.run, raised)
 }
@@ -214,7 +215,7 @@ pub fn waits_for_superseded(ledger: &JournalLedger, task: &TaskId, fence: Fencin
 /// touch the same service.
 ///
 /// A run can finish with such a task if an operator abandoned an undo or skipped a step whose outcome was unknown.
-pub fn open_task_of_earlier_run<'l>(ledger: &'l JournalLedger, task: &TaskId) -> Option<&'l TaskId> {
+pub fn open_task_of_earlier_run<'l>(ledger: &'l JournalContents, task: &TaskId) -> Option<&'l TaskId> {
     let is_earlier = |run: &RunId| run.group == task.run.group && run.number < task.run.number;
     ledger.tasks.iter().find(|(other, entry)| entry.is_open() && is_earlier(&other.run)).map(|(other, _)| other)
 }
@@ -222,7 +223,7 @@ pub fn open_task_of_earlier_run<'l>(ledger: &'l JournalLedger, task: &TaskId) ->
 /// Handles a leader announcement. Returns the changes to persist before acknowledging it, or the reason for rejecting
 /// it.
 pub fn accept_leader(
-    ledger: &JournalLedger,
+    ledger: &JournalContents,
     from: &str,
     leader_term: LeaderTerm,
     marks: &[(RunId, u64)],
@@ -259,7 +260,7 @@ pub fn accept_leader(
 /// log indexes and epochs are not comparable with those in the journal. Returns the journal change that records a new
 /// cluster id.
 pub fn accept_cluster(
-    ledger: &JournalLedger,
+    ledger: &JournalContents,
     from: &str,
     generation: u64,
     id: &str,
@@ -276,9 +277,9 @@ pub fn accept_cluster(
     }
 }
 
-/// Finds the runs that have task orders on this host but that the coordinators no longer know after a disaster
-/// recovery. Returns, for each, a log index above all of its task orders, so that none of them can start.
-fn unknown_runs(ledger: &JournalLedger, is_known: impl Fn(&RunId) -> bool) -> BTreeMap<&RunId, u64> {
+/// Finds runs that have unfinished tasks on this host, but that the coordinators lost in a disaster recovery. For each
+/// run, returns a Raft log index higher than that of all its task orders, which is used to fence them off.
+fn unknown_runs(ledger: &JournalContents, is_known: impl Fn(&RunId) -> bool) -> BTreeMap<&RunId, u64> {
     let mut above = BTreeMap::new();
     for (task, entry) in ledger.tasks.iter().filter(|(task, entry)| entry.is_open() && !is_known(&task.run)) {
         let index = entry.order().map_or(0, |order| order.fence.index + 1);
@@ -288,7 +289,8 @@ fn unknown_runs(ledger: &JournalLedger, is_known: impl Fn(&RunId) -> bool) -> BT
     above
 }
 
-/// Returns the highest number per key. A message may repeat a key, and the ledger's numbers must never decrease.
+/// Returns the highest number for each key. A message may repeat a key, and the numbers stored in the journal must
+/// never decrease.
 fn highest<K: Ord>(named: &[(K, u64)]) -> BTreeMap<&K, u64> {
     let mut highest = BTreeMap::new();
     for (key, number) in named {
@@ -301,7 +303,7 @@ fn highest<K: Ord>(named: &[(K, u64)]) -> BTreeMap<&K, u64> {
 /// Raises a run's fencing token. The agent acknowledges this only after the run's tasks with an older token have
 /// finished.
 pub fn raise(
-    ledger: &JournalLedger,
+    ledger: &JournalContents,
     from: &str,
     run: &RunId,
     fence: FencingToken,
@@ -311,7 +313,7 @@ pub fn raise(
 }
 
 /// Advances both the highest log index seen for the run and its fencing token to `index`, if they are lower.
-fn advance_fence(ledger: &JournalLedger, run: &RunId, index: u64) -> Vec<JournalChange> {
+fn advance_fence(ledger: &JournalContents, run: &RunId, index: u64) -> Vec<JournalChange> {
     let current = (index > ledger.high_water_mark(run)).then(|| JournalChange::Mark(run.clone(), index));
     let raised = (index > ledger.fence_index(run)).then(|| JournalChange::Raised(run.clone(), index));
     current.into_iter().chain(raised).collect()
@@ -319,7 +321,7 @@ fn advance_fence(ledger: &JournalLedger, run: &RunId, index: u64) -> Vec<Journal
 
 /// Records that the coordinators have committed the task's outcome. Accepted only from the leader, and only for a
 /// finished task.
-pub fn forget(ledger: &JournalLedger, from: &str, task: &TaskId) -> Vec<JournalChange> {
+pub fn forget(ledger: &JournalContents, from: &str, task: &TaskId) -> Vec<JournalChange> {
     match ledger.tasks.get(task) {
         Some(JournaledTaskState::Finished { order, .. }) if from == ledger.leader.coordinator => {
             vec![JournalChange::Task(task.clone(), JournaledTaskState::Forgotten { fence: order.fence })]
@@ -358,7 +360,7 @@ pub fn recover(observation: &DryRunObservation, repeatable: bool, blind: bool, m
     }
 }
 
-/// How to handle a task that has never started on this host, after its first observation.
+/// Whether to run a new task, based on the first check of the host's state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TaskStartDecision {
     /// The desired state already exists.

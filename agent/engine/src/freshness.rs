@@ -1,8 +1,8 @@
-//! Decides whether an order is recent enough to start. After a pause, or a gap in the leader's confirmations, earlier
-//! orders are rejected.
+//! Decides whether a task order from the leader is recent enough to start. Task orders received before a process pause,
+//! or before contact with the leader was lost, are rejected.
 //!
-//! Times are milliseconds on a clock that keeps counting during suspend. A response is dated from when its heartbeat
-//! was sent, because it may have arrived much later.
+//! Times are milliseconds on a clock that keeps counting during suspend. A heartbeat response is dated from when the
+//! heartbeat was sent, because the response may arrive much later.
 
 use baton_model::{outcome::Fault, time::TimeSpan};
 
@@ -11,13 +11,13 @@ use crate::ledger::AcceptedLeader;
 /// Tracks the last heartbeat response from a quorum-confirmed leader.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LeaderContactTracker {
-    confirmed: Option<LeaderConfirmation>,
+    confirmed: Option<LeaderHeartbeatConfirmation>,
     /// When contact with a confirmed leader was last lost. Task orders received before then must be resent.
     lost_ms: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct LeaderConfirmation {
+struct LeaderHeartbeatConfirmation {
     by: AcceptedLeader,
     sent_ms: u64,
 }
@@ -40,7 +40,7 @@ impl LeaderContactTracker {
                 gap = Some(self.lost_ms);
             }
         }
-        self.confirmed = Some(LeaderConfirmation { by: by.clone(), sent_ms });
+        self.confirmed = Some(LeaderHeartbeatConfirmation { by: by.clone(), sent_ms });
         gap
     }
 
@@ -69,7 +69,7 @@ impl LeaderContactTracker {
         let refuse = |message: String| Err(Fault::new("BTN-0445", message, remedy));
         let Some(confirmed) = self.confirmed.as_ref().filter(|confirmed| confirmed.by == *leader) else {
             return refuse(format!(
-                "order not started: this host has had no response from a quorum-confirmed leader in term {}",
+                "task order not started: this host has had no response from a quorum-confirmed leader in term {}",
                 leader.term
             ));
         };
@@ -77,13 +77,13 @@ impl LeaderContactTracker {
         if age >= lease_duration.0 {
             let age = TimeSpan(age);
             return refuse(format!(
-                "order not started: the last heartbeat confirmed by the leader is {age} old, and the lease \
+                "task order not started: the last heartbeat confirmed by the leader is {age} old, and the lease \
                  duration is {lease_duration}"
             ));
         }
         if received_ms.is_none_or(|received_ms| received_ms <= self.lost_ms) {
             return refuse(
-                "order not started: it was received before this host last lost contact with the leader".to_owned(),
+                "task order not started: it was received before this host last lost contact with the leader".to_owned(),
             );
         }
         Ok(())

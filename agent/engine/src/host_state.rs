@@ -1,7 +1,7 @@
-//! This host's state in its groups: assignments, leases, component health, and the decisions derived from them.
+//! This host's state in its groups: role assignments, leases, component health, and the decisions derived from them.
 //!
-//! Sessions, the executor and the supervisor all consult this to learn which components may run. Values in `_ms` use a
-//! clock that keeps counting during suspend. A [`Moment`] is wall-clock time, for display.
+//! Coordinator sessions, the task executor and the supervisor all use this state to decide which components may run.
+//! Values ending in `_ms` use a clock that keeps counting during suspend. A [`Moment`] is wall-clock time, for display.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,7 +23,7 @@ use crate::{
     assignments::shortest_lease,
     freshness::LeaderContactTracker,
     lease::{LeaseTable, is_leased},
-    ledger::{AcceptedLeader, StoredAssignments},
+    ledger::{AcceptedLeader, StoredRoleAssignments},
 };
 
 mod permission;
@@ -32,19 +32,20 @@ pub use permission::ComponentStartPermission;
 
 pub type ComponentKey = (GroupName, ComponentName);
 
-/// On shutdown, the agent gives exclusive components at least this long to stop, even if the group's lease allows less.
+/// On shutdown, the agent gives primary-only (exclusive) components at least this long to stop, even if the group's
+/// `stop_within` is shorter.
 const SHUTDOWN_GRACE_MIN: TimeSpan = TimeSpan::from_secs(60);
 
 /// The role assignments, leases and component health of this host. It is cloneable so that tests can explore successor
 /// states.
 #[derive(Debug, Clone, Default)]
 pub struct HostState {
-    assigned: Arc<StoredAssignments>,
+    assigned: Arc<StoredRoleAssignments>,
     leader: AcceptedLeader,
     leases: LeaseTable,
     freshness: LeaderContactTracker,
     components: BTreeMap<ComponentKey, ComponentHealthRecord>,
-    /// The groups with a lease whose exclusive components may be running on this host. A group is added when its
+    /// The groups with a lease whose primary-only components may be running on this host. A group is added when its
     /// components are allowed to run, and removed once all of them have been observed stopped.
     possibly_running: BTreeSet<GroupName>,
     /// Incremented on every change in observed component state.
@@ -55,13 +56,14 @@ pub struct HostState {
     watchdog: WatchdogStatus,
     /// The groups whose role assignment a coordinator has confirmed since this machine booted.
     confirmed_groups: BTreeSet<GroupName>,
-    /// Exclusive components that are enabled at boot, each with a description.
+    /// The primary-only components that are enabled to start at boot, each with a description.
     start_at_boot: BTreeMap<ComponentKey, String>,
     /// Describes host software that is older than this agent supports.
     outdated: Option<String>,
     /// Why the policy file was refused at the last reload.
     policy_error: Option<String>,
-    /// Why this host may be unable to honor a lease: it has not been measured by the self-test, or was too slow.
+    /// Why this host may be unable to stop its components before a lease expires: `baton-agent self-test` has not been
+    /// run, or found the host too slow.
     unmeasured: Option<String>,
 }
 
@@ -76,7 +78,7 @@ pub struct WatchdogStatus {
 struct ComponentHealthRecord {
     report: ComponentProbeResult,
     version: u64,
-    /// The log index of the role assignment that was current when the component was observed stopped. It is `None` if
+    /// The Raft log index of the role assignment that was current when the component was observed stopped. `None` if
     /// the component has been observed running since.
     stopped_under: Option<u64>,
     /// The result of the preflight check of whether the agent can stop the component. `None` until checked.
@@ -97,7 +99,7 @@ pub enum SupervisorAction {
 pub struct RequiredComponentStop {
     pub reason: ComponentStopReason,
     pub epoch: Epoch,
-    /// The log index of the role assignment to which observations of the component are attributed.
+    /// The Raft log index of the current role assignment. An observed stop counts only for this role assignment.
     pub index: u64,
     /// How long the stop may take, if the group has a lease.
     pub within: Option<TimeSpan>,
@@ -116,8 +118,8 @@ pub enum ComponentStopReason {
 pub enum RequiredWatchdogMode {
     /// Disarmed: no component here would need to be stopped.
     Off,
-    /// Exclusive components may run, so the watchdog is armed and resets the host if the agent stops feeding it. The
-    /// value is how long stopping them may take.
+    /// Primary-only components may run, so the watchdog is armed and resets the host if the agent stops feeding it. The
+    /// value is how long stopping the components may take.
     Alive(TimeSpan),
     /// Components are stopping, and no other host takes over until they have stopped. The agent keeps feeding the
     /// watchdog.
@@ -131,7 +133,7 @@ impl HostState {
     /// Creates the state of a newly started agent, with the role assignments from disk and no lease. `waiting_ms` is
     /// when the agent began waiting for its first lease renewal.
     pub fn new(
-        assigned: Arc<StoredAssignments>,
+        assigned: Arc<StoredRoleAssignments>,
         leader: AcceptedLeader,
         waiting_ms: u64,
         now_ms: u64,
@@ -143,8 +145,8 @@ impl HostState {
         state
     }
 
-    /// Starts agent shutdown. Exclusive components of leased groups must stop now, because nothing could fence them
-    /// afterwards.
+    /// Starts agent shutdown. Primary-only components of groups with a lease must stop now, because nothing could fence
+    /// them after the agent exits.
     pub fn begin_shutdown(&mut self, now_ms: u64) {
         self.shutdown_started_ms.get_or_insert(now_ms);
         self.update_possibly_running(now_ms);
@@ -170,8 +172,8 @@ impl HostState {
         self.unmeasured = Some(reason);
     }
 
-    /// Fails if this host may not become primary of a group that uses a lease, because the self-test has not measured
-    /// the host. If `group` is `None`, checks all groups in which the host is a standby.
+    /// Fails if this host may not become primary of a group that uses a lease, because `baton-agent self-test` has not
+    /// verified the host. If `group` is `None`, checks all groups in which the host is a standby.
     pub fn may_take_over(&self, group: Option<&GroupName>) -> Result<(), Fault> {
         let Some(reason) = &self.unmeasured else { return Ok(()) };
         let is_standby = |assignment: &&RoleAssignment| {
@@ -195,7 +197,7 @@ impl HostState {
     }
 
     /// Applies new role assignments, which must already be persisted.
-    pub fn assign(&mut self, assigned: Arc<StoredAssignments>, now_ms: u64, now: Moment) {
+    pub fn assign(&mut self, assigned: Arc<StoredRoleAssignments>, now_ms: u64, now: Moment) {
         self.leases.apply_assignments(&assigned.list, now_ms);
         let before = std::mem::take(&mut self.components);
         self.version += 1;
@@ -329,7 +331,7 @@ impl HostState {
         primary.into_iter().any(|of| self.leases.remaining(&of.group, now_ms).0 == 0)
     }
 
-    pub fn assigned(&self) -> &StoredAssignments {
+    pub fn assigned(&self) -> &StoredRoleAssignments {
         &self.assigned
     }
 
@@ -373,8 +375,8 @@ impl HostState {
         }
     }
 
-    /// Whether other hosts assume that the component has stopped without waiting for this host's report. They do so
-    /// once its lease has expired, or if its watchdog would reset it.
+    /// Whether other hosts assume that the component has stopped, without waiting for this host's report. This is the
+    /// case once this host's lease has expired, or if its watchdog would reset it.
     pub fn is_stop_assumed(&self, group: &GroupName, reason: ComponentStopReason, now_ms: u64) -> bool {
         let may_serve = reason != ComponentStopReason::Standby || self.possibly_running.contains(group);
         self.assigned.lease(group).is_some_and(|lease| may_serve && !self.is_awaited(group, lease, reason, now_ms))
@@ -401,8 +403,8 @@ impl HostState {
             epoch: assignment.epoch,
             index: assignment.index,
             lease_left: self.leases.remaining(&assignment.group, now_ms),
-            // `quiet` tells the leader that this host has stopped serving. A primary without a valid lease never
-            // reports it, even if everything is stopped, because a renewal in flight could let it serve again.
+            // `quiet` tells the leader that this host has stopped serving. A primary with an expired lease never sets
+            // it, even if everything is stopped, because a lease renewal in flight could let it serve again.
             quiet: !assignment.part.may_serve() && self.all_stopped(assignment),
             unable: self.fencing_blocker(assignment),
             starts_at_boot: self.starts_at_boot(&assignment.group),
@@ -413,8 +415,8 @@ impl HostState {
         self.assigned.list.iter().map(of).collect()
     }
 
-    /// Returns the lease reports without the values that change merely with time. The agent sends a heartbeat whenever
-    /// the result changes.
+    /// Returns the lease reports with the remaining lease time reduced to "held" or "not held". The agent sends a
+    /// heartbeat whenever this result changes.
     pub fn stable_lease_reports(&self, now_ms: u64) -> Vec<LeaseReport> {
         let mut lease_reports = self.lease_reports(now_ms);
         lease_reports
@@ -466,7 +468,8 @@ impl HostState {
         Some(RequiredComponentStop { reason, epoch: assignment.epoch, index: assignment.index, within })
     }
 
-    /// The exclusive components that this agent fences on its own. Applies only to groups with a lease.
+    /// Returns the primary-only components that this agent must stop on its own when its lease expires. Empty for a
+    /// group without a lease.
     fn self_fenced_components(
         &self,
         assignment: &RoleAssignment,
@@ -478,7 +481,8 @@ impl HostState {
         })
     }
 
-    /// Why the agent would be unable to fence this group's exclusive components.
+    /// Returns why the agent would be unable to fence (stop) this group's primary-only components, if there is a known
+    /// reason.
     fn fencing_blocker(&self, assignment: &RoleAssignment) -> Option<String> {
         let reason = |(component, record): (&ComponentName, &ComponentHealthRecord)| match &record.stop_preflight {
             Some(Err(reason)) => Some(format!("{component}: {reason}")),

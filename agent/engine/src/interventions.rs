@@ -1,5 +1,5 @@
-//! Interventions: actions that the agent took without an order. Each is numbered and stays in the journal until the
-//! coordinators have recorded it.
+//! Records interventions: actions that the agent took on its own, without a task order from a coordinator. Each is
+//! numbered and stays in the journal until the coordinators have recorded it.
 
 use baton_model::{
     assignment::{AgentIntervention, DESCRIPTION_BYTES_MAX, INTERVENTIONS_MAX},
@@ -7,7 +7,7 @@ use baton_model::{
     time::Moment,
 };
 
-use crate::ledger::{JournalChange, JournalLedger};
+use crate::ledger::{JournalChange, JournalContents};
 
 /// Maximum number of stored interventions, which are actions that the agent took on its own. It keeps a host that is
 /// cut off from the coordinators from filling its disk. The oldest successful intervention is dropped first.
@@ -21,12 +21,12 @@ pub struct NewAgentIntervention {
     pub at: Moment,
     pub description: String,
     pub failed: bool,
-    /// Whether this completes the component's pending intervention.
+    /// Whether this record finishes an intervention on the same component that was journaled as started.
     pub completes_pending: bool,
 }
 
-/// Records an intervention. If the journal is full, an older one is dropped.
-pub fn record(ledger: &JournalLedger, new_intervention: NewAgentIntervention) -> Vec<JournalChange> {
+/// Records an action that the agent took on its own. If the journal is full, an older record is dropped.
+pub fn record(ledger: &JournalContents, new_intervention: NewAgentIntervention) -> Vec<JournalChange> {
     let NewAgentIntervention { group, component, at, description: mut what, failed, completes_pending: ends } =
         new_intervention;
     if what.len() > DESCRIPTION_BYTES_MAX {
@@ -56,7 +56,7 @@ pub fn record(ledger: &JournalLedger, new_intervention: NewAgentIntervention) ->
 }
 
 /// Drops all interventions up to this number once the coordinators have recorded them. Accepted only from the leader.
-pub fn acknowledge(ledger: &JournalLedger, from: &str, number: u64) -> Vec<JournalChange> {
+pub fn acknowledge(ledger: &JournalContents, from: &str, number: u64) -> Vec<JournalChange> {
     if from != ledger.leader.coordinator {
         return Vec::new();
     }
@@ -65,10 +65,10 @@ pub fn acknowledge(ledger: &JournalLedger, from: &str, number: u64) -> Vec<Journ
 
 /// Returns records for the interventions that an earlier agent process started but did not finish. Their outcome is
 /// unknown.
-pub fn interrupted(ledger: &JournalLedger, now: Moment) -> Vec<NewAgentIntervention> {
+pub fn interrupted(ledger: &JournalContents, now: Moment) -> Vec<NewAgentIntervention> {
     let of = |((group, component), pending_intervention): (
         &(GroupName, ComponentName),
-        &crate::ledger::PendingIntervention,
+        &crate::ledger::PendingComponentStop,
     )| NewAgentIntervention {
         group: group.clone(),
         component: component.clone(),
@@ -80,8 +80,8 @@ pub fn interrupted(ledger: &JournalLedger, now: Moment) -> Vec<NewAgentIntervent
     ledger.pending_interventions.iter().map(of).collect()
 }
 
-/// The oldest interventions, as many as fit into one message.
-pub fn next_batch(ledger: &JournalLedger) -> Vec<AgentIntervention> {
+/// Returns the oldest unacknowledged agent interventions, as many as fit into one message to the coordinator.
+pub fn next_batch(ledger: &JournalContents) -> Vec<AgentIntervention> {
     ledger.interventions.values().take(INTERVENTIONS_MAX).cloned().collect()
 }
 
@@ -100,28 +100,28 @@ mod tests {
         }
     }
 
-    fn store(ledger: &mut JournalLedger, new_intervention: NewAgentIntervention) -> u64 {
+    fn store(ledger: &mut JournalContents, new_intervention: NewAgentIntervention) -> u64 {
         record(ledger, new_intervention).into_iter().for_each(|change| ledger.apply(change));
         ledger.intervention_last
     }
 
     #[test]
     fn agent_intervention_numbers_are_never_reused() {
-        let mut ledger = JournalLedger::default();
+        let mut ledger = JournalContents::default();
         let first = store(&mut ledger, new_intervention(500, false));
-        // The wall clock went back.
+        // Simulate the wall clock going backwards.
         let second = store(&mut ledger, new_intervention(100, false));
         assert!(second > first);
         acknowledge(&ledger, "", second).into_iter().for_each(|change| ledger.apply(change));
         assert!(ledger.interventions.is_empty());
         assert!(store(&mut ledger, new_intervention(100, true)) > second);
         // Simulate a lost journal.
-        assert!(store(&mut JournalLedger::default(), new_intervention(900, false)) > first);
+        assert!(store(&mut JournalContents::default(), new_intervention(900, false)) > first);
     }
 
     #[test]
     fn only_leader_can_acknowledge_agent_interventions() {
-        let mut ledger = JournalLedger::default();
+        let mut ledger = JournalContents::default();
         ledger.leader.coordinator = "c1".into();
         let first = store(&mut ledger, new_intervention(1, false));
         store(&mut ledger, new_intervention(2, true));
@@ -131,7 +131,7 @@ mod tests {
 
     #[test]
     fn full_journal_evicts_successful_interventions_first() {
-        let mut ledger = JournalLedger::default();
+        let mut ledger = JournalContents::default();
         let failed = store(&mut ledger, new_intervention(1, true));
         for _ in 0..STORED_INTERVENTIONS_MAX + 5 {
             store(&mut ledger, new_intervention(2, false));

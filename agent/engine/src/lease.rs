@@ -12,25 +12,26 @@ use baton_model::{
     time::TimeSpan,
 };
 
-use crate::ledger::FirstRenewalWait;
+use crate::ledger::FirstLeaseRenewalWait;
 
 /// Returns when the agent began waiting for its first lease renewal. `known` is the wait recorded by an earlier agent
 /// process, which continues unless the machine has rebooted since.
 pub fn first_renewal_wait(
-    known: Option<&FirstRenewalWait>,
+    known: Option<&FirstLeaseRenewalWait>,
     machine: &str,
     rebooted: bool,
     now_ms: u64,
-) -> FirstRenewalWait {
-    // Services that started at boot were not authorized, so they are stopped without a grace period.
+) -> FirstLeaseRenewalWait {
+    // After a reboot, skip the grace period. Services that started at boot were never authorized by a lease, so they
+    // must be stopped at once.
     if rebooted {
-        return FirstRenewalWait {
+        return FirstLeaseRenewalWait {
             machine: machine.to_owned(),
             since_ms: now_ms.saturating_sub(FIRST_MESSAGE_TIMEOUT.0),
         };
     }
     let known = known.filter(|known| known.machine == machine && known.since_ms <= now_ms);
-    known.cloned().unwrap_or_else(|| FirstRenewalWait { machine: machine.to_owned(), since_ms: now_ms })
+    known.cloned().unwrap_or_else(|| FirstLeaseRenewalWait { machine: machine.to_owned(), since_ms: now_ms })
 }
 
 /// The leases of all groups. Held in memory only, so a newly started agent has none.
@@ -101,8 +102,8 @@ impl LeaseTable {
         TimeSpan(held.map_or(0, |term| term.until_ms.saturating_sub(now_ms)))
     }
 
-    /// Whether exclusive components may run: the lease is valid, or the grace period for the first renewal has not
-    /// expired.
+    /// Whether the group's primary-only components may run. They may while the lease is valid, or during the grace
+    /// period before the first renewal.
     pub fn allows_serving(&self, group: &GroupName, now_ms: u64) -> bool {
         self.terms.get(group).is_some_and(|term| now_ms < term.until_ms)
     }

@@ -1,6 +1,7 @@
-//! In-memory view of the agent's journal: this host's tasks, and the low-water marks used to reject stale task orders.
+//! In-memory view of the agent's journal: this host's tasks, and the log indexes and run numbers used to reject stale
+//! task orders.
 //!
-//! A change is written to disk before it is passed to [`JournalLedger::apply`], unless it is safe to lose in a crash.
+//! A change is written to disk before it is passed to [`JournalContents::apply`], unless it is safe to lose in a crash.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -16,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 /// The full contents of the agent's journal, in memory.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct JournalLedger {
+pub struct JournalContents {
     pub leader: AcceptedLeader,
     /// The cluster that this host belongs to, if a leader has announced its id.
     pub cluster: Option<ClusterIdentity>,
@@ -25,30 +26,31 @@ pub struct JournalLedger {
     pub marks: BTreeMap<RunId, u64>,
     /// For each run, the Raft log index below which no task may start.
     ///
-    /// Only a leader announcement or a fence advance raises this index. A later task order does not raise it, so it
-    /// cannot cancel a queued task of the same run.
+    /// Only a leader announcement or an explicit request to raise the fencing token increases this index. An ordinary
+    /// task order does not, so it cannot cancel a queued task of the same run.
     pub raised: BTreeMap<RunId, u64>,
-    /// Per group, the low-water mark of run numbers: all lower-numbered runs have finished.
+    /// For each group, the lowest run number that is still accepted. All runs with a lower number have finished.
     pub floors: BTreeMap<GroupName, u64>,
     pub tasks: BTreeMap<TaskId, JournaledTaskState>,
     /// This host's role assignments. They are in an `Arc` because the ledger is cloned for each journal commit.
-    pub assigned: Arc<StoredAssignments>,
+    pub assigned: Arc<StoredRoleAssignments>,
     /// Interventions in progress, by component. An intervention is a stop that the agent performs on its own
     /// initiative.
-    pub pending_interventions: BTreeMap<(GroupName, ComponentName), PendingIntervention>,
+    pub pending_interventions: BTreeMap<(GroupName, ComponentName), PendingComponentStop>,
     /// Interventions (component stops initiated by the agent) that the coordinators have not yet recorded.
     pub interventions: BTreeMap<u64, AgentIntervention>,
     /// The highest sequence number given to an intervention (a component stop initiated by the agent). Numbers are
     /// never reused.
     pub intervention_last: u64,
     /// When the wait for the first lease renewal began. A restarted agent continues the same wait.
-    pub waiting: Option<FirstRenewalWait>,
+    pub waiting: Option<FirstLeaseRenewalWait>,
 }
 
-/// When this host, as primary of a leased group, began waiting for its first renewal. Persisted so that a crash-looping
-/// agent cannot restart the wait each time and leave its services running without a lease.
+/// Records when this host, as primary of a group with a lease, began waiting for its first lease renewal. It is
+/// persisted so that a crash-looping agent cannot restart the wait each time and leave its services running without a
+/// lease.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FirstRenewalWait {
+pub struct FirstLeaseRenewalWait {
     /// The kernel's boot id. `since_ms` uses a clock that resets at each boot.
     pub machine: String,
     pub since_ms: u64,
@@ -56,7 +58,7 @@ pub struct FirstRenewalWait {
 
 /// The latest role assignments that a coordinator sent for this host's groups.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
-pub struct StoredAssignments {
+pub struct StoredRoleAssignments {
     /// The cluster generation that `index` belongs to. Disaster recovery starts a new generation with a different Raft
     /// log.
     pub generation: u64,
@@ -67,7 +69,7 @@ pub struct StoredAssignments {
 
 /// A component stop that the agent has initiated itself and not yet finished. It is journaled before the stop begins.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PendingIntervention {
+pub struct PendingComponentStop {
     pub at: Moment,
     pub what: String,
 }
@@ -77,7 +79,7 @@ pub struct PendingIntervention {
 pub struct AcceptedLeader {
     #[serde(rename = "reign")]
     pub term: LeaderTerm,
-    /// The coordinator that announced the term. If two claim the same term, only one is accepted.
+    /// The coordinator that announced the term. If two coordinators announce the same term, only the first is accepted.
     pub coordinator: String,
 }
 
@@ -100,8 +102,8 @@ pub enum JournaledTaskState {
     Started { order: TaskOrder, received: Moment, started: Moment },
     /// The task has finished. The coordinator may not know yet.
     Finished { order: TaskOrder, report: TaskReport },
-    /// The coordinators have committed the task's outcome. This entry remains to reject late duplicates of the task
-    /// order, until the group's low-water mark passes the run.
+    /// The coordinators have committed the task's outcome. This entry is kept to reject late duplicates of the task
+    /// order, until the whole run is known to have finished.
     Forgotten { fence: FencingToken },
 }
 
@@ -130,22 +132,21 @@ pub enum JournalChange {
     Raised(RunId, u64),
     Floor(GroupName, u64),
     Task(TaskId, JournaledTaskState),
-    /// Removes a run's high-water mark, or an acknowledged task, once the run is below the group's low-water mark and
-    /// has therefore finished.
+    /// Removes the Raft log indexes stored for a run, once the run is known to have finished.
     DropMark(RunId),
     DropTask(TaskId),
-    Assignments(Arc<StoredAssignments>),
-    PendingIntervention(GroupName, ComponentName, PendingIntervention),
+    Assignments(Arc<StoredRoleAssignments>),
+    PendingIntervention(GroupName, ComponentName, PendingComponentStop),
     /// The agent has finished stopping this component. A separate [`JournalChange::Intervention`] records the result.
     InterventionFinished(GroupName, ComponentName),
     Intervention(AgentIntervention),
     /// Removes the record of an agent-initiated stop, because the coordinators have stored it or the journal has no
     /// room for it.
     DropIntervention(u64),
-    Waiting(Option<FirstRenewalWait>),
+    Waiting(Option<FirstLeaseRenewalWait>),
 }
 
-impl JournalLedger {
+impl JournalContents {
     pub fn apply(&mut self, change: JournalChange) {
         match change {
             JournalChange::Leader(leader) => {
@@ -179,7 +180,7 @@ impl JournalLedger {
                 self.tasks.remove(&task);
             }
             JournalChange::Assignments(assigned) => {
-                let position = |of: &StoredAssignments| (of.generation, of.index);
+                let position = |of: &StoredRoleAssignments| (of.generation, of.index);
                 assert!(position(&assigned) >= position(&self.assigned), "the assignment index must not decrease");
                 self.assigned = assigned;
             }
@@ -218,11 +219,10 @@ impl JournalLedger {
     pub fn unacknowledged(&self) -> impl Iterator<Item = (&TaskId, &JournaledTaskState)> {
         self.tasks.iter().filter(|(_, entry)| !matches!(entry, JournaledTaskState::Forgotten { .. }))
     }
-    /// Returns deletions for the entries of runs below the group's low-water mark, whose task orders are rejected
-    /// anyway.
+    /// Returns deletions for the journal entries of finished runs, whose task orders are rejected by run number anyway.
     ///
-    /// A run's high-water mark does not make an entry safe to delete, because the same task could be sent again with a
-    /// higher Raft log index.
+    /// Entries of a run in progress must be kept, because the same task could be sent again with a higher Raft log
+    /// index.
     pub fn prunable_entries(&self) -> Vec<JournalChange> {
         let is_finished = |run: &RunId| run.number < self.low_water_mark(&run.group);
         let tasks = self

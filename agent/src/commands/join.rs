@@ -95,11 +95,10 @@ mod tests {
         let config = Path::new("/etc/baton/agent.toml");
         let coordinators = ["c1.example.org:7400", "[::1]:7400"];
         let coordinators = coordinators.map(|address| address.parse::<HostPort>().expect("an address"));
-        let paths =
-            AgentFilePaths::next_to_config(config, Path::new("/etc/baton/identity")).expect("they are absolute");
+        let paths = AgentFilePaths::next_to_config(config, Path::new("/etc/baton/identity")).expect("absolute paths");
         let text = paths.configuration(&coordinators);
-        let read: AgentConfig = baton_platform::config::parse(&text, config).expect("it is read");
-        read.check().expect("it is good");
+        let read: AgentConfig = baton_platform::config::parse(&text, config).expect("the configuration parses");
+        read.check().expect("the configuration is valid");
         assert_eq!(read.coordinators, coordinators);
         assert_eq!((read.identity, read.policy), ("/etc/baton/identity".into(), "/etc/baton/policy.toml".into()));
         assert_eq!(read.secrets.directory, Some("/etc/baton/secrets".into()));
@@ -109,9 +108,9 @@ mod tests {
 
     #[test]
     fn join_command_makes_relative_paths_absolute() {
-        let paths =
-            AgentFilePaths::next_to_config(Path::new("agent.toml"), Path::new("identity")).expect("there is a folder");
+        let paths = AgentFilePaths::next_to_config(Path::new("agent.toml"), Path::new("identity"))
+            .expect("a current directory");
         let AgentFilePaths { identity, policy, secrets } = paths;
-        assert!([identity, policy, secrets].iter().all(|place| place.is_absolute()));
+        assert!([identity, policy, secrets].iter().all(|path| path.is_absolute()));
     }
 }

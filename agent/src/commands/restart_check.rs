@@ -1,9 +1,11 @@
-//! Maintains the status file for `baton-agent --may-restart`: the groups for which this host is a leased primary, and
-//! whether a task is running.
+//! Maintains the status file for `baton-agent --may-restart`. The file lists the groups for which this host is a
+//! primary with a lease, and whether a task is running.
 //!
-//! On shutdown the agent stops the services of such groups, and any commands it started for a run. Package managers
-//! restart agents unprompted, so they check this first, from another process that cannot read the open journal. If an
-//! agent is running but the file is missing or stale, the answer is no.
+//! Restarting the agent stops the services of those groups, and any commands started for a run. Package managers
+//! restart the agent automatically, so they run this check first. The check runs in a separate process, which cannot
+//! read the open journal.
+//!
+//! If an agent is running but the file is missing or stale, a restart is considered unsafe.
 
 use std::{
     fs,
@@ -124,7 +126,7 @@ mod tests {
 
     #[test]
     fn restart_is_allowed_only_when_running_agent_reports_idle() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let state = directory.path();
         let code = || may_restart(state).err().map(|fault| fault.code);
         assert_eq!(code(), None, "no agent has ever run");
@@ -134,7 +136,7 @@ mod tests {
         idle.write(state).expect("written");
         assert_eq!(code(), None);
         RestartSafetyStatus { works: true, ..idle.clone() }.write(state).expect("written");
-        assert_eq!(code().as_deref(), Some("BTN-0485"), "a copy that takes hours would be cut off");
+        assert_eq!(code().as_deref(), Some("BTN-0485"), "a restart would interrupt the running task");
         let earlier = RestartSafetyStatus { started_ticks: idle.started_ticks + 1, ..idle.clone() };
         earlier.write(state).expect("written");
         assert_eq!(code().as_deref(), Some("BTN-0486"), "the pid was reused");

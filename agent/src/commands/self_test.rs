@@ -59,7 +59,8 @@ pub struct SelfTestOutcome {
     pub redactors: Vec<Arc<SecretRedactor>>,
 }
 
-/// Runs all checks. Fails only if they cannot be run at all.
+/// Runs all self-test checks. A failed check is recorded in the report; an error is returned only if the checks cannot
+/// be run at all.
 pub async fn perform(options: &SelfTestOptions) -> anyhow::Result<SelfTestOutcome> {
     let Some(checklist) = SelfTestChecklist::for_product(&options.product) else {
         let known: Vec<&str> = checklist::products().collect();
@@ -88,7 +89,8 @@ pub async fn perform(options: &SelfTestOptions) -> anyhow::Result<SelfTestOutcom
 
 fn read_group(path: &Path, product: &str) -> anyhow::Result<Group> {
     let remedy = "Copy the product's group file, edit it for your site, and pass it with --group";
-    let bytes = std::fs::read(path).with_context(|| format!("BTN-0482 cannot read {}. {remedy}", path.display()))?;
+    let bytes =
+        std::fs::read(path).with_context(|| format!("BTN-0482 cannot read group file {}. {remedy}", path.display()))?;
     let text = baton_encoding::decode(bytes).map_err(|foreign| {
         anyhow::anyhow!(
             "BTN-0482 cannot decode group file {}: {}; {}",
@@ -123,7 +125,7 @@ fn local_host_name(group: &Group, named: Option<&str>) -> anyhow::Result<HostNam
     })
 }
 
-/// Matches the full or the short host name. Windows reports only the short name.
+/// Finds the group's host that matches this machine's full or short host name. Windows reports only the short name.
 fn find_host_by_machine_name<'a>(group: &'a Group, machine: &str) -> Option<&'a HostName> {
     let short = machine.split('.').next();
     let named = group.all_hosts().find(|host| host.as_str() == machine || Some(host.as_str()) == short);

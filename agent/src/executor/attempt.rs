@@ -35,8 +35,8 @@ use crate::{
 
 /// Timeout for checking the host's state after an action. It applies even past the task's deadline.
 ///
-/// Checks that run commands or query servers are made only before the deadline. Otherwise an effect that is merely late
-/// would count as a failure.
+/// A check that runs a command or queries a server is made only before the task's deadline. Otherwise a slow action
+/// would be reported as failed.
 const OBSERVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for a successful action's effect to become visible; a service that has just started can be busy.
 /// After this timeout, the agent assumes that something else is reverting the effect.
@@ -46,8 +46,8 @@ const MAX_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A request from a task attempt to the executor.
 pub(super) enum TaskAttemptRequest {
-    /// The action is about to start. The executor replies once the start is journaled, or refuses if the fence has
-    /// advanced.
+    /// Asks for permission to start the action. The executor replies once it has written the start to the journal. It
+    /// refuses if it has seen a newer fencing token in the meantime.
     Begin {
         task: TaskId,
         reply: oneshot::Sender<Result<(), Fault>>,
@@ -63,8 +63,7 @@ pub(super) struct TaskAttempt {
     pub received: Moment,
     /// An earlier agent process had already started this task.
     pub interrupted: bool,
-    /// Whether a newer fence has superseded this task. If so, the attempt only checks the host's state and changes
-    /// nothing.
+    /// Whether the task's fencing token is stale. If so, the attempt only checks the host's state and changes nothing.
     pub superseded: bool,
     pub cancel: CancellationToken,
     pub options: ExecutorOptions,
@@ -128,7 +127,7 @@ impl TaskAttempt {
         {
             let fault = Fault::new(
                 "BTN-0492",
-                format!("processes started by {task} are still running: {error}"),
+                format!("processes started by task {task} before the agent restarted are still running: {error}"),
                 "Kill them manually.",
             );
             return build_report(TaskAttemptResult::failure(TaskOutcome::Unknown, fault), None, started, self.now());
@@ -157,29 +156,35 @@ impl TaskAttempt {
                 return self.cannot_perform(fault);
             }
         };
-        let perform = match self.options.runner.prepare(&action, context.lookup_timeout()).await {
-            Ok(perform) => perform,
+        let host_action = match self.options.runner.prepare(&action, context.lookup_timeout()).await {
+            Ok(host_action) => host_action,
             Err(fault) => return self.cannot_perform(fault),
         };
-        if perform.is_read_only() {
-            return self.run_check(perform.as_ref(), context).await;
+        if host_action.is_read_only() {
+            return self.run_check(host_action.as_ref(), context).await;
         }
-        let result = self.apply_change(perform.as_ref(), context).await;
+        let result = self.apply_change(host_action.as_ref(), context).await;
         if self.interrupted { result.adjust_for_interruption() } else { result }
     }
 
     /// Performs a mutating action, unless the host is already in the desired state.
-    async fn apply_change(&self, perform: &dyn HostAction, context: &ActionContext) -> TaskAttemptResult {
-        let observed = observation_or_timeout(self.observe_timeout(context), perform.observe(context)).await;
+    async fn apply_change(&self, host_action: &dyn HostAction, context: &ActionContext) -> TaskAttemptResult {
+        let observed = observation_or_timeout(self.observe_timeout(context), host_action.observe(context)).await;
         let observation = match observed {
             Ok(observation) => observation,
-            // An earlier agent process may have acted; this error does not show whether it did.
+            // The agent restarted during this task and cannot check the host now, so it is unknown whether the action
+            // ran.
             Err(fault) if self.interrupted => return TaskAttemptResult::failure(TaskOutcome::Unknown, fault),
             Err(fault) => return TaskAttemptResult::failure(refused_or_failed(&fault), fault),
         };
-        let (repeatable, blind) = (perform.repeatable(), perform.repeatable_without_check());
+        let (repeatable, repeatable_without_check) = (host_action.repeatable(), host_action.repeatable_without_check());
         if self.interrupted {
-            match decide::recover(&observation, repeatable, blind, !self.superseded && !context.is_cancelled()) {
+            match decide::recover(
+                &observation,
+                repeatable,
+                repeatable_without_check,
+                !self.superseded && !context.is_cancelled(),
+            ) {
                 CrashRecoveryDecision::Act => {
                     context.output().line("The agent restarted during this task. Running the task again.")
                 }
@@ -187,7 +192,7 @@ impl TaskAttempt {
                     let note = observation_text(&observation);
                     let text = format!("interrupted by an agent restart; already in the desired state: {note}");
                     let result = TaskAttemptResult::success(TaskOutcome::Changed, text);
-                    return with_result_data(perform, context, result).await;
+                    return with_result_data(host_action, context, result).await;
                 }
                 CrashRecoveryDecision::NotDone => {
                     return TaskAttemptResult::failure(TaskOutcome::Failed, self.interrupted_fault(&observation));
@@ -197,18 +202,18 @@ impl TaskAttempt {
                 }
             }
         } else {
-            match decide::begin(&observation, repeatable, blind, self.cancel.is_cancelled()) {
+            match decide::begin(&observation, repeatable, repeatable_without_check, self.cancel.is_cancelled()) {
                 TaskStartDecision::Act => {}
                 TaskStartDecision::InPlace => {
                     let result = TaskAttemptResult::success(TaskOutcome::Unchanged, observation_text(&observation));
-                    return with_result_data(perform, context, result).await;
+                    return with_result_data(host_action, context, result).await;
                 }
                 TaskStartDecision::Fenced => {
                     return TaskAttemptResult::failure(TaskOutcome::Refused, self.stopped_fault(context));
                 }
                 TaskStartDecision::ObservationFailed => {
                     let (task, reason) = (&self.order.task, observation_text(&observation));
-                    let message = format!("cannot determine whether {task} was already done: {reason}");
+                    let message = format!("cannot determine whether task {task} was already done: {reason}");
                     let remedy = "Nothing was changed. Find out why the state cannot be checked, then retry the step.";
                     return TaskAttemptResult::failure(TaskOutcome::Failed, Fault::new("BTN-0466", message, remedy));
                 }
@@ -217,7 +222,7 @@ impl TaskAttempt {
         // The outcome is unknown if an earlier agent process started the task and its effect cannot be checked.
         let prior_outcome_unknown = self.interrupted && matches!(observation, DryRunObservation::CannotTell { .. });
         match self.begin(context).await {
-            Ok(()) => self.act(perform, context, prior_outcome_unknown).await,
+            Ok(()) => self.act(host_action, context, prior_outcome_unknown).await,
             Err(fault) if prior_outcome_unknown => {
                 TaskAttemptResult::failure(TaskOutcome::Unknown, self.unknown_prior_outcome_fault(fault))
             }
@@ -232,14 +237,14 @@ impl TaskAttempt {
         TaskAttemptResult::failure(outcome, fault)
     }
 
-    async fn run_check(&self, perform: &dyn HostAction, context: &ActionContext) -> TaskAttemptResult {
+    async fn run_check(&self, host_action: &dyn HostAction, context: &ActionContext) -> TaskAttemptResult {
         tracing::info!(task = %self.order.task, "task started");
-        match run_until_abandoned(context, perform.act(context)).await {
+        match run_until_abandoned(context, host_action.act(context)).await {
             Some(Ok(effect)) => TaskAttemptResult {
                 data: effect.data,
                 ..TaskAttemptResult::success(TaskOutcome::Unchanged, effect.summary)
             },
-            // An interrupted check proves nothing, so its condition counts as not met.
+            // A read-only check has no side effects, so an unknown outcome is reported as a failed check.
             Some(Err(ActionFailure::Failed(fault) | ActionFailure::UnknownOutcome(fault))) => {
                 TaskAttemptResult::failure(refused_or_failed(&fault), fault)
             }
@@ -251,11 +256,11 @@ impl TaskAttempt {
     /// the task's outcome unknown.
     async fn act(
         &self,
-        perform: &dyn HostAction,
+        host_action: &dyn HostAction,
         context: &ActionContext,
         prior_outcome_unknown: bool,
     ) -> TaskAttemptResult {
-        let action_result = run_until_abandoned(context, perform.act(context)).await;
+        let action_result = run_until_abandoned(context, host_action.act(context)).await;
         self.options.crash.at(Failpoint::Acted);
         // Read the cancellation flag before checking the host, because that check may run past the task's deadline.
         let stopped = context.is_cancelled();
@@ -273,13 +278,17 @@ impl TaskAttempt {
             ));
         }
         let fault = match action_result {
-            Some(Ok(effect)) => return self.verify_effect(perform, context, effect).await,
+            Some(Ok(effect)) => return self.verify_effect(host_action, context, effect).await,
             Some(Err(ActionFailure::Failed(fault))) if !stopped && !prior_outcome_unknown => {
                 return TaskAttemptResult::failure(refused_or_failed(&fault), fault);
             }
             Some(Err(ActionFailure::Failed(fault) | ActionFailure::UnknownOutcome(fault))) if !stopped => fault,
             Some(Err(ActionFailure::Failed(fault) | ActionFailure::UnknownOutcome(fault))) => {
-                cancelled::cancellation_fault(self.stopped_fault(context), &fault, perform.repeatable_without_check())
+                cancelled::cancellation_fault(
+                    self.stopped_fault(context),
+                    &fault,
+                    host_action.repeatable_without_check(),
+                )
             }
             None => match leftover_fault {
                 Some(leftover_fault) => {
@@ -290,7 +299,7 @@ impl TaskAttempt {
         };
         // If the command could not be killed, it may still take effect after the host has been checked.
         let still_runs = fault.code == KILL_INCOMPLETE;
-        match observe_with_timeout(context, perform.observe(context)).await {
+        match observe_with_timeout(context, host_action.observe(context)).await {
             Some(Ok(DryRunObservation::InPlace { note })) => TaskAttemptResult::success(
                 TaskOutcome::Changed,
                 format!("desired state reached ({note}) despite an error: {}", fault.message),
@@ -312,12 +321,12 @@ impl TaskAttempt {
     /// Observes the host after the action. The action succeeded if its effect is visible, or cannot be observed at all.
     async fn verify_effect(
         &self,
-        perform: &dyn HostAction,
+        host_action: &dyn HostAction,
         context: &ActionContext,
         effect: ActionEffect,
     ) -> TaskAttemptResult {
         let outcome = if effect.changed == Some(false) { TaskOutcome::Unchanged } else { TaskOutcome::Changed };
-        match wait_for_effect(perform, context).await {
+        match wait_for_effect(host_action, context).await {
             Some(Ok(DryRunObservation::InPlace { .. } | DryRunObservation::CannotTell { .. })) => {
                 TaskAttemptResult { data: effect.data, ..TaskAttemptResult::success(outcome, effect.summary) }
             }
@@ -350,15 +359,16 @@ impl TaskAttempt {
         }
         self.options.host_state.may_take_over(Some(&self.order.task.run.group))?;
         let (reply_tx, reply) = oneshot::channel();
-        let gone = || Fault::new("BTN-0493", "the agent is shutting down", "");
+        let shutting_down_fault = || Fault::new("BTN-0493", "the agent is shutting down", "");
         self.requests
             .send(TaskAttemptRequest::Begin { task: self.order.task.clone(), reply: reply_tx })
             .await
-            .map_err(|_| gone())?;
+            .map_err(|_| shutting_down_fault())?;
         tokio::select! {
             biased;
-            reply = reply => reply.map_err(|_| gone())??,
-            // The task may have timed out waiting for a confirmed leader.
+            reply = reply => reply.map_err(|_| shutting_down_fault())??,
+            // The task may have timed out because no coordinator leader was confirmed. If so, report that error instead
+            // of a plain timeout.
             () = context.cancelled() => {
                 self.options.host_state.may_begin(&self.order.task.run.group, Some(u64::MAX))?;
                 return Err(self.stopped_fault(context));
@@ -369,14 +379,14 @@ impl TaskAttempt {
     }
 
     fn context(&self, directory: PathBuf, progress: mpsc::Sender<ProgressNote>) -> std::io::Result<ActionContext> {
-        let performer = &self.options.runner;
+        let runner = &self.options.runner;
         ActionContext::new(ActionContextOptions {
             task: Some(self.order.task.clone()),
             directory: Some(directory),
             run_directory: Some(self.directories.run_directory(&self.order.task.run)),
-            policy: performer.policy.load_full(),
-            secrets: performer.secrets.clone(),
-            host: performer.host.clone(),
+            policy: runner.policy.load_full(),
+            secrets: runner.secrets.clone(),
+            host: runner.host.clone(),
             timeout: self.time_left(),
             cancel: self.cancel.clone(),
             progress: Some(progress),
@@ -401,12 +411,12 @@ impl TaskAttempt {
     fn stopped_fault(&self, context: &ActionContext) -> Fault {
         let task = &self.order.task;
         if context.is_overdue() && !self.cancel.is_cancelled() {
-            let message = format!("{task} timed out after {}", self.order.timeout);
+            let message = format!("task {task} timed out after {}", self.order.timeout);
             Fault::new("BTN-0461", message, "Find out what blocked it, and increase the step's timeout if necessary.")
         } else {
             Fault::new(
                 "BTN-0462",
-                format!("{task} was cancelled by a retry, skip, abort or change of leader"),
+                format!("task {task} was cancelled by a retry, skip, abort or change of leader"),
                 "If its outcome is unknown, check the host.",
             )
         }
@@ -443,11 +453,11 @@ impl TaskAttempt {
 
 /// Attaches the action's result data. Later steps may need it even if nothing changed.
 async fn with_result_data(
-    perform: &dyn HostAction,
+    host_action: &dyn HostAction,
     context: &ActionContext,
     result: TaskAttemptResult,
 ) -> TaskAttemptResult {
-    match tokio::time::timeout(OBSERVE_TIMEOUT.max(context.time_left()), perform.unchanged_data(context)).await {
+    match tokio::time::timeout(OBSERVE_TIMEOUT.max(context.time_left()), host_action.unchanged_data(context)).await {
         Ok(Ok(data)) => TaskAttemptResult { data, ..result },
         Ok(Err(fault)) => TaskAttemptResult::failure(refused_or_failed(&fault), fault),
         Err(_) => {
@@ -490,17 +500,17 @@ async fn observe_with_timeout<T>(context: &ActionContext, observing: impl Future
 /// Polls until the effect is visible or `SETTLE_TIMEOUT` has elapsed. An inconclusive observation does not stop the
 /// polling.
 async fn wait_for_effect(
-    perform: &dyn HostAction,
+    host_action: &dyn HostAction,
     context: &ActionContext,
 ) -> Option<Result<DryRunObservation, Fault>> {
     let deadline = Instant::now() + SETTLE_TIMEOUT;
-    let mut observed = observe_with_timeout(context, perform.observe(context)).await;
+    let mut observed = observe_with_timeout(context, host_action.observe(context)).await;
     let mut pauses = PollBackoff::up_to(MAX_POLL_INTERVAL);
     while matches!(observed, Some(Ok(DryRunObservation::Differs { .. })))
         && Instant::now() < deadline
         && pauses.pause(context).await
     {
-        let again = observe_with_timeout(context, perform.observe(context)).await;
+        let again = observe_with_timeout(context, host_action.observe(context)).await;
         if matches!(again, Some(Ok(DryRunObservation::InPlace { .. } | DryRunObservation::Differs { .. }))) {
             observed = again;
         }

@@ -12,13 +12,14 @@ use crate::host::program::{ALL_KILLED, KILL_INCOMPLETE};
 pub(super) fn cancellation_fault(mut stop: Fault, action_fault: &Fault, idempotent: bool) -> Fault {
     let still_runs = action_fault.code == KILL_INCOMPLETE;
     stop.message = format!("{}: {}", stop.message, action_fault.message);
-    // Put the action's remedy before the timeout advice. If an operator cancelled the task, add a remedy only when
-    // processes are still running.
+    // Put the action's remedy before the advice about timeouts. A task that an operator cancelled needs a remedy only
+    // if its processes are still running.
     if still_runs || !stop.remedy.is_empty() {
         stop.remedy = format!("{} {}", action_fault.remedy, stop.remedy).trim().to_owned();
     }
-    // Keep the action's error code, because the coordinator skips a step that is allowed to fail only after
-    // `ALL_KILLED`. The timeout code is not enough: older agents reported it even with processes still running.
+    // Report the action's error code instead of the timeout code. The coordinator skips a step that is allowed to fail
+    // only if the code is `ALL_KILLED`, which proves that no process is left. Older agents reported the timeout code
+    // even with processes still running.
     if still_runs || (idempotent && action_fault.code == ALL_KILLED) {
         stop.code.clone_from(&action_fault.code);
     }
@@ -31,20 +32,21 @@ mod tests {
 
     #[test]
     fn cancellation_error_reports_leftover_processes() {
-        let late = || Fault::new("BTN-0461", "g-1/1@db1#1 did not end within 2s", "Give it more time.");
-        let left = Fault::new(KILL_INCOMPLETE, "pid 7 cannot be ended", "End it by hand.");
-        let combined = cancellation_fault(late(), &left, false);
+        let timeout_fault = || Fault::new("BTN-0461", "g-1/1@db1#1 did not end within 2s", "Give it more time.");
+        let leftover_fault = Fault::new(KILL_INCOMPLETE, "pid 7 cannot be ended", "End it by hand.");
+        let combined = cancellation_fault(timeout_fault(), &leftover_fault, false);
         assert_eq!(
             combined.to_string(),
             "BTN-0469 g-1/1@db1#1 did not end within 2s: pid 7 cannot be ended. End it by hand. Give it more time."
         );
-        let raised = Fault::new("BTN-0462", "its fence was raised", "");
+        let stale_fence_fault = Fault::new("BTN-0462", "its fence was raised", "");
         assert_eq!(
-            cancellation_fault(raised, &left, true).to_string(),
+            cancellation_fault(stale_fence_fault, &leftover_fault, true).to_string(),
             "BTN-0469 its fence was raised: pid 7 cannot be ended. End it by hand."
         );
-        let gone = Fault::new(ALL_KILLED, "all of it was killed", "");
-        let codes = [false, true].map(|twice| cancellation_fault(late(), &gone, twice).code);
+        let all_killed_fault = Fault::new(ALL_KILLED, "all of it was killed", "");
+        let codes =
+            [false, true].map(|idempotent| cancellation_fault(timeout_fault(), &all_killed_fault, idempotent).code);
         assert_eq!(codes, ["BTN-0461", ALL_KILLED]);
     }
 }

@@ -12,12 +12,14 @@ use std::{
 use baton_model::ids::{GroupName, RunId, TaskId};
 use baton_platform::private_files;
 
-use crate::{action::context::is_valid_file_name, host::paths::directory_name, ledger::JournalLedger};
+use crate::{action::context::is_valid_file_name, host::paths::directory_name, ledger::JournalContents};
 
 /// Number of recent runs per group whose files are always retained, because they may contain backups.
 pub const RETAINED_RUNS: u64 = 20;
-/// Maximum number of runs whose files are retained, as long as the older runs total at most [`OLDER_BYTES_MAX`]. The
-/// coordinators may list this many runs, and only this host has their full output.
+/// Maximum number of runs per group whose files are retained. Runs beyond [`RETAINED_RUNS`] are retained only while
+/// their files total at most [`OLDER_BYTES_MAX`].
+///
+/// The coordinators may still list this many runs, and only this host has their full output.
 pub const RETAINED_OLDER_RUNS: u64 = 60;
 const OLDER_BYTES_MAX: u64 = 256 * 1024 * 1024;
 /// Files that list rows lost in a failover are kept for this many runs, because the coordinators refer operators to
@@ -29,8 +31,8 @@ const LOST_ROWS_PREFIX: &str = "lost-rows-";
 #[derive(Debug, Clone)]
 pub struct RunDirectories {
     root: PathBuf,
-    /// The function that escapes directory names; see [`directory_name`]. It does nothing on Linux, so tests substitute
-    /// their own.
+    /// The function that escapes directory names. It is a field so that tests can replace it, because
+    /// [`directory_name`] does nothing on Linux.
     directory_name: fn(&str) -> Cow<'_, str>,
 }
 
@@ -70,7 +72,7 @@ impl RunDirectories {
         Ok(directory)
     }
     /// Removes the files of old runs. This reads many directories, so it is called once for each new run.
-    pub fn prune(&self, ledger: &JournalLedger) {
+    pub fn prune(&self, ledger: &JournalContents) {
         for (group, floor) in &ledger.floors {
             let Ok(runs) = fs::read_dir(self.group_directory(group)) else { continue };
             let numbered = |run: fs::DirEntry| {
@@ -132,7 +134,7 @@ mod tests {
     use super::*;
     use baton_model::ids::StepId;
 
-    /// Writes a file of this length for a task of this run.
+    /// Creates a file of `bytes` bytes in a task directory of the given run.
     fn write(directories: &RunDirectories, run: &str, file: &str, bytes: u64) {
         let task = TaskId {
             run: run.parse().expect("a run"),
@@ -141,18 +143,18 @@ mod tests {
             attempt: 1,
         };
         let file = fs::File::create(directories.create(&task).expect("made").join(file)).expect("made");
-        file.set_len(bytes).expect("a file may have holes");
+        file.set_len(bytes).expect("create a sparse file");
     }
 
     /// Prunes as if run number `floor` had just begun, and returns whether each of `runs` still has files.
     fn retained_after_prune<const N: usize>(directories: &RunDirectories, floor: u64, runs: [&str; N]) -> [bool; N] {
         let floors = [("g".parse().expect("a group"), floor)].into();
-        directories.prune(&JournalLedger { floors, ..JournalLedger::default() });
+        directories.prune(&JournalContents { floors, ..JournalContents::default() });
         runs.map(|run| directories.root.join("g").join(run).exists())
     }
 
     #[test]
-    fn pruning_retains_runs_with_lost_rows_longer() {
+    fn runs_with_lost_row_files_are_pruned_later_than_others() {
         let state = tempfile::tempdir().expect("a directory");
         let directories = RunDirectories::new(state.path().to_owned());
         for (run, file) in [("g-1", "lost-rows-fdb.csv"), ("g-2", "output.txt"), ("g-70", "output.txt")] {
@@ -170,7 +172,11 @@ mod tests {
             write(&directories, run, "output.txt", bytes);
         }
         let runs = ["1", "2", "3", "4"];
-        assert_eq!(retained_after_prune(&directories, 22, runs), [true; 4], "one is older than twenty others");
+        assert_eq!(
+            retained_after_prune(&directories, 22, runs),
+            [true; 4],
+            "only run 1 counts against the disk budget"
+        );
         assert_eq!(
             retained_after_prune(&directories, 30, runs),
             [false, false, true, true],
@@ -179,7 +185,8 @@ mod tests {
         assert_eq!(retained_after_prune(&directories, 64, runs), [false, false, false, true]);
     }
 
-    /// Without escaping, Windows treats `POM` and `pom` as one directory and rejects `aux`.
+    /// Directory names must be escaped because Windows treats `POM` and `pom` as the same directory, and rejects
+    /// reserved names such as `aux`.
     #[test]
     fn group_and_step_directory_names_are_escaped() {
         let own = RunDirectories::new("/state".into());

@@ -1,6 +1,6 @@
 //! Failpoints at which a test can crash the agent to simulate a power loss. No-ops in production.
 
-/// A point between two operations whose order matters for crash recovery.
+/// A point in task execution at which a test can crash the agent, to check crash recovery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Failpoint {
     /// The task order has been written to the journal.

@@ -1,5 +1,6 @@
-//! Cancels tasks that are superseded by a raised fence or by a new run. Once those tasks have finished, the agent
-//! acknowledges the fence or starts the new run.
+//! Cancels running tasks when a coordinator advances the fencing token or starts a new run.
+//!
+//! The agent acknowledges the new token, or starts the new run, only after those tasks have finished.
 
 use baton_model::ids::{RunId, TaskId};
 use baton_proto::v1::from_agent::Message as Up;
@@ -56,16 +57,16 @@ impl TaskExecutor {
                 let report = self.not_started_report(&task);
                 self.finish(task, report)?;
             } else if !self.queue.contains(&task) {
-                // An earlier agent process started this task. Queue it so that its effect is checked before the fence
-                // is acknowledged.
+                // The task was started before the agent restarted. Queue it, so that the agent checks whether it took
+                // effect before acknowledging the new fencing token.
                 self.queue.push_back(task);
             }
         }
         Ok(())
     }
 
-    /// Acknowledges each request to raise a fence, once no task with a lower fence is running. The acknowledgement
-    /// carries the requested Raft log index, even if the agent has seen a higher one since.
+    /// Acknowledges each request to advance the fencing token, once no task with an older token is running. The
+    /// acknowledgement carries the requested Raft log index, even if the agent has seen a higher one since.
     pub(super) fn acknowledge_fences(&mut self) {
         let ledger = self.journal.ledger();
         let (waiting, settled) = std::mem::take(&mut self.pending_fence_advances)

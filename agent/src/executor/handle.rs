@@ -13,7 +13,7 @@ use baton_wire::agent as wire;
 use tokio::sync::{mpsc, oneshot};
 
 use super::ReadOnlyQueryKind;
-use crate::{interventions::NewAgentIntervention, ledger::PendingIntervention};
+use crate::{interventions::NewAgentIntervention, ledger::PendingComponentStop};
 
 /// Capacity of the outgoing queue for one coordinator. The session is closed if the queue fills up.
 pub const OUTBOUND_CAPACITY: usize = 256;
@@ -50,17 +50,18 @@ pub enum ExecutorRequest {
         assigning: RoleAssignmentList,
         received_ms: u64,
     },
-    /// The coordinators have recorded this host's interventions (component stops initiated by the agent) up to this
-    /// sequence number.
+    /// Confirms that the coordinators have recorded this agent's interventions, up to the given sequence number. An
+    /// intervention is a component stop that the agent initiated itself.
     InterventionsRecorded {
         from: String,
         number: u64,
     },
-    /// The supervisor is about to stop a component. The executor replies once that is journaled.
+    /// The fencing supervisor is about to stop a component. The executor writes this intent to its journal, then
+    /// replies on `done`.
     PendingIntervention {
         group: GroupName,
         component: ComponentName,
-        pending_intervention: PendingIntervention,
+        pending_intervention: PendingComponentStop,
         done: oneshot::Sender<()>,
     },
     /// The fencing supervisor reports the result of stopping a component.

@@ -1,13 +1,15 @@
-//! The newest cluster state in the journal. Every heartbeat reports it, so that a leader can tell that it is behind.
+//! Extracts the highest Raft term, log index, epochs and run numbers from the agent's journal.
+//!
+//! Every heartbeat carries these values, so that a coordinator leader can detect that its own state is out of date.
 
 use std::collections::BTreeMap;
 
 use baton_model::{assignment::HostRole, ids::GroupName};
 use baton_proto::v1::{GroupMarks, HighWaterMarks};
 
-use crate::{assignments::is_former, ledger::JournalLedger};
+use crate::{assignments::is_former, ledger::JournalContents};
 
-pub(super) fn from_ledger(ledger: &JournalLedger) -> HighWaterMarks {
+pub(super) fn from_ledger(ledger: &JournalContents) -> HighWaterMarks {
     let (leader, assigned) = (&ledger.leader, &ledger.assigned);
     let mut groups: BTreeMap<&GroupName, GroupMarks> = BTreeMap::new();
     // Skip groups that this host was removed from. The host is still fenced for them, but their role assignments do not

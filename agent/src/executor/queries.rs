@@ -34,8 +34,8 @@ impl ReadOnlyQueryKind {
         match self {
             Self::DryRun => {
                 let mut observed = performer.dry_run(action, timeout).await;
-                // The dry run does not name its group, so check every group with a lease. It is better to reject the
-                // plan now than to halt the run midway.
+                // A dry run does not name its group, so run the takeover check for every group that has a lease.
+                // Rejecting the plan now is better than halting the run midway.
                 if matches!(observed, Ok(DryRunObservation::Differs { .. } | DryRunObservation::CannotTell { .. }))
                     && let Err(fault) = host_state.may_take_over(None)
                     && !is_read_only(action.name())

@@ -1,9 +1,11 @@
-//! Start conditions: a unit that must not run on two members starts only if this agent permits it.
+//! Adds start conditions to systemd units, so that a primary-only service starts only if this agent permits it.
 //!
-//! The supervisor stops components that run on the wrong host, but at boot systemd starts enabled units before the
-//! agent is up. So, if the host's policy allows it, the agent makes such a unit require a permit file that the
-//! supervisor maintains (`permits.rs`). Otherwise the heartbeat reports what starts at boot. This module writes to disk
-//! and waits for systemd, which the supervisor must not do. It never starts or stops anything.
+//! The fencing supervisor stops components that run on the wrong host. At boot, however, systemd starts enabled units
+//! before the agent is up. If the host policy allows it, the agent therefore makes each such unit require a permit file
+//! (see `start_permits.rs`). Otherwise the heartbeat reports which units start at boot.
+//!
+//! This module is separate from the supervisor, which must never wait for the disk or for systemd. It never starts or
+//! stops a service.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -36,7 +38,7 @@ use crate::{
         start_condition::StartPermitProvider as _,
     },
     host_state::ComponentKey,
-    ledger::StoredAssignments,
+    ledger::StoredRoleAssignments,
     policy::Policy,
 };
 
@@ -51,7 +53,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(10);
 /// Timeout for init scripts that run during a check.
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The systemd service of an exclusive component, which may start only if this host's role permits it.
+/// The systemd service of a primary-only component. Whether it may start depends on this host's role.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct RoleRestrictedService {
     component: ComponentKey,
@@ -69,8 +71,8 @@ struct StartConditionReconciler<'a> {
     permits: &'a StartPermitFiles,
     policy: &'a Policy,
     services: &'a [RoleRestrictedService],
-    /// Whether a coordinator has sent role assignments yet. Until then no start condition is removed, because a new
-    /// journal lists no components.
+    /// Whether a coordinator has sent role assignments yet. Until then the agent does not know its components, so it
+    /// must not remove any start condition.
     has_assignments: bool,
 }
 
@@ -119,7 +121,7 @@ pub async fn maintain(options: ExecutorOptions, permits: StartPermitFiles, stop:
 }
 
 /// Returns the exclusive components that are systemd services and may start only in certain roles.
-fn role_bound_services(assigned: &StoredAssignments) -> Vec<RoleRestrictedService> {
+fn role_bound_services(assigned: &StoredRoleAssignments) -> Vec<RoleRestrictedService> {
     let mut all = Vec::new();
     for assignment in assigned.list.iter().filter(|assignment| assignment.part != HostRole::Shared) {
         for watched in assignment.components.iter().filter(|watched| watched.exclusive) {
@@ -204,16 +206,16 @@ impl StartConditionReconciler<'_> {
     ) -> Result<Vec<(&RoleRestrictedService, Vec<SystemdUnitStartupInfo>)>, Fault> {
         let mut startups = Vec::new();
         for bound in self.services {
-            let mut performer = self.options.runner.clone();
-            performer.host.other_groups_units = self.options.host_state.other_groups_units(&bound.component.0);
-            let context = performer.context(SCRIPT_TIMEOUT);
+            let mut runner = self.options.runner.clone();
+            runner.host.other_groups_units = self.options.host_state.other_groups_units(&bound.component.0);
+            let context = runner.context(SCRIPT_TIMEOUT);
             startups.push((bound, systemd.startups(&bound.service, &context).await?));
         }
         Ok(startups)
     }
 
-    /// Creates permit files for running components before their systemd units start requiring them. Otherwise systemd
-    /// would refuse a restart in between.
+    /// Creates the permit files of components that may run, before their systemd units begin to require those files.
+    /// Otherwise systemd could refuse to restart a legitimately running service.
     async fn grant_permits(&self) {
         for bound in self.services {
             if self.permits.denial_reason(&bound.component).is_none() {
@@ -222,17 +224,17 @@ impl StartConditionReconciler<'_> {
         }
     }
 
-    /// For each component, the signal file that makes its server start as a standby.
+    /// Returns the path of the standby signal file for each component that is a PostgreSQL server.
     async fn signal_files(&self) -> BTreeMap<ComponentKey, String> {
-        let mut marks = BTreeMap::new();
+        let mut signal_paths = BTreeMap::new();
         for bound in self.services {
             let Some(location) = &bound.server else { continue };
             // Skip a PostgreSQL server that cannot be found, because it cannot be started either.
             if let Ok(server) = LocalPgServer::find(location, blocking::io_timeout(SCRIPT_TIMEOUT)).await {
-                marks.insert(bound.component.clone(), server.data.join(SIGNAL_FILE).display().to_string());
+                signal_paths.insert(bound.component.clone(), server.data.join(SIGNAL_FILE).display().to_string());
             }
         }
-        marks
+        signal_paths
     }
 
     /// Returns the drop-in text for each systemd unit that is eligible for a start condition.
@@ -265,8 +267,8 @@ impl StartConditionReconciler<'_> {
         written: &SystemdDropInWriteResult,
     ) -> BTreeMap<ComponentKey, String> {
         let mut found = BTreeMap::new();
-        // A replica's systemd unit may start at boot without a warning, unless the host policy asks for a start
-        // condition on it.
+        // Do not warn about a service that may run as a replica, because starting it at boot is safe. The exception is
+        // a service for which the host policy asks for a start condition.
         let needs_warning = |bound: &RoleRestrictedService| {
             !bound.may_serve_stopped || self.policy.check_start_condition(&bound.service).is_ok()
         };

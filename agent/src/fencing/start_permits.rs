@@ -1,13 +1,12 @@
-//! Start permits: files that systemd units require in order to start.
+//! Start permits: files under /run that must exist before systemd starts a primary-only service.
 //!
 //! systemd refuses to start such a unit while its file is missing, whether at boot, manually or from another watchdog.
-//! One exception: since systemd 254, automatic restarts (`Restart=`) skip the check, so a forced stop first queues a
-//! stop job for the unit. /run is empty after boot, so nothing starts until a coordinator has confirmed this host's
-//! assignments.
+//! /run is empty after boot, so nothing starts until a coordinator has confirmed this host's role. Since systemd 254,
+//! automatic restarts (`Restart=`) skip the check, so a forced stop first queues a stop job for the unit.
 //!
-//! Only the fencing supervisor creates and removes the files, and it removes one before stopping the component.
-//! `conditions.rs` makes units require them, and a step that starts a component waits for its file. The paths are
-//! defined in `host/start_condition.rs`.
+//! Only the fencing supervisor creates and removes the files. It removes a file before it stops the component.
+//! `start_conditions.rs` makes units require the files, and a step that starts a component waits for its file. The
+//! paths are defined in `host/start_condition.rs`.
 
 use std::{
     fmt, fs, io,
@@ -28,8 +27,8 @@ use crate::{
     state::shared_state::SharedHostState,
 };
 
-/// How long a service start waits for its permit file. The wait is needed because the role assignment, its confirmation
-/// and the task order arrive in separate messages.
+/// How long a service start waits for its permit file. The command to start the service can arrive before the messages
+/// that assign and confirm this host's role.
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a service start waits for its permit file if this host is not primary. A message that promotes the host may
 /// still be in flight.
@@ -64,7 +63,8 @@ impl StartPermitFiles {
         fs::create_dir_all(self.local_path(PERMIT_DIRECTORY))
     }
 
-    /// Maintains one file for each component that may start. /run is in memory, so this never blocks on a disk.
+    /// Creates a permit file for each component that may start, and removes the file of each component that must not.
+    /// /run is in memory, so this never blocks on a disk.
     pub(crate) fn sync_files(&self, permissions: &[(ComponentKey, ComponentStartPermission)]) {
         let mut failure = None;
         for (key, permission) in permissions {
@@ -118,8 +118,8 @@ impl StartPermitProvider for StartPermitFiles {
         }
         let started = Instant::now();
         loop {
-            let obstacle = self.denial_reason(key);
-            if obstacle.is_none() && self.permit_exists(key) {
+            let denial = self.denial_reason(key);
+            if denial.is_none() && self.permit_exists(key) {
                 return Ok(());
             }
             let permission = self.host_state.read(|state, now_ms| state.permission(key, now_ms));
@@ -129,7 +129,7 @@ impl StartPermitProvider for StartPermitFiles {
                 PERMIT_TIMEOUT
             };
             if started.elapsed() >= timeout {
-                return Err(obstacle.unwrap_or_else(|| format!("permit file {} does not exist", path(key))));
+                return Err(denial.unwrap_or_else(|| format!("permit file {} does not exist", path(key))));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -151,30 +151,30 @@ mod tests {
     use baton_platform::clock::ManualClock;
 
     use super::*;
-    use crate::{host_state::ComponentStopReason, ledger::JournalLedger};
+    use crate::{host_state::ComponentStopReason, ledger::JournalContents};
 
     #[test]
     fn start_permit_files_are_updated_when_permissions_change() {
         let root = tempfile::tempdir().expect("a directory");
-        let host_state = SharedHostState::new(Arc::new(ManualClock::at_unix_ms(0)), &JournalLedger::default());
+        let host_state = SharedHostState::new(Arc::new(ManualClock::at_unix_ms(0)), &JournalContents::default());
         let permits = StartPermitFiles::new(root.path().to_owned(), host_state);
         let keys = [("a", "b.c"), ("a.b", "c")];
         let keys: [ComponentKey; 2] =
             keys.map(|(group, name)| (group.parse().expect("a name"), name.parse().expect("a name")));
-        let keep = |first: ComponentStartPermission, second: ComponentStartPermission| {
+        let sync_and_check = |first: ComponentStartPermission, second: ComponentStartPermission| {
             permits.sync_files(&[(keys[0].clone(), first), (keys[1].clone(), second)]);
             keys.each_ref().map(|key| permits.permit_exists(key))
         };
-        let (granted, awaited, denied) = (
+        let (granted, unconfirmed, denied) = (
             ComponentStartPermission::Granted,
             ComponentStartPermission::Unconfirmed,
             ComponentStartPermission::Denied(ComponentStopReason::LeaseExpired),
         );
-        assert_eq!(keep(granted, denied), [false, false]);
+        assert_eq!(sync_and_check(granted, denied), [false, false]);
         assert!(!root.path().join("run").exists(), "no unit requires a permit yet");
         permits.open().expect("made");
-        assert_eq!(keep(granted, denied), [true, false]);
-        assert_eq!(keep(awaited, granted), [true, true]);
-        assert_eq!(keep(denied, awaited), [false, true]);
+        assert_eq!(sync_and_check(granted, denied), [true, false]);
+        assert_eq!(sync_and_check(unconfirmed, granted), [true, true]);
+        assert_eq!(sync_and_check(denied, unconfirmed), [false, true]);
     }
 }

@@ -19,7 +19,7 @@ use baton_model::{
 
 use crate::{
     action::process::find_matching,
-    assignments::ComponentResourceFootprint,
+    assignments::ComponentHostResources,
     host::{
         StrayProcessDetector,
         processes::{self, ProcessInfo},
@@ -28,7 +28,8 @@ use crate::{
     state::shared_state::SharedHostState,
 };
 
-/// The systemd units that host login sessions and cron jobs. A server process in one of them was started manually.
+/// The systemd units in which login sessions and cron jobs run. A server process in one of these units was not started
+/// by its own service.
 const USER_SESSION_UNITS: [&str; 5] = ["ssh", "sshd", "cron", "crond", "atd"];
 
 /// Detects stray processes using the probes of this host's components. Clones share state.
@@ -37,7 +38,7 @@ pub struct ProbeBasedStrayProcessDetector(SharedHostState);
 
 impl fmt::Debug for ProbeBasedStrayProcessDetector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("ProbeStrayDetector")
+        f.write_str("ProbeBasedStrayProcessDetector")
     }
 }
 
@@ -93,7 +94,7 @@ fn belongs_to_other_service(unit: &str, service: &str, agent_unit: Option<&str>)
 /// `None` if all matches belong to other groups.
 pub(crate) async fn own_processes(
     selector: &ProcessSelector,
-    others: &[(ComponentKey, ComponentResourceFootprint)],
+    others: &[(ComponentKey, ComponentHostResources)],
 ) -> Option<Vec<ProcessInfo>> {
     let mut remaining = find_matching(selector).await.unwrap_or_default();
     let is_any = !remaining.is_empty();
@@ -124,7 +125,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        ledger::{JournalLedger, StoredAssignments},
+        ledger::{JournalContents, StoredRoleAssignments},
         test_support::{DummyServerProcess, exclusive_component},
     };
 
@@ -147,13 +148,13 @@ mod tests {
             components: vec![watched],
             forced: false,
         };
-        let assigned = Arc::new(StoredAssignments { generation: 1, index: 1, list: vec![assignment] });
+        let assigned = Arc::new(StoredRoleAssignments { generation: 1, index: 1, list: vec![assignment] });
         let host_state = SharedHostState::new(
             Arc::new(ManualClock::default()),
-            &JournalLedger { assigned, ..JournalLedger::default() },
+            &JournalContents { assigned, ..JournalContents::default() },
         );
         let detector = ProbeBasedStrayProcessDetector::new(host_state);
-        let message = detector.find_stray("pom").await.expect("it is seen");
+        let message = detector.find_stray("pom").await.expect("the stray process is detected");
         assert!(message.contains(&format!("process {} of user ", server.pid())), "{message}");
         drop(server);
         assert_eq!(detector.find_stray("pom").await, None);

@@ -1,8 +1,8 @@
-//! The fencing supervisor: stops exclusive components that must not run on this host, even without a network, and
+//! The fencing supervisor: stops primary-only components that must not run on this host, even without a network, and
 //! monitors the health of all components.
 //!
-//! It takes no orders, and acts only on the stored assignments and the clock. It has its own thread, so a slow disk or
-//! task cannot delay fencing when a lease expires. It never starts anything.
+//! It receives no commands from the coordinators, and acts only on the stored role assignments and the clock. It has
+//! its own thread, so a slow disk or task cannot delay fencing when a lease expires. It never starts anything.
 
 use std::{collections::HashMap, sync::Arc, thread, time::Duration};
 
@@ -46,7 +46,7 @@ const EVENT_QUEUE_CAPACITY: usize = 1024;
 const THREADS: usize = 4;
 
 /// Dependencies of the fencing supervisor.
-pub struct SupervisorOptions {
+pub struct FencingSupervisorOptions {
     pub host_name: HostName,
     pub performer: ActionRunner,
     pub clock: Arc<dyn Clock>,
@@ -59,7 +59,7 @@ pub struct SupervisorOptions {
 
 /// State of the fencing supervisor, owned by its thread.
 struct FencingSupervisor {
-    options: SupervisorOptions,
+    options: FencingSupervisorOptions,
     host_state: SharedHostState,
     components: HashMap<ComponentKey, SupervisedComponent>,
     tasks: JoinSet<()>,
@@ -80,21 +80,21 @@ struct SupervisedComponent {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct ComponentSupervisorInput {
     duty: SupervisorAction,
-    /// How many times the component has become allowed to run. An increase tells its supervisor that the component may
-    /// have been restarted in the meantime.
+    /// How many times the component has gone from "must be stopped" to "may run". When this count increases, the
+    /// component's supervisor knows that the component may have been restarted.
     allowed_count: u64,
 }
 
 impl ComponentSupervisorInput {
-    fn new(duty: SupervisorAction) -> Self {
-        Self { duty, allowed_count: 0 }
+    fn new(supervisor_action: SupervisorAction) -> Self {
+        Self { duty: supervisor_action, allowed_count: 0 }
     }
 
     /// Stores the action that the component's supervisor must perform, and returns whether it changed.
-    fn update(&mut self, duty: SupervisorAction) -> bool {
-        let is_new = self.duty != duty;
-        self.allowed_count += u64::from(is_new && matches!(duty, SupervisorAction::Probe(_)));
-        self.duty = duty;
+    fn update(&mut self, supervisor_action: SupervisorAction) -> bool {
+        let is_new = self.duty != supervisor_action;
+        self.allowed_count += u64::from(is_new && matches!(supervisor_action, SupervisorAction::Probe(_)));
+        self.duty = supervisor_action;
         is_new
     }
 }
@@ -104,53 +104,53 @@ impl ComponentSupervisorInput {
 ///
 /// If a component is still stopping at shutdown, the next agent process resumes stopping it.
 pub fn start(
-    options: SupervisorOptions,
+    options: FencingSupervisorOptions,
     host_state: SharedHostState,
     stop: CancellationToken,
 ) -> std::io::Result<thread::JoinHandle<()>> {
-    let component_guards =
+    let component_supervisors =
         runtime::Builder::new_multi_thread().worker_threads(THREADS).thread_name("sentry").enable_all().build()?;
-    let pauses = component_guards.spawn(vm_pause::watch(host_state.clone(), options.clock.clone(), stop.clone()));
+    let pauses = component_supervisors.spawn(vm_pause::watch(host_state.clone(), options.clock.clone(), stop.clone()));
     let clock = runtime::Builder::new_current_thread().enable_time().build()?;
     thread::Builder::new().name("guard".to_owned()).spawn(move || {
         let _ended = stop.clone().drop_guard();
         clock.block_on(async {
             tokio::select! {
-                () = run_on(options, host_state, stop, component_guards.handle().clone()) => {}
+                () = run_on(options, host_state, stop, component_supervisors.handle().clone()) => {}
                 Err(error) = pauses => tracing::error!(%error, "the host pause detector has failed"),
             }
         });
-        component_guards.shutdown_background();
+        component_supervisors.shutdown_background();
     })
 }
 
 /// Runs the supervisor on the current runtime, for simulations: a separate thread would not use simulated time.
-pub async fn run(options: SupervisorOptions, host_state: SharedHostState, stop: CancellationToken) {
+pub async fn run(options: FencingSupervisorOptions, host_state: SharedHostState, stop: CancellationToken) {
     run_on(options, host_state, stop, Handle::current()).await;
 }
 
 async fn run_on(
-    options: SupervisorOptions,
+    options: FencingSupervisorOptions,
     host_state: SharedHostState,
     stop: CancellationToken,
     component_runtime: Handle,
 ) {
     let (journal, events) = mpsc::channel(EVENT_QUEUE_CAPACITY);
     component_runtime.spawn(forward_events(events, options.executor.clone()));
-    let (component_guards, tasks, watchdog_status) = (HashMap::new(), JoinSet::new(), WatchdogStatus::default());
-    let guard = FencingSupervisor {
+    let (component_supervisors, tasks, watchdog_status) = (HashMap::new(), JoinSet::new(), WatchdogStatus::default());
+    let supervisor = FencingSupervisor {
         options,
         host_state,
-        components: component_guards,
+        components: component_supervisors,
         tasks,
         component_runtime,
         journal,
         watchdog_status,
     };
-    guard.run(stop).await;
+    supervisor.run(stop).await;
 }
 
-/// Waits until this host runs no component that would need fencing on lease expiry.
+/// Waits until every component that would need fencing on lease expiry has stopped on this host.
 pub async fn wait_until_fenced(host_state: &SharedHostState) {
     while host_state.watchdog_demand() != RequiredWatchdogMode::Off {
         tokio::time::sleep(TICK).await;
@@ -201,27 +201,29 @@ impl FencingSupervisor {
     /// Ensures that each component has exactly one supervisor task, and sends that task the action it must currently
     /// perform.
     fn reconcile(&mut self) {
-        // Read the supervisor actions and start permissions under one lock, so that a component is never permitted to
-        // start while it is about to be stopped.
+        // Read which components must stop and which may start under the same lock. Otherwise a component could be
+        // permitted to start while it is being stopped.
         let of = |state: &HostState, now_ms| (state.supervisor_actions(now_ms), state.permissions(now_ms));
-        let (duties, permissions) = self.host_state.read(of);
+        let (supervisor_actions, permissions) = self.host_state.read(of);
         if let Some(permits) = &self.options.permits {
             permits.sync_files(&permissions);
         }
-        let mut duties: HashMap<ComponentKey, (AssignedComponent, SupervisorAction)> =
-            duties.into_iter().map(|(key, watched, duty)| (key, (watched, duty))).collect();
+        let mut supervisor_actions: HashMap<ComponentKey, (AssignedComponent, SupervisorAction)> = supervisor_actions
+            .into_iter()
+            .map(|(key, watched, supervisor_action)| (key, (watched, supervisor_action)))
+            .collect();
         self.components.retain(|key, supervised| {
-            let stays = duties.get(key).is_some_and(|(watched, _)| *watched == supervised.watched);
-            let stays = stays && !supervised.task.is_finished();
-            if stays && let Some((_, duty)) = duties.remove(key) {
-                supervised.input.send_if_modified(|input| input.update(duty));
+            let is_unchanged = supervisor_actions.get(key).is_some_and(|(watched, _)| *watched == supervised.watched);
+            let is_unchanged = is_unchanged && !supervised.task.is_finished();
+            if is_unchanged && let Some((_, supervisor_action)) = supervisor_actions.remove(key) {
+                supervised.input.send_if_modified(|input| input.update(supervisor_action));
             } else {
                 supervised.task.abort();
             }
-            stays
+            is_unchanged
         });
-        for (key, (watched, duty)) in duties {
-            let (input, receiver) = watch::channel(ComponentSupervisorInput::new(duty));
+        for (key, (watched, supervisor_action)) in supervisor_actions {
+            let (input, receiver) = watch::channel(ComponentSupervisorInput::new(supervisor_action));
             let recorder = ComponentStopRecorder {
                 key: key.clone(),
                 host: self.options.host_name.clone(),
@@ -229,14 +231,14 @@ impl FencingSupervisor {
                 journal: self.journal.clone(),
                 open: None,
             };
-            let component_guard = ComponentSupervisor::new(
+            let component_supervisor = ComponentSupervisor::new(
                 recorder,
                 watched.clone(),
                 self.options.performer.clone(),
                 self.host_state.clone(),
                 self.options.random.clone(),
             );
-            let task = self.tasks.spawn_on(component_guard.run(receiver), &self.component_runtime);
+            let task = self.tasks.spawn_on(component_supervisor.run(receiver), &self.component_runtime);
             self.components.insert(key, SupervisedComponent { watched, input, task });
         }
     }

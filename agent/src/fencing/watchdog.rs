@@ -1,8 +1,10 @@
-//! The host's watchdog. It resets the host if the agent hangs while it needs to fence a component, or if fencing fails.
+//! The host's watchdog. It resets the host if the agent hangs while it is responsible for fencing a component, or if
+//! fencing fails.
 //!
-//! Only the supervisor loop feeds it, so a hung supervisor cannot keep the host alive. If a required watchdog is
-//! missing, the agent reports that and keeps running, because a host without an agent would fence nothing. The
-//! coordinators then do not assume that this host is fenced when it is unreachable.
+//! Only the fencing supervisor's loop feeds the watchdog, so the host is reset if that loop hangs.
+//!
+//! If a required watchdog is missing, the agent reports that and keeps running, because a host without an agent would
+//! fence nothing. The coordinators then do not assume that this host has fenced itself when it is unreachable.
 
 use std::{io, path::PathBuf};
 
@@ -16,11 +18,11 @@ mod device;
 
 pub use device::validate_options;
 
-/// Added to the lease's `stop_within` for the watchdog timeout, to leave time for killing a component that does not
-/// stop.
+/// The watchdog timeout is the lease's stop timeout (`stop_within`) plus this margin. The margin leaves time to kill a
+/// component that does not stop.
 const TIMEOUT_MARGIN: TimeSpan = TimeSpan::from_secs(2);
-/// Maximum time by which the watchdog reset may follow the lease's `stop_within`. A later reset risks split brain,
-/// because the coordinators wait only four seconds past `stop_within`.
+/// The watchdog timeout may exceed the lease's stop timeout (`stop_within`) by at most this much. The coordinators wait
+/// only four extra seconds before they fail over, so a later reset risks split brain.
 const MAX_TIMEOUT_MARGIN: TimeSpan = TimeSpan::from_secs(3);
 /// Retry interval after the device could not be opened.
 const OPEN_RETRY_MS: u64 = 10_000;
@@ -100,24 +102,24 @@ pub trait SimulatedWatchdog: Send {
 pub struct Watchdog {
     options: WatchdogOptions,
     open: OpenWatchdogFn,
-    opened: Option<OpenWatchdog>,
+    opened: Option<ArmedWatchdog>,
     /// The last reported reason why the watchdog is unreliable.
     problem: Option<String>,
     failed_ms: Option<u64>,
-    /// The lease's `stop_within` value and the time of the last attempt to open the watchdog device.
+    /// The stop timeout (`stop_within`) used in the last attempt to arm the watchdog, and the time of that attempt.
     last_attempt: Option<(TimeSpan, u64)>,
     /// Whether the `nowayout` warning has been logged.
     nowayout_logged: bool,
     timer: Option<Box<dyn SimulatedWatchdog>>,
 }
 
-struct OpenWatchdog {
+struct ArmedWatchdog {
     device: Box<dyn WatchdogDevice>,
     /// The `stop_within` from which the timeout was derived.
     stop_within: Option<TimeSpan>,
     /// Time from the last feed until the host resets.
     timeout: TimeSpan,
-    /// Whether it was logged that the device can be neither closed nor fed.
+    /// Whether the failure to feed a device that cannot be disarmed has already been logged.
     failure_logged: bool,
 }
 
@@ -142,8 +144,8 @@ impl Watchdog {
         Self { timer: Some(timer), ..Self::with_opener(options, open) }
     }
 
-    /// Called by the supervisor on every tick. While fencing, the device is not fed, so its timeout bounds how long the
-    /// stop may take.
+    /// Feeds or disarms the watchdog; the fencing supervisor calls this on every tick. While a component is being
+    /// fenced the watchdog is not fed, so the host resets if the stop takes too long.
     pub fn update(&mut self, demand: RequiredWatchdogMode, now_ms: u64) {
         if let Some(timer) = &mut self.timer {
             return match demand {
@@ -169,12 +171,12 @@ impl Watchdog {
     /// Tests a required watchdog device before this host becomes primary: opens it, sets the timeout, and disarms it if
     /// possible. `stop_within` is the shortest stop timeout of this host's leases; if it is `None`, nothing is done.
     pub fn preflight(&mut self, stop_within: Option<TimeSpan>, now_ms: u64) {
-        let is_wanted = self.options.mode == WatchdogMode::Required && self.timer.is_none();
-        let Some(stop_within) = stop_within.filter(|_| is_wanted) else { return };
-        let is_known = self.last_attempt.is_some_and(|(of, at_ms)| {
+        let is_required = self.options.mode == WatchdogMode::Required && self.timer.is_none();
+        let Some(stop_within) = stop_within.filter(|_| is_required) else { return };
+        let is_already_tested = self.last_attempt.is_some_and(|(of, at_ms)| {
             of == stop_within && (self.problem.is_none() || now_ms.saturating_sub(at_ms) < PREFLIGHT_RETRY_MS)
         });
-        if !is_known {
+        if !is_already_tested {
             self.arm_and_check(stop_within, now_ms);
             self.disarm_or_feed();
         }
@@ -258,14 +260,15 @@ impl Watchdog {
                 );
             }
             let device = (self.open)().map_err(unusable)?;
-            self.opened = Some(OpenWatchdog { device, stop_within: None, timeout: TimeSpan(0), failure_logged: false });
+            self.opened =
+                Some(ArmedWatchdog { device, stop_within: None, timeout: TimeSpan(0), failure_logged: false });
         }
         let opened = self.opened.as_mut().expect("it was opened above");
         if opened.stop_within != Some(stop_within) {
-            // Some watchdogs reset the host only on the second expiry. If such a watchdog is required, halve its
-            // timeout, even though the host may then reset early.
-            let is_certain = self.options.mode == WatchdogMode::Required && opened.device.may_expire_twice();
-            let expirations = if is_certain { 2 } else { 1 };
+            // Some watchdogs reset the host only when the timeout expires a second time. In required mode, request half
+            // the timeout so that the reset is never late, although it may be early.
+            let halve_timeout = self.options.mode == WatchdogMode::Required && opened.device.may_expire_twice();
+            let expirations = if halve_timeout { 2 } else { 1 };
             let each = opened
                 .device
                 .set_timeout(TimeSpan((stop_within.0 + TIMEOUT_MARGIN.0) / expirations))
@@ -278,8 +281,8 @@ impl Watchdog {
     }
 
     fn check_limitation(&self) -> Option<WatchdogError> {
-        let flaw = self.opened.as_ref()?.device.limitation()?;
-        Some(WatchdogError::Unusable { device: self.options.device.clone(), error: io::Error::other(flaw) })
+        let limitation = self.opened.as_ref()?.device.limitation()?;
+        Some(WatchdogError::Unusable { device: self.options.device.clone(), error: io::Error::other(limitation) })
     }
 
     fn check_timeout(&self, stop_within: TimeSpan) -> Option<WatchdogError> {

@@ -1,7 +1,7 @@
 //! HTTP status endpoints that report this host's role to load balancers.
 //!
-//! A host is reported as primary only while its lease is valid. Without a lease, a coordinator must have confirmed the
-//! role recently.
+//! If the group uses a lease, a host is reported as primary only while its lease is valid. Otherwise a coordinator must
+//! have confirmed the role recently.
 
 use std::{sync::Arc, time::Duration};
 
@@ -77,7 +77,8 @@ impl HostRoleProvider for HttpStatusSource {
         let confirmed_ms = self.confirmations.last(group);
         self.host_state.read(|state, now_ms| {
             let assignment = state.assigned().list.iter().find(|of| of.group.as_str() == group)?;
-            // A group that this host has left is still fenced, but is not reported to clients.
+            // A host that was removed from a group keeps its role assignment for fencing, but must not report a role to
+            // load balancers.
             if is_former(assignment) {
                 return None;
             }
@@ -100,8 +101,8 @@ impl HostRoleProvider for HttpStatusSource {
         if servers.is_empty() {
             return Err("cannot check for writability: no exclusive component on this host uses pg.stop".into());
         }
-        for place in &servers {
-            let server = LocalPgServer::find(place, FILE_READ_TIMEOUT).await.map_err(|fault| fault.message)?;
+        for location in &servers {
+            let server = LocalPgServer::find(location, FILE_READ_TIMEOUT).await.map_err(|fault| fault.message)?;
             let status = server.inspect(FILE_READ_TIMEOUT).await.map_err(|fault| fault.message)?;
             if !status.accepts_writes() {
                 return Err(format!("{}: {}", server.name, status.describe()));
@@ -119,7 +120,8 @@ impl HostRoleProvider for HttpStatusSource {
     }
 }
 
-/// Whether this host can hold a lease: the group has one, and there is an exclusive component to stop when it expires.
+/// Whether this host needs a lease to be primary. It does if the group uses leases and the host has a primary-only
+/// component to stop on expiry.
 pub(crate) fn is_leased(assignment: &RoleAssignment) -> bool {
     assignment.lease.is_some() && assignment.components.iter().any(|watched| watched.exclusive)
 }
@@ -157,7 +159,7 @@ mod tests {
     use baton_platform::clock::ManualClock;
 
     use super::*;
-    use crate::ledger::{JournalLedger, StoredAssignments};
+    use crate::ledger::{JournalContents, StoredRoleAssignments};
 
     /// Returns the role status of a primary that has no exclusive component.
     async fn primary(source: &HttpStatusSource) -> baton_web::HostRoleStatus {
@@ -175,9 +177,11 @@ mod tests {
             let (epoch, index, member, part) = (Epoch(1), 1, None, HostRole::Primary);
             let assignment =
                 RoleAssignment { group, epoch, index, member, part, lease, components: Vec::new(), forced: false };
-            let assigned = Arc::new(StoredAssignments { generation: 1, index, list: vec![assignment] });
-            let host_state =
-                SharedHostState::new(Arc::new(clock.clone()), &JournalLedger { assigned, ..JournalLedger::default() });
+            let assigned = Arc::new(StoredRoleAssignments { generation: 1, index, list: vec![assignment] });
+            let host_state = SharedHostState::new(
+                Arc::new(clock.clone()),
+                &JournalContents { assigned, ..JournalContents::default() },
+            );
             let confirmations = RoleConfirmations::default();
             let host = "h1".parse().expect("a name");
             let source =

@@ -1,8 +1,8 @@
-//! `baton-agent self-test windows` measures how quickly the service manager restarts the agent, which leases depend on.
-//! It also lists runbook prerequisites.
+//! `baton-agent self-test windows` measures how quickly the Windows service manager restarts a crashed agent. Fencing
+//! on lease expiry depends on that time. The self-test also lists runbook prerequisites.
 //!
-//! It kills the agent, so it refuses while a run is active on the host or a service would stop with the agent. The
-//! result is valid until the next measurement.
+//! The measurement kills the agent. It therefore refuses to run during a run on this host, or if a service would stop
+//! along with the agent. The result is valid until the next measurement.
 
 use std::{
     fs,
@@ -39,12 +39,12 @@ const POWERSHELL_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The result of the last restart measurement.
 #[derive(Debug, Serialize, Deserialize)]
-struct RestartMeasurement {
+struct AgentRestartMeasurement {
     /// Time from killing the agent until the new process has opened the journal.
     restart_ms: u64,
 }
 
-impl RestartMeasurement {
+impl AgentRestartMeasurement {
     fn is_within_limit(&self) -> bool {
         self.restart_ms <= STOP_DELAY_MAX.0
     }
@@ -53,10 +53,10 @@ impl RestartMeasurement {
 /// Explains why this host may be unable to hold a lease. `state` is the agent's state directory.
 pub fn restart_time_problem(state: &Path) -> Option<String> {
     let known =
-        fs::read(state.join(FILE)).ok().and_then(|text| serde_json::from_slice::<RestartMeasurement>(&text).ok());
+        fs::read(state.join(FILE)).ok().and_then(|text| serde_json::from_slice::<AgentRestartMeasurement>(&text).ok());
     match known {
         Some(measured) if measured.is_within_limit() => None,
-        Some(RestartMeasurement { restart_ms }) => {
+        Some(AgentRestartMeasurement { restart_ms }) => {
             Some(format!("the agent took {restart_ms} ms to restart after a crash; the limit is {STOP_DELAY_MAX}"))
         }
         None => Some("the agent's restart time has not been measured".to_owned()),
@@ -66,7 +66,7 @@ pub fn restart_time_problem(state: &Path) -> Option<String> {
 /// Measures the host and returns a short report.
 pub async fn measure(state: &Path) -> Result<String> {
     restart_check::may_restart(state)?;
-    let measured = RestartMeasurement { restart_ms: restart(state).await? };
+    let measured = AgentRestartMeasurement { restart_ms: restart(state).await? };
     let text = serde_json::to_vec(&measured).context("serialize the measurement")?;
     atomic_file::write(&state.join(FILE), &text, &atomic_file::AtomicWriteOptions::default())?;
     let verdict = match measured.is_within_limit() {
@@ -93,13 +93,19 @@ pub async fn measure(state: &Path) -> Result<String> {
 /// Kills the agent and returns the milliseconds until it is back.
 async fn restart(state: &Path) -> Result<u64> {
     // The agent runs as SYSTEM, so an administrator needs an extra privilege to kill it.
-    processes::enable_debug_privilege().context("BTN-0567 acquire the privilege to kill the agent")?;
-    let pid = scm_api::status(NAME).with_context(|| format!("BTN-0567 query the service {NAME}"))?.dwProcessId;
+    processes::enable_debug_privilege().context(
+        "BTN-0567 cannot acquire the privilege to kill the agent, which is needed to measure its restart time",
+    )?;
+    let pid = scm_api::status(NAME)
+        .with_context(|| format!("BTN-0567 cannot query the service {NAME} in the Windows service manager"))?
+        .dwProcessId;
     let Some(process) = processes::read_process(pid.cast_signed()).filter(|_| pid != 0) else {
         bail!("BTN-0567 the service {NAME} is not running. Start it, then measure again");
     };
     let started = Instant::now();
-    ProcessHandle::open(&process)?.context("BTN-0567 the agent has already exited")?.signal(Signal::KILL)?;
+    ProcessHandle::open(&process)?
+        .context("BTN-0567 cannot measure the restart time: the agent has already exited")?
+        .signal(Signal::KILL)?;
     loop {
         let now = scm_api::status(NAME)?.dwProcessId;
         if now != 0 && now != pid && journal::is_open(&state.join(journal::FILE)) {

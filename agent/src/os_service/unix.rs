@@ -20,7 +20,7 @@ pub fn serve(work: impl FnOnce() -> anyhow::Result<()> + Send + 'static) -> anyh
     work()
 }
 
-/// The log's target. `file` comes from the configuration.
+/// Returns where to write the log: the configured file, or stderr if there is none.
 pub fn log_target(file: Option<PathBuf>) -> LogTarget {
     file.map_or(LogTarget::Stderr, LogTarget::File)
 }

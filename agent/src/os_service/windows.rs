@@ -48,20 +48,20 @@ pub use measure::{measure, restart_time_problem};
 
 /// The service's name, as in the installer.
 const NAME: &str = "BatonAgent";
-/// Time allowed for stopping exclusive components before the agent exits, including at system shutdown. A lease allows
-/// at most ten minutes. Matches TimeoutStopSec in the Linux unit.
+/// Time allowed for stopping primary-only components before the agent exits, including at system shutdown. It exceeds
+/// the longest stop timeout that a lease allows (ten minutes), and matches `TimeoutStopSec` in the systemd unit.
 const STOP_TIMEOUT: Duration = Duration::from_mins(11);
-/// The number of SIGTERM, because the log reports shutdowns by signal.
+/// The number of SIGTERM. A service stop request is logged as this signal, as it is on Unix.
 const TERMINATE: i32 = 15;
 
 const LOG_BYTES_MAX: u64 = 16 << 20;
 /// Interval between log size checks.
 const LOG_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
-type AgentMain = Box<dyn FnOnce() -> anyhow::Result<()> + Send>;
+type AgentMainFn = Box<dyn FnOnce() -> anyhow::Result<()> + Send>;
 
 /// The agent's main function, handed to the thread that the service manager starts.
-static AGENT_MAIN: Mutex<Option<AgentMain>> = Mutex::new(None);
+static AGENT_MAIN: Mutex<Option<AgentMainFn>> = Mutex::new(None);
 /// The result of the agent's main function.
 static RESULT: Mutex<Option<anyhow::Result<()>>> = Mutex::new(None);
 /// The handle for status reports to the service manager; null if not running as a service.
@@ -81,7 +81,7 @@ fn wide(text: &str) -> Vec<u16> {
 
 /// Runs the agent: as a service if the service manager has started this process, and otherwise on this thread.
 pub fn serve(agent_main: impl FnOnce() -> anyhow::Result<()> + Send + 'static) -> anyhow::Result<()> {
-    let agent_main: AgentMain = Box::new(agent_main);
+    let agent_main: AgentMainFn = Box::new(agent_main);
     put(&AGENT_MAIN, agent_main);
     if let Err(error) = processes::enable_debug_privilege() {
         report_to_event_log(&format!(
@@ -119,7 +119,8 @@ unsafe extern "system" fn service_main(_: u32, _: *mut PWSTR) {
     if let Err(error) = &result {
         report_to_event_log(&format!("baton-agent: {}", error_chain::format_error_chain(error.as_ref())));
     }
-    // After an error the service manager starts the agent again every second.
+    // The service manager restarts the agent every second if it exits with an error. Report success if the agent has no
+    // configuration yet, so that the service stays stopped.
     let stays_stopped = result.as_ref().err().is_none_or(super::is_unconfigured);
     let code = if stays_stopped { NO_ERROR } else { ERROR_SERVICE_SPECIFIC_ERROR };
     put(&RESULT, result);

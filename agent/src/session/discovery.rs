@@ -1,8 +1,9 @@
 //! Discovers coordinators that are not listed in `agent.toml`. Every heartbeat response carries the coordinators'
 //! addresses, so the agent connects to a new or moved coordinator without a restart.
 //!
-//! The configured addresses are always tried too. Several addresses may lead to the same coordinator, which keeps only
-//! a host's newest session, so each coordinator is dialed at one address at a time.
+//! The configured addresses are always tried too. Several addresses may lead to the same coordinator, and a coordinator
+//! keeps only the newest session from each host. The agent therefore connects to each coordinator through one address
+//! at a time.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -29,7 +30,7 @@ use crate::executor::ExecutorHandle;
 
 /// The file in the state directory that stores discovered addresses, one per line.
 const FILE: &str = "coordinators";
-/// An address expires once coordinators have advertised only other addresses for this long.
+/// A discovered address is forgotten when heartbeat responses have not listed it for this long.
 const ADDRESS_TTL: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -42,20 +43,21 @@ struct CoordinatorDirectoryInner {
     /// When each address was last advertised.
     advertised: Mutex<BTreeMap<HostPort, Instant>>,
     changed: Notify,
-    /// Whether any discovered address is in use. Only then can a coordinator be dialed twice.
+    /// Whether any discovered address is in use. The agent checks for duplicate sessions to the same coordinator only
+    /// in that case.
     has_discovered: AtomicBool,
     /// The coordinators that have a session, each with its address.
     connected: Mutex<BTreeMap<String, HostPort>>,
 }
 
 /// Marks a coordinator as connected for as long as the session lasts.
-pub struct ConnectionGuard {
+pub struct CoordinatorConnectionGuard {
     directory: CoordinatorDirectory,
     name: String,
     address: HostPort,
 }
 
-impl Drop for ConnectionGuard {
+impl Drop for CoordinatorConnectionGuard {
     fn drop(&mut self) {
         let mut connected = self.directory.lock_connected();
         if connected.get(&self.name) == Some(&self.address) {
@@ -75,9 +77,9 @@ impl CoordinatorDirectory {
         }
     }
 
-    pub fn mark_connected(&self, name: &str, address: &HostPort) -> ConnectionGuard {
+    pub fn mark_connected(&self, name: &str, address: &HostPort) -> CoordinatorConnectionGuard {
         self.lock_connected().insert(name.to_owned(), address.clone());
-        ConnectionGuard { directory: self.clone(), name: name.to_owned(), address: address.clone() }
+        CoordinatorConnectionGuard { directory: self.clone(), name: name.to_owned(), address: address.clone() }
     }
 
     /// The names of the coordinators that have a session.
@@ -195,7 +197,8 @@ mod tests {
         assert_eq!(directory.discovered_addresses(&file), BTreeSet::new());
     }
 
-    /// Scenario: all configured coordinators are replaced, and then this host is partitioned from the network.
+    /// Simulates a long network partition after all configured coordinators were replaced. The discovered addresses are
+    /// then the only ones that work, so they must not expire.
     #[test]
     fn discovered_addresses_survive_long_partition() {
         let (directory, file) = (CoordinatorDirectory::default(), [at("c1:7400")]);

@@ -1,6 +1,7 @@
 //! Tracks one session's heartbeats: when each was sent, and which was last acknowledged.
 //!
-//! Leases and message staleness are based on this. Only the agent's own timestamps count, never the coordinator's.
+//! The agent uses these times to measure leases and to detect stale messages. It relies only on its own clock, never on
+//! the coordinator's.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -72,7 +73,7 @@ mod tests {
         assert_eq!(
             (heartbeats.acknowledge(first), heartbeats.acknowledge(second)),
             (None, None),
-            "a late or second answer"
+            "late and duplicate acknowledgements are ignored"
         );
         let lasts = Some(TimeSpan(500));
         assert!(
@@ -80,7 +81,10 @@ mod tests {
                 && heartbeats.is_stale(lasts, 2_501)
                 && !heartbeats.is_stale(None, 99_999)
         );
-        assert!(HeartbeatTracker::new(100).is_stale(lasts, 601), "nothing was answered since the Hello");
+        assert!(
+            HeartbeatTracker::new(100).is_stale(lasts, 601),
+            "no heartbeat has been acknowledged since the session began"
+        );
         for now_ms in 0..1_000 {
             heartbeats.send(now_ms);
         }

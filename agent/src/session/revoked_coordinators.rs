@@ -46,19 +46,19 @@ impl RevokedCoordinators {
         let mut reports = self.reports.lock().expect("the lock is never poisoned");
         reports.insert(from.to_owned(), CertificateRevocationReport { coordinators, revoked, ids });
         let mut since: BTreeMap<&String, Vec<u64>> = BTreeMap::new();
-        for (name, second) in reports.values().flat_map(|reports| &reports.revoked) {
-            since.entry(name).or_default().push(*second);
+        for (name, revoked_at) in reports.values().flat_map(|reports| &reports.revoked) {
+            since.entry(name).or_default().push(*revoked_at);
         }
         // Use the median of the reported cluster sizes, so that one compromised coordinator cannot skew the majority
         // threshold.
-        let mut numbers: Vec<usize> = reports.values().map(|reports| reports.coordinators).collect();
-        numbers.sort_unstable();
-        let majority = self.coordinators.max(numbers[(numbers.len() - 1) / 2]) / 2 + 1;
+        let mut cluster_sizes: Vec<usize> = reports.values().map(|reports| reports.coordinators).collect();
+        cluster_sizes.sort_unstable();
+        let majority = self.coordinators.max(cluster_sizes[(cluster_sizes.len() - 1) / 2]) / 2 + 1;
         let agreed = since.into_iter().filter_map(|(name, mut seconds)| {
             // The latest revocation time that a majority agrees on.
             seconds.sort_unstable_by(|a, b| b.cmp(a));
-            let second = i64::try_from(*seconds.get(majority - 1)?).unwrap_or(i64::MAX);
-            Some((format!("coordinator/{name}").parse::<CertificateSubject>().ok()?, second))
+            let revoked_at = i64::try_from(*seconds.get(majority - 1)?).unwrap_or(i64::MAX);
+            Some((format!("coordinator/{name}").parse::<CertificateSubject>().ok()?, revoked_at))
         });
         let votes =
             |name: &String, id: &String| reports.values().filter(|reports| reports.ids.get(name) == Some(id)).count();
@@ -83,13 +83,13 @@ mod tests {
             )
         };
         let revoked = |name: &str, since: i64| {
-            RevocationList::from_iter([(format!("coordinator/{name}").parse().expect("one"), since)])
+            RevocationList::from_iter([(format!("coordinator/{name}").parse().expect("a certificate subject"), since)])
         };
         // Coordinator c2 is compromised and falsely reports the other two as revoked.
         assert!(report("c2", &[("c1", 50), ("c3", 50)]).is_empty());
         assert!(report("c1", &[("c2", 60)]).is_empty());
         assert_eq!(report("c3", &[("c2", 60)]), revoked("c2", 60));
-        assert_eq!(report("c1", &[("c2", 70)]), revoked("c2", 60), "c3 has not heard of it yet");
+        assert_eq!(report("c1", &[("c2", 70)]), revoked("c2", 60), "c3 has not reported the newer revocation yet");
         assert_eq!(report("c3", &[("c2", 70)]), revoked("c2", 70));
         assert!(report("c1", &[]).is_empty());
     }

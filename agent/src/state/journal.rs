@@ -19,7 +19,7 @@ use baton_platform::{atomic_file, clock::Clock, os};
 
 use crate::{
     lease,
-    ledger::{JournalChange, JournalLedger},
+    ledger::{JournalChange, JournalContents},
 };
 
 mod tables;
@@ -29,17 +29,18 @@ pub const FILE: &str = "journal.redb";
 
 const META: TableDefinition<&str, u64> = TableDefinition::new("meta");
 const LEADER: TableDefinition<&str, &[u8]> = TableDefinition::new("ruler");
-const MARKS: TableDefinition<&str, u64> = TableDefinition::new("marks");
+const RUN_FENCE_MARKS: TableDefinition<&str, u64> = TableDefinition::new("marks");
 const RAISED: TableDefinition<&str, u64> = TableDefinition::new("raised");
 const FLOORS: TableDefinition<&str, u64> = TableDefinition::new("floors");
 /// The table of tasks. Its key is the task id as JSON, because the id's display form could be ambiguous.
 const TASKS: TableDefinition<&str, &[u8]> = TableDefinition::new("tasks");
-/// The table with two rows: this host's role assignments, and the state of the wait for the first lease renewal.
+/// The table that stores this host's role assignments, and the time at which the host began waiting for its first lease
+/// renewal.
 const ASSIGNED: TableDefinition<&str, &[u8]> = TableDefinition::new("assigned");
 /// The table of component stops that the agent has begun on its own initiative, keyed by (group, component) as JSON.
 const PENDING_INTERVENTIONS: TableDefinition<&str, &[u8]> = TableDefinition::new("undertaken");
 const INTERVENTIONS: TableDefinition<u64, &[u8]> = TableDefinition::new("deeds");
-/// The key in the `ASSIGNED` table that stores the wait for the first lease renewal.
+/// The key under which the `ASSIGNED` table stores when the host began waiting for its first lease renewal.
 const WAITING: &str = "waiting";
 /// The key in the `META` table that stores the highest sequence number of an intervention (a component stop initiated
 /// by the agent).
@@ -94,14 +95,14 @@ impl<E: Into<redb::Error>> From<E> for JournalError {
 /// The journal database and its in-memory copy.
 pub struct Journal {
     database: Database,
-    ledger: JournalLedger,
-    /// Changes applied to the ledger but not yet written to disk.
+    ledger: JournalContents,
+    /// Changes that have been applied to the in-memory state but not yet written to disk.
     buffered: Vec<JournalChange>,
 }
 
 impl Journal {
-    /// Opens or creates the journal. Waits for the file lock, which a killed agent's forked child may still hold until
-    /// it calls exec.
+    /// Opens or creates the journal. Waits for the file lock, because a child process forked by the previous agent
+    /// holds the lock until it calls exec.
     pub fn open(path: &Path) -> Result<Self, JournalError> {
         Self::open_with_timeout(path, LOCK_TIMEOUT)
     }
@@ -137,7 +138,7 @@ impl Journal {
                 Some(found) => return Err(JournalError::Schema { found }),
             }
             write.open_table(LEADER)?;
-            write.open_table(MARKS)?;
+            write.open_table(RUN_FENCE_MARKS)?;
             write.open_table(RAISED)?;
             write.open_table(FLOORS)?;
             write.open_table(TASKS)?;
@@ -153,18 +154,18 @@ impl Journal {
     /// At startup, records when the host began waiting for its first lease renewal, if it has a lease. `boot_id_file`
     /// holds the kernel boot id from the agent's previous start.
     pub fn begin_waiting(&mut self, clock: &dyn Clock, boot_id_file: &Path) -> Result<(), JournalError> {
-        let machine = os::boot_id();
+        let boot_id = os::boot_id();
         // If the file is lost or unreadable, this counts as a new boot, which is the safer assumption.
-        let rebooted = std::fs::read_to_string(boot_id_file).unwrap_or_default() != machine;
-        if let Err(error) = std::fs::write(boot_id_file, &machine) {
+        let rebooted = std::fs::read_to_string(boot_id_file).unwrap_or_default() != boot_id;
+        if let Err(error) = std::fs::write(boot_id_file, &boot_id) {
             tracing::warn!(%error, file = %boot_id_file.display(), "cannot save the boot id; the next agent start will be treated as a reboot");
         }
-        self.begin_waiting_on(machine.trim(), rebooted, clock.boot_ms())
+        self.begin_waiting_on(boot_id.trim(), rebooted, clock.boot_ms())
     }
 
     /// Like `begin_waiting`, with an explicit boot id.
-    pub fn begin_waiting_on(&mut self, machine: &str, rebooted: bool, now_ms: u64) -> Result<(), JournalError> {
-        let waiting = lease::first_renewal_wait(self.ledger.waiting.as_ref(), machine, rebooted, now_ms);
+    pub fn begin_waiting_on(&mut self, boot_id: &str, rebooted: bool, now_ms: u64) -> Result<(), JournalError> {
+        let waiting = lease::first_renewal_wait(self.ledger.waiting.as_ref(), boot_id, rebooted, now_ms);
         let desired = self.ledger.assigned.list.iter().any(lease::is_leased).then_some(waiting);
         if desired == self.ledger.waiting {
             return Ok(());
@@ -172,18 +173,18 @@ impl Journal {
         self.commit(vec![JournalChange::Waiting(desired)])
     }
 
-    pub fn ledger(&self) -> &JournalLedger {
+    pub fn ledger(&self) -> &JournalContents {
         &self.ledger
     }
 
-    /// Atomically writes the changes and waits for fsync before updating the ledger. Does nothing if there are no
-    /// changes.
+    /// Writes the changes atomically, waits for fsync, and then updates the in-memory state. Does nothing if there are
+    /// no changes.
     pub fn commit(&mut self, changes: Vec<JournalChange>) -> Result<(), JournalError> {
         if changes.is_empty() { Ok(()) } else { self.write(&changes) }
     }
 
-    /// Buffers changes that are safe to lose in a crash. They apply to the ledger immediately, and are written with the
-    /// next commit.
+    /// Buffers changes that are safe to lose in a crash. They apply to the in-memory state immediately, and are written
+    /// to disk with the next commit.
     pub fn buffer(&mut self, changes: Vec<JournalChange>) {
         changes.iter().for_each(|change| self.ledger.apply(change.clone()));
         self.buffered.extend(changes);
@@ -198,12 +199,12 @@ impl Journal {
         let mut next = self.ledger.clone();
         changes.iter().for_each(|change| next.apply(change.clone()));
         // Entries that are no longer needed are deleted in the same transaction, so the journal does not grow.
-        let superfluous = next.prunable_entries();
-        superfluous.iter().for_each(|change| next.apply(change.clone()));
+        let prunable = next.prunable_entries();
+        prunable.iter().for_each(|change| next.apply(change.clone()));
 
         // redb's default is durable: the commit returns after the fsync.
         let write = self.database.begin_write()?;
-        for change in self.buffered.iter().chain(changes).chain(&superfluous) {
+        for change in self.buffered.iter().chain(changes).chain(&prunable) {
             tables::write(&write, change)?;
         }
         write.commit()?;
@@ -221,7 +222,7 @@ fn create(path: &Path) -> Result<(), JournalError> {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         removed => removed,
     };
-    // An interrupted creation may have left this file.
+    // Remove the temporary file that an interrupted earlier attempt may have left behind.
     ignore_not_found(fs::remove_file(&temp_path))?;
     if !path.exists() {
         drop(Database::create(&temp_path)?);
@@ -239,7 +240,8 @@ fn create(path: &Path) -> Result<(), JournalError> {
     Ok(())
 }
 
-/// Whether an agent has this journal open. An agent that starts at this very moment waits until the check is done.
+/// Whether an agent process has this journal open. The check locks the file briefly, so an agent that is just starting
+/// waits for it.
 pub fn is_open(path: &Path) -> bool {
     matches!(ReadOnlyDatabase::open(path), Err(DatabaseError::DatabaseAlreadyOpen))
 }
@@ -247,8 +249,8 @@ pub fn is_open(path: &Path) -> bool {
 /// Verifies every page checksum. redb does this only after a crash, and a lost entry could make a task run twice.
 fn verify_checksums(database: &mut Database) -> Result<(), JournalError> {
     if !database.check_integrity()? {
-        // redb rolled back to the previous commit. Set a flag so that the next start does not treat it as the latest
-        // state.
+        // redb found corruption and rolled back to an earlier commit. Mark the journal as damaged, so that the next
+        // agent start does not mistake the older data for the latest state.
         let write = database.begin_write()?;
         write.open_table(META)?.insert(DAMAGED, 1)?;
         write.commit()?;

@@ -1,7 +1,8 @@
-//! Tracks when coordinators last confirmed this host's role assignments, meaning that no other host had become primary.
+//! Tracks when the coordinators last confirmed this host's role, meaning that no other host had become primary.
 //!
-//! Load balancers need this for groups without a lease. A confirmation is dated to when a majority of the coordinators
-//! last agreed. One coordinator's response is not enough: a partitioned coordinator keeps naming the old primary.
+//! In groups without a lease, the load balancer endpoints rely on this. A confirmation carries the time at which a
+//! majority of the coordinators last agreed. A response from a single coordinator is not enough, because a partitioned
+//! coordinator keeps naming the old primary.
 
 use std::{
     collections::BTreeMap,
@@ -31,8 +32,8 @@ impl RoleConfirmations {
     ) {
         // An older coordinator does not say what it confirms, so any response counts as a confirmation.
         let Some(response) = response else { return self.record(sent_ms, reported) };
-        // Count back from the heartbeat's send time. The response was created later, so the confirmation never appears
-        // more recent than it is.
+        // Subtract the confirmation's age from the time that the heartbeat was sent. The response was created after
+        // that time, so the result errs on the side of being too old.
         if let Some(at_ms) = sent_ms.checked_sub(response.majority_ago_ms) {
             self.record(
                 at_ms,
@@ -65,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn role_confirmation_time_is_when_coordinator_majority_last_agreed() {
+    fn role_confirmation_is_dated_to_last_agreement_of_coordinator_majority() {
         let confirmations = RoleConfirmations::default();
         let confirm = |sent_ms, groups: &[&str], majority_ago_ms| {
             let groups = groups.iter().map(|group| (*group).to_owned()).collect();
@@ -74,10 +75,10 @@ mod tests {
         confirm(10_000, &[], 0);
         assert_eq!(confirmations.last("g"), None, "g has another primary, or its primary is unknown");
         confirm(10_000, &["g"], 20_000);
-        assert_eq!(confirmations.last("g"), None, "before this host was up");
+        assert_eq!(confirmations.last("g"), None, "a confirmation from before this host booted is ignored");
         confirm(10_000, &["g", "another"], 4_000);
         assert_eq!((confirmations.last("g"), confirmations.last("h")), (Some(6_000), None));
-        assert_eq!(confirmations.last("another"), None, "it is not this host's");
+        assert_eq!(confirmations.last("another"), None, "this host did not report that group");
         // A partitioned coordinator still responds, but confirms nothing newer.
         confirm(20_000, &["g"], 14_000);
         confirm(21_000, &["g"], 15_500);
@@ -85,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn any_response_from_older_coordinator_confirms_role() {
+    fn any_response_from_older_coordinator_version_confirms_role() {
         let confirmations = RoleConfirmations::default();
         confirmations.record_response(10_000, None, groups());
         assert_eq!((confirmations.last("g"), confirmations.last("h")), (Some(10_000), Some(10_000)));

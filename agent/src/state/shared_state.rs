@@ -18,11 +18,11 @@ use baton_proto::v1::HighWaterMarks;
 use tokio::sync::{Notify, watch};
 
 use crate::{
-    assignments::{ComponentResourceFootprint, units_of_other_groups},
+    assignments::{ComponentHostResources, units_of_other_groups},
     host_state::{
         ComponentKey, HostState, RequiredComponentStop, RequiredWatchdogMode, SupervisorAction, WatchdogStatus,
     },
-    ledger::{AcceptedLeader, JournalLedger, StoredAssignments},
+    ledger::{AcceptedLeader, JournalContents, StoredRoleAssignments},
     state::counters::AgentCounters,
 };
 
@@ -37,8 +37,9 @@ pub struct HostStateChangeCounters {
     pub confirmed: u64,
     /// Incremented when the process was paused for longer than a lease, or the whole VM was paused.
     pub paused: u64,
-    /// Task orders received before this time are stale and must be resent, because no leader was confirmed for too
-    /// long. The time is on the monotonic clock that counts system suspend.
+    /// Task orders (commands from a coordinator) received before this time are stale and must be resent, because the
+    /// agent went too long without a confirmed leader. The time is in milliseconds, on the monotonic clock that
+    /// includes system suspend.
     pub lost_ms: u64,
 }
 
@@ -66,7 +67,7 @@ struct SharedHostStateInner {
 
 impl SharedHostState {
     /// Restores the state from the journal.
-    pub fn new(clock: Arc<dyn Clock>, ledger: &JournalLedger) -> Self {
+    pub fn new(clock: Arc<dyn Clock>, ledger: &JournalContents) -> Self {
         let (now_ms, now) = (clock.boot_ms(), Moment(clock.now_unix_ms()));
         let waiting_ms = ledger.waiting.as_ref().map_or(now_ms, |waiting| waiting.since_ms);
         let state = HostState::new(ledger.assigned.clone(), ledger.leader.clone(), waiting_ms, now_ms, now);
@@ -103,7 +104,7 @@ impl SharedHostState {
         count(&mut self.0.counters.lock().unwrap_or_else(PoisonError::into_inner));
     }
 
-    /// The newest cluster state in the journal.
+    /// Returns the highest Raft term, log index, epochs and run numbers that the journal holds.
     pub fn high_water_marks(&self) -> HighWaterMarks {
         self.0.high_water_marks.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -129,7 +130,7 @@ impl SharedHostState {
     }
 
     /// Applies new role assignments that have already been journaled.
-    pub fn assign(&self, assigned: Arc<StoredAssignments>) {
+    pub fn assign(&self, assigned: Arc<StoredRoleAssignments>) {
         let now = self.now();
         self.change(|state, now_ms| state.assign(assigned, now_ms, now));
         self.0.wake.notify_one();
@@ -138,8 +139,8 @@ impl SharedHostState {
     /// Applies a new leader that has already been journaled.
     pub fn accept_leader(&self, leader: AcceptedLeader) {
         self.change(|state, _| state.accept_leader(leader));
-        // Trigger an immediate heartbeat to obtain a lease, because responses from this leader granted none before it
-        // was accepted.
+        // Trigger an immediate heartbeat to obtain a lease. Responses that this leader sent before the agent accepted
+        // it did not renew any lease.
         self.0.changes.send_modify(|changes| changes.lease_reports += 1);
     }
 
@@ -155,10 +156,10 @@ impl SharedHostState {
         }
     }
 
-    /// Records that coordinators have confirmed this host's role assignments in these groups.
+    /// Records that the coordinators have confirmed this host's role in these groups.
     ///
-    /// The fencing supervisor sees the change on its next tick. It is not woken, because only a component that is about
-    /// to start waits for the confirmation.
+    /// This does not wake the fencing supervisor, which sees the change on its next tick. The short delay affects only
+    /// a component that is about to start.
     pub fn mark_assignments_confirmed(&self, groups: impl IntoIterator<Item = GroupName>) {
         self.lock().state.mark_confirmed(groups);
     }
@@ -227,13 +228,13 @@ impl SharedHostState {
     }
 
     /// The components that other groups may run on this host.
-    pub(crate) fn other_groups_components(&self, group: &GroupName) -> Vec<(ComponentKey, ComponentResourceFootprint)> {
+    pub(crate) fn other_groups_components(&self, group: &GroupName) -> Vec<(ComponentKey, ComponentHostResources)> {
         let here = self.with_state(HostState::supervisor_actions).into_iter();
         let others = here.filter(|((of, _), _, duty)| of != group && matches!(duty, SupervisorAction::Probe(_)));
-        others.map(|(key, watched, _)| (key, ComponentResourceFootprint::of(&watched))).collect()
+        others.map(|(key, watched, _)| (key, ComponentHostResources::of(&watched))).collect()
     }
 
-    /// See [`Host::other_groups_units`](crate::host::Host::other_groups_units).
+    /// Returns the systemd units that belong to groups other than `group` on this host.
     pub(crate) fn other_groups_units(&self, group: &GroupName) -> Vec<String> {
         self.with_state(|state, _| units_of_other_groups(&state.assigned().list, group))
     }
@@ -248,7 +249,7 @@ impl SharedHostState {
         self.change(|state, _| state.set_enabled_at_boot(found));
     }
 
-    /// Records why the policy file was refused at the last reload, or that it was loaded.
+    /// Records why the policy file was rejected at the last reload. `None` means that it loaded successfully.
     pub fn set_policy_error(&self, error: Option<String>) {
         self.change(|state, _| state.set_policy_error(error));
     }
@@ -258,7 +259,8 @@ impl SharedHostState {
         self.change(|state, _| state.set_outdated(detail));
     }
 
-    /// See [`HostState::may_take_over`].
+    /// Records that the agent's restart time is unmeasured or too long, so this host cannot become primary of a group
+    /// with a lease. See [`HostState::may_take_over`].
     pub fn set_restart_time_problem(&self, reason: String) {
         self.change(|state, _| state.set_unmeasured(reason));
     }
@@ -300,7 +302,8 @@ impl SharedHostState {
 
     fn with_state<T>(&self, reader: impl FnOnce(&HostState, u64) -> T) -> T {
         let locked = self.lock();
-        // Read the clock under the lock, so that another thread's newer change is never compared with an older time.
+        // Read the clock while holding the lock. Otherwise another thread could store a timestamp that is later than
+        // the time read here.
         reader(&locked.state, self.now_ms())
     }
 
@@ -351,8 +354,11 @@ mod tests {
             forced: false,
         };
         let leader = AcceptedLeader { term: LeaderTerm { generation: 1, term: 2 }, coordinator: "c1".into() };
-        let assigned = Arc::new(StoredAssignments { generation: 1, index: 10, list: vec![assignment] });
-        SharedHostState::new(Arc::new(clock.clone()), &JournalLedger { leader, assigned, ..JournalLedger::default() })
+        let assigned = Arc::new(StoredRoleAssignments { generation: 1, index: 10, list: vec![assignment] });
+        SharedHostState::new(
+            Arc::new(clock.clone()),
+            &JournalContents { leader, assigned, ..JournalContents::default() },
+        )
     }
 
     fn renewal() -> LeaseRenewalMessage {
@@ -375,13 +381,13 @@ mod tests {
             assert_eq!(host_state.lease_reports()[0].lease_left, TimeSpan(4_900));
             assert!(host_state.may_begin(&"g".parse().expect("a name"), Some(sent_ms)).is_ok());
         }
-        assert!(!changes.has_changed().expect("it is there"), "no change is signalled");
+        assert!(!changes.has_changed().expect("the channel is open"), "no change is signalled");
         clock.advance_ms(4_900);
         assert_eq!(host_state.lease_reports()[0].lease_left, TimeSpan(0));
     }
 
     #[test]
-    fn host_is_fenced_one_second_after_vm_pause_invalidates_lease() {
+    fn fencing_starts_one_second_after_vm_pause_invalidates_lease() {
         let clock = ManualClock::at_unix_ms(0);
         let host_state = host_state(&clock);
         host_state.tick();
@@ -398,13 +404,13 @@ mod tests {
         host_state.apply_leader_response("c1", 2, 50, &[renewal()]);
         assert!(host_state.awaits_renewal() && host_state.watchdog_demand() != RequiredWatchdogMode::Fencing);
         clock.advance_ms(1_000);
-        assert_eq!(host_state.watchdog_demand(), RequiredWatchdogMode::Fencing, "it must stop now");
+        assert_eq!(host_state.watchdog_demand(), RequiredWatchdogMode::Fencing, "the component must be stopped now");
         host_state.apply_leader_response("c1", 2, 1_050, &[renewal()]);
         assert_eq!(host_state.lease_reports()[0].lease_left, TimeSpan(4_950));
     }
 
     #[test]
-    fn lease_expiry_and_process_pause_notify_sessions() {
+    fn sessions_are_notified_of_lease_expiry_and_process_pause() {
         let clock = ManualClock::at_unix_ms(0);
         let host_state = host_state(&clock);
         host_state.tick();
@@ -413,7 +419,7 @@ mod tests {
         let before = *changes.borrow_and_update();
         clock.advance_ms(2_500);
         host_state.tick();
-        assert!(!changes.has_changed().expect("it is there"));
+        assert!(!changes.has_changed().expect("the channel is open"));
         clock.advance_ms(2_500);
         host_state.tick();
         let ended = *changes.borrow_and_update();

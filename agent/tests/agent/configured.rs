@@ -69,7 +69,8 @@ async fn agent_applies_configuration_file_settings() {
     let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
     assert!(env.path("state/journal.redb").exists());
 
-    // The coordinator asked for one heartbeat per second, so a shorter gap shows that the configured maximum applies.
+    // The coordinator asked for one heartbeat per second. A shorter gap proves that the agent applied `heartbeat_max`
+    // from its configuration.
     peer.until("two heartbeats soon after each other", async |peer| {
         heartbeat_times(peer).windows(2).any(|two| two[1] - two[0] < 950)
     })
@@ -94,7 +95,7 @@ async fn agent_applies_configuration_file_settings() {
     assert!(report.fault.is_none(), "{report:?}");
 
     let log = || fs::read_to_string(env.path("agent.log")).unwrap_or_default();
-    until("a line of the session", || log().contains("session established")).await;
+    until("the session's log message", || log().contains("session established")).await;
     let log = log();
     let lines: Vec<Value> = log.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
     assert!(lines.iter().all(|line| line["message"] != "agent started"), "{log}");

@@ -64,13 +64,17 @@ async fn restarted_agent_kills_leftover_processes_before_rerunning_idempotent_ta
     let params = serde_json::json!({ "argv": ["/bin/sh", "-c", script], "repeatable": true });
     let order = exec("db1", "1", (1, 10), params, LONG);
     peer.execute(&order).await;
-    until("the first time", || env.line_count("effects") == 1).await;
+    until("the first execution", || env.line_count("effects") == 1).await;
     env.kill();
     let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
-    until("the second time", || env.line_count("effects") == 2).await;
+    until("the second execution", || env.line_count("effects") == 2).await;
     std::fs::write(env.path("gate"), "").expect("written");
     assert_eq!(peer.finished(&order.task).await.outcome, TaskOutcome::Changed);
-    assert_eq!(env.line_count("effects.late"), 1, "the first one's grandchild was ended before the second began");
+    assert_eq!(
+        env.line_count("effects.late"),
+        1,
+        "the first execution's child was killed before the second execution began"
+    );
 }
 
 #[tokio::test]

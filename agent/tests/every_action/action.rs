@@ -1,4 +1,4 @@
-//! The simulated instances that the tests inside the crate `baton-agent-actions` use.
+//! Imports the test fixtures of the `baton-agent-actions` crate, including its simulated SQL Server instances.
 
 pub use baton_agent::action::{ActionContext, ActionContextOptions, HostAction, ProgressNote, bind};
 

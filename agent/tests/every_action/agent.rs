@@ -1,4 +1,4 @@
-//! A test agent whose process is killed and restarted, and that receives orders from successive leaders.
+//! A test agent whose process is killed and restarted, and that receives tasks from successive coordinator leaders.
 
 use std::{
     cell::Cell,
@@ -77,7 +77,7 @@ impl CrashableAgent {
         agent_process::spawn_and_wait(self.state(), self.init_scripts.as_deref(), order, dies_at).await
     }
 
-    /// Performs an action that must have taken effect before the test cycle starts.
+    /// Performs a setup action in a new run, and asserts that it changed the system.
     pub async fn prepare(&self, action: &str, params: &Value) {
         self.next_run();
         let report = self.perform("0", action, params).await;
@@ -91,20 +91,20 @@ impl CrashableAgent {
     pub async fn attempt(&self, step: &str, attempt: u32, action: &str, params: &Value) -> TaskReport {
         self.execute_in_process(&self.order(step, attempt, action, params, LONG_TIMEOUT), None)
             .await
-            .expect("it does not die")
+            .expect("the agent process is not killed")
     }
 
     /// Kills the agent at this failpoint, then completes the task in a new process under the next leader.
-    pub async fn perform_with_crash(&self, step: &str, row: &ActionTestCase<'_>, point: Failpoint) -> TaskReport {
-        let mut order = self.order(step, 1, row.action, &row.params, LONG_TIMEOUT);
+    pub async fn perform_with_crash(&self, step: &str, case: &ActionTestCase<'_>, point: Failpoint) -> TaskReport {
+        let mut order = self.order(step, 1, case.action, &case.params, LONG_TIMEOUT);
         self.execute_in_process(&order, Some(point)).await;
         self.term.set(self.term.get() + 1);
         order.fence.term = self.term.get();
-        self.execute_in_process(&order, None).await.expect("it does not die again")
+        self.execute_in_process(&order, None).await.expect("the restarted agent process is not killed")
     }
 
-    /// Checks the action's current state on the host without running a task, using the context of step 1 of the current
-    /// run.
+    /// Runs only the action's dry-run check, without starting a task. The check runs as if it were step 1 of the
+    /// current run.
     pub async fn observe(&self, action: &str, params: &Value) -> Result<DryRunObservation, Fault> {
         let perform = bind(&Action::parse(action, params).unwrap_or_else(|error| panic!("{error}")))?;
         let run_directory = self.run_directory();

@@ -1,5 +1,5 @@
-//! A single agent process that opens the journal and executes one order. It exits after reporting, or is killed with
-//! SIGKILL at a given failpoint.
+//! A single agent process that opens the journal and executes one task. It exits after reporting the outcome, or is
+//! killed with SIGKILL at a given failpoint.
 //!
 //! Only a real process can crash like this: no destructors run, nothing is flushed, and the kernel kills its child
 //! processes.
@@ -40,7 +40,7 @@ use tokio_util::sync::CancellationToken;
 
 const ARGS_VARIABLE: &str = "BATON_TEST_LIFE";
 const COORDINATOR: &str = "c1";
-/// The only secret of this host.
+/// The value that the test secret provider returns for every secret name.
 pub const SECRET: &str = "Secret-1";
 const PROCESS_TIMEOUT: Duration = Duration::from_secs(180);
 
@@ -80,9 +80,9 @@ impl SecretProvider for StaticSecretProvider {
     }
 }
 
-struct KillAtFailpoint(Option<Failpoint>);
+struct KillProcessFailpointHook(Option<Failpoint>);
 
-impl FailpointHook for KillAtFailpoint {
+impl FailpointHook for KillProcessFailpointHook {
     fn at(&self, point: Failpoint) {
         if self.0 == Some(point) {
             // SAFETY: plain system calls, about this process alone.
@@ -123,7 +123,7 @@ async fn execute_order(args: &AgentProcessArgs) -> TaskReport {
         clock: clock.clone(),
         tasks_max: 4,
         observations_max: 4,
-        crash: Arc::new(KillAtFailpoint(args.dies_at.map(|index| FAILPOINTS[index]))),
+        crash: Arc::new(KillProcessFailpointHook(args.dies_at.map(|index| FAILPOINTS[index]))),
         host_state: SharedHostState::new(clock.clone(), journal.ledger()),
     };
     let (executor, handle) = TaskExecutor::new(options, journal);

@@ -12,10 +12,11 @@ use serde_json::Value;
 /// The external system that a test case acts on.
 #[async_trait]
 pub trait SystemUnderTest: Send + Sync {
-    /// Returns everything that the action could change, as text. `kept` is the directory of the current run.
+    /// Returns a text snapshot of everything that the action could change. The argument is the directory of the current
+    /// run.
     async fn snapshot(&self, kept: &Path) -> String;
 
-    /// How often the effect happened, if that can be counted.
+    /// Returns how many times the action has taken effect, or `None` if this system cannot count that.
     fn effects(&self) -> Option<usize> {
         None
     }
@@ -28,7 +29,7 @@ pub trait SystemUnderTest: Send + Sync {
 }
 
 /// How the action is undone.
-pub enum UndoMethod {
+pub enum ActionUndoMethod {
     /// The action is undone by another action in the same run, as with `undo` in a runbook.
     Action(&'static str, Value),
     /// The action is undone by restoring the fixture with [`SystemUnderTest::undo`].
@@ -39,7 +40,7 @@ pub enum UndoMethod {
 
 pub enum ActionEffectKind {
     /// The action changes something that can be observed before and after.
-    Changes(UndoMethod),
+    Changes(ActionUndoMethod),
     /// A read-only check. `fails_within` is the timeout used when it is expected to fail.
     Checks { fails_within: TimeSpan },
     /// The effect cannot be observed. After a crash mid-action the outcome is *unknown*, and the agent does not retry
@@ -57,11 +58,21 @@ pub struct ActionTestCase<'a> {
 }
 
 impl<'a> ActionTestCase<'a> {
-    pub fn changes(action: &'static str, params: Value, undo: UndoMethod, world: &'a dyn SystemUnderTest) -> Self {
-        Self { action, params, kind: ActionEffectKind::Changes(undo), system: world, setup_steps: Vec::new() }
+    pub fn changes(
+        action: &'static str,
+        params: Value,
+        undo: ActionUndoMethod,
+        system: &'a dyn SystemUnderTest,
+    ) -> Self {
+        Self { action, params, kind: ActionEffectKind::Changes(undo), system, setup_steps: Vec::new() }
     }
 
-    pub fn checks(action: &'static str, params: Value, fails_within: TimeSpan, world: &'a dyn SystemUnderTest) -> Self {
-        Self { action, params, kind: ActionEffectKind::Checks { fails_within }, system: world, setup_steps: Vec::new() }
+    pub fn checks(
+        action: &'static str,
+        params: Value,
+        fails_within: TimeSpan,
+        system: &'a dyn SystemUnderTest,
+    ) -> Self {
+        Self { action, params, kind: ActionEffectKind::Checks { fails_within }, system, setup_steps: Vec::new() }
     }
 }

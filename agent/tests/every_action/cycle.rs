@@ -11,7 +11,7 @@ use baton_model::{
 use super::{
     agent::CrashableAgent,
     agent_process::FAILPOINTS,
-    case::{ActionEffectKind, ActionTestCase, UndoMethod},
+    case::{ActionEffectKind, ActionTestCase, ActionUndoMethod},
     snapshot::assert_same,
 };
 
@@ -39,15 +39,15 @@ async fn start_run(agent: &CrashableAgent, case: &ActionTestCase<'_>) -> String 
 async fn undo_and_verify(
     agent: &CrashableAgent,
     case: &ActionTestCase<'_>,
-    undo: &UndoMethod,
+    undo: &ActionUndoMethod,
     initial: &str,
     phase: &str,
 ) {
     let name = case.action;
     match undo {
-        UndoMethod::NextRun => return,
-        UndoMethod::RestoreFixture => case.system.undo().await,
-        UndoMethod::Action(action, params) => {
+        ActionUndoMethod::NextRun => return,
+        ActionUndoMethod::RestoreFixture => case.system.undo().await,
+        ActionUndoMethod::Action(action, params) => {
             let report = agent.perform("1/undo", action, params).await;
             assert_eq!(report.outcome, TaskOutcome::Changed, "{name}, {phase}: undone by {action}: {report:?}");
             let once = case.system.snapshot(&agent.run_directory()).await;
@@ -60,7 +60,7 @@ async fn undo_and_verify(
     assert_same(&after, initial, &format!("{name}, {phase}: back at the beginning"));
 }
 
-async fn test_mutating_action(agent: &CrashableAgent, case: &ActionTestCase<'_>, undo: &UndoMethod) {
+async fn test_mutating_action(agent: &CrashableAgent, case: &ActionTestCase<'_>, undo: &ActionUndoMethod) {
     let name = case.action;
     let initial = start_run(agent, case).await;
     let effects = || case.system.effects();
@@ -137,8 +137,8 @@ async fn test_check_action(agent: &CrashableAgent, case: &ActionTestCase<'_>, fa
         assert_eq!(report.outcome, TaskOutcome::Unchanged, "{name}: {report:?}");
         same(step).await;
     }
-    // A read-only check changes nothing, so only the failpoints around receiving the task and reporting its outcome
-    // matter.
+    // A read-only check changes nothing, so test only the failpoints at which the agent receives the task or reports
+    // its outcome.
     for point in [Failpoint::Received, Failpoint::BeforeFinished, Failpoint::Finished] {
         agent.next_run();
         let report = agent.perform_with_crash("1", case, point).await;
@@ -149,7 +149,7 @@ async fn test_check_action(agent: &CrashableAgent, case: &ActionTestCase<'_>, fa
     let broken = case.system.snapshot(&agent.run_directory()).await;
     agent.next_run();
     let order = agent.order("1", 1, name, &case.params, fails_within);
-    let report = agent.execute_in_process(&order, None).await.expect("it does not die");
+    let report = agent.execute_in_process(&order, None).await.expect("the agent process is not killed");
     assert_eq!(report.outcome, TaskOutcome::Failed, "{name}: the check passed on a broken system: {report:?}");
     assert!(
         report.fault.as_ref().is_some_and(|fault| !fault.remedy.is_empty()),

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::{
     agent::CrashableAgent,
-    case::{ActionTestCase, SystemUnderTest, UndoMethod},
+    case::{ActionTestCase, ActionUndoMethod, SystemUnderTest},
     cycle::run_cycle,
     snapshot::files_below,
 };
@@ -56,7 +56,7 @@ impl FileFixture {
 #[async_trait]
 impl SystemUnderTest for FileFixture {
     async fn snapshot(&self, run_directory: &Path) -> String {
-        // The agent chooses the copies' names, so they are recognised by their content.
+        // The agent chooses the names of its backup files, so the test recognizes them by their content.
         let mut copies = Vec::new();
         if self.include_backups {
             let below = files_below(run_directory);
@@ -72,7 +72,7 @@ impl SystemUnderTest for FileFixture {
 
 async fn test_file_edit(action: &'static str, params: impl Fn(&FileFixture) -> Value, path: &str) {
     let fixture = FileFixture::new(false);
-    let undo = UndoMethod::Action("file.restore", json!({ "path": fixture.path(path) }));
+    let undo = ActionUndoMethod::Action("file.restore", json!({ "path": fixture.path(path) }));
     run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, params(&fixture), undo, &fixture)).await;
 }
 
@@ -114,13 +114,15 @@ async fn file_digest_check_is_read_only(action: &'static str) {
 
 async fn file_backup_is_idempotent(action: &'static str) {
     let fixture = FileFixture::new(true);
-    let case = ActionTestCase::changes(action, json!({ "path": fixture.path("b") }), UndoMethod::NextRun, &fixture);
+    let case =
+        ActionTestCase::changes(action, json!({ "path": fixture.path("b") }), ActionUndoMethod::NextRun, &fixture);
     run_cycle(&CrashableAgent::new(), &case).await;
 }
 
 async fn file_restore_is_idempotent(action: &'static str) {
     let fixture = FileFixture::new(false);
-    let mut case = ActionTestCase::changes(action, json!({ "path": fixture.path("a") }), UndoMethod::NextRun, &fixture);
+    let mut case =
+        ActionTestCase::changes(action, json!({ "path": fixture.path("a") }), ActionUndoMethod::NextRun, &fixture);
     case.setup_steps = vec![("file.line", json!({ "path": fixture.path("a"), "line": "to be undone" }))];
     run_cycle(&CrashableAgent::new(), &case).await;
 }

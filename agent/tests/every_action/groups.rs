@@ -1,85 +1,90 @@
-//! Test cases for availability group actions, on simulated instances that each run as a process. If no action can undo
-//! a change, the instances' files are restored.
+//! Test cases for SQL Server availability group actions, on simulated instances that each run as a process. If no
+//! action can undo a change, the test restores the instances' files.
 
 use std::{fmt::Write as _, fs, path::Path};
 
 use async_trait::async_trait;
 use baton_model::time::TimeSpan;
-use baton_sqlserver::world::group::ClusterType;
+use baton_sqlserver::world::group::AvailabilityGroupClusterType;
 use serde_json::{Value, json};
 
 use super::{
     action::lab::{INSTANCE_NAMES, SqlServerFixture, SqlServerFixtureConfig},
     agent::CrashableAgent,
-    case::{ActionTestCase, SystemUnderTest, UndoMethod},
+    case::{ActionTestCase, ActionUndoMethod, SystemUnderTest},
     cycle::run_cycle,
 };
 
 rows! {
     side by side;
-    failover("mssql.ag.failover");
-    force_failover("mssql.ag.force_failover");
-    suspend("mssql.ag.suspend");
-    resume("mssql.ag.resume");
-    set_mode("mssql.ag.set_mode");
-    leave("mssql.ag.leave");
-    join("mssql.ag.join");
-    add("mssql.ag.add");
-    checks("mssql.ag.synchronized", "mssql.ag.role", "mssql.ag.sample");
+    availability_group_failover_is_idempotent("mssql.ag.failover");
+    forced_availability_group_failover_is_idempotent("mssql.ag.force_failover");
+    suspending_data_movement_is_idempotent("mssql.ag.suspend");
+    resuming_data_movement_is_idempotent("mssql.ag.resume");
+    setting_replica_availability_mode_is_idempotent("mssql.ag.set_mode");
+    removing_database_from_availability_group_is_idempotent("mssql.ag.leave");
+    joining_database_to_availability_group_is_idempotent("mssql.ag.join");
+    adding_database_to_availability_group_is_idempotent("mssql.ag.add");
+    availability_group_checks_are_read_only("mssql.ag.synchronized", "mssql.ag.role", "mssql.ag.sample");
 }
 
 const SHORT: TimeSpan = TimeSpan::from_secs(20);
 
 struct AvailabilityGroupFixture {
-    lab: SqlServerFixture,
+    sql_server: SqlServerFixture,
     initial_state: tempfile::TempDir,
     counted_statement: &'static str,
     /// The instance that is down in the initial state.
-    dead: Option<&'static str>,
+    down_instance: Option<&'static str>,
     /// The instance that is killed to make a check fail.
     instance_to_kill: Option<&'static str>,
 }
 
 impl AvailabilityGroupFixture {
-    /// Saves the current state, with all instances running, as the initial state.
+    /// Creates the fixture, and saves the current state of the SQL Server instances so that the test can restore it
+    /// later.
     async fn new(lab: SqlServerFixture, counted: &'static str) -> Self {
         let group = Self {
-            lab,
+            sql_server: lab,
             initial_state: tempfile::tempdir().expect("a directory"),
             counted_statement: counted,
-            dead: None,
+            down_instance: None,
             instance_to_kill: None,
         };
         for name in INSTANCE_NAMES {
-            group.lab.kill(name);
+            group.sql_server.kill(name);
         }
-        copy(&group.lab.fixture.path("world"), group.initial_state.path());
+        copy(&group.sql_server.fixture.path("world"), group.initial_state.path());
         group.restart_instances().await;
         group
     }
 
     async fn healthy(counted: &'static str) -> Self {
-        Self::new(SqlServerFixture::start(SqlServerFixtureConfig::new(ClusterType::Wsfc)).await, counted).await
+        Self::new(
+            SqlServerFixture::start(SqlServerFixtureConfig::new(AvailabilityGroupClusterType::Wsfc)).await,
+            counted,
+        )
+        .await
     }
 
     async fn restart_instances(&self) {
         for name in INSTANCE_NAMES {
-            self.lab.start_instance(name);
+            self.sql_server.start_instance(name);
         }
-        self.lab.wait_until_healthy().await;
-        if let Some(dead) = self.dead {
-            self.lab.kill(dead);
+        self.sql_server.wait_until_healthy().await;
+        if let Some(dead) = self.down_instance {
+            self.sql_server.kill(dead);
         }
     }
 
     fn params(&self, name: &str, more: Value) -> Value {
-        self.lab.params_for(name, more)
+        self.sql_server.params_for(name, more)
     }
 }
 
 fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("made");
-    for entry in fs::read_dir(from).expect("a folder").flatten() {
+    for entry in fs::read_dir(from).expect("a directory").flatten() {
         let target = to.join(entry.file_name());
         match entry.file_type().expect("a kind") {
             kind if kind.is_dir() => copy(&entry.path(), &target),
@@ -92,7 +97,7 @@ fn copy(from: &Path, to: &Path) {
 #[async_trait]
 impl SystemUnderTest for AvailabilityGroupFixture {
     async fn snapshot(&self, _kept: &Path) -> String {
-        let world = self.lab.control.world().expect("a world");
+        let world = self.sql_server.control.world().expect("the simulator state");
         let group = &world.groups["ag1"];
         let mut text = String::new();
         for name in INSTANCE_NAMES {
@@ -113,79 +118,82 @@ impl SystemUnderTest for AvailabilityGroupFixture {
     }
 
     fn effects(&self) -> Option<usize> {
-        (!self.counted_statement.is_empty()).then(|| self.lab.statement_count(self.counted_statement))
+        (!self.counted_statement.is_empty()).then(|| self.sql_server.statement_count(self.counted_statement))
     }
 
     async fn undo(&self) {
         for name in INSTANCE_NAMES {
-            self.lab.kill(name);
+            self.sql_server.kill(name);
         }
-        let world = self.lab.fixture.path("world");
+        let world = self.sql_server.fixture.path("world");
         fs::remove_dir_all(&world).expect("removed");
         copy(self.initial_state.path(), &world);
         self.restart_instances().await;
     }
 
     async fn inject_failure(&self) {
-        self.lab.kill(self.instance_to_kill.expect("an instance to kill"));
+        self.sql_server.kill(self.instance_to_kill.expect("an instance to kill"));
     }
 }
 
-async fn failover(action: &'static str) {
+async fn availability_group_failover_is_idempotent(action: &'static str) {
     let group = AvailabilityGroupFixture::healthy("] FAILOVER").await;
-    let undo = UndoMethod::Action("mssql.ag.failover", group.params("S1", json!({})));
+    let undo = ActionUndoMethod::Action("mssql.ag.failover", group.params("S1", json!({})));
     run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, group.params("S2", json!({})), undo, &group))
         .await;
 }
 
-async fn force_failover(action: &'static str) {
+async fn forced_availability_group_failover_is_idempotent(action: &'static str) {
     let mut group = AvailabilityGroupFixture::healthy("FORCE_FAILOVER_ALLOW_DATA_LOSS").await;
-    group.dead = Some("S1");
-    group.lab.kill("S1");
+    group.down_instance = Some("S1");
+    group.sql_server.kill("S1");
     let params = group.params("S3", json!({ "accept_data_loss": true }));
-    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, params, UndoMethod::RestoreFixture, &group))
-        .await;
+    run_cycle(
+        &CrashableAgent::new(),
+        &ActionTestCase::changes(action, params, ActionUndoMethod::RestoreFixture, &group),
+    )
+    .await;
 }
 
-async fn suspend(action: &'static str) {
+async fn suspending_data_movement_is_idempotent(action: &'static str) {
     let group = AvailabilityGroupFixture::healthy("SET HADR SUSPEND").await;
     let of = || group.params("S2", json!({ "databases": ["db1"] }));
-    let undo = UndoMethod::Action("mssql.ag.resume", of());
+    let undo = ActionUndoMethod::Action("mssql.ag.resume", of());
     run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, of(), undo, &group)).await;
 }
 
-async fn resume(action: &'static str) {
+async fn resuming_data_movement_is_idempotent(action: &'static str) {
     let group = AvailabilityGroupFixture::healthy("SET HADR RESUME").await;
     let of = || group.params("S2", json!({ "databases": ["db1"] }));
     CrashableAgent::new().prepare("mssql.ag.suspend", &of()).await;
-    let undo = UndoMethod::Action("mssql.ag.suspend", of());
+    let undo = ActionUndoMethod::Action("mssql.ag.suspend", of());
     run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, of(), undo, &group)).await;
 }
 
-async fn set_mode(action: &'static str) {
+async fn setting_replica_availability_mode_is_idempotent(action: &'static str) {
     let group = AvailabilityGroupFixture::healthy("MODIFY REPLICA").await;
     let of = |availability: &str| group.params("S3", json!({ "availability": availability }));
-    let undo = UndoMethod::Action("mssql.ag.set_mode", of("asynchronous"));
+    let undo = ActionUndoMethod::Action("mssql.ag.set_mode", of("asynchronous"));
     run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, of("synchronous"), undo, &group)).await;
 }
 
-async fn leave(action: &'static str) {
+async fn removing_database_from_availability_group_is_idempotent(action: &'static str) {
     let group = AvailabilityGroupFixture::healthy("SET HADR OFF").await;
     let of = || group.params("S3", json!({ "database": "db2" }));
-    let undo = UndoMethod::Action("mssql.ag.join", of());
+    let undo = ActionUndoMethod::Action("mssql.ag.join", of());
     run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, of(), undo, &group)).await;
 }
 
-async fn join(action: &'static str) {
+async fn joining_database_to_availability_group_is_idempotent(action: &'static str) {
     let group = AvailabilityGroupFixture::healthy("SET HADR AVAILABILITY GROUP").await;
     let of = || group.params("S3", json!({ "database": "db2" }));
     CrashableAgent::new().prepare("mssql.ag.leave", &of()).await;
-    let undo = UndoMethod::Action("mssql.ag.leave", of());
+    let undo = ActionUndoMethod::Action("mssql.ag.leave", of());
     run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, of(), undo, &group)).await;
 }
 
-async fn add(action: &'static str) {
-    let lab = SqlServerFixture::start(SqlServerFixtureConfig::new(ClusterType::Wsfc)).await;
+async fn adding_database_to_availability_group_is_idempotent(action: &'static str) {
+    let lab = SqlServerFixture::start(SqlServerFixtureConfig::new(AvailabilityGroupClusterType::Wsfc)).await;
     let made = lab.control.change(|world| {
         world.create_database("S1", "db3");
         let database = world.database_mut("S1", "db3").expect("made just now");
@@ -194,11 +202,14 @@ async fn add(action: &'static str) {
     made.expect("changed");
     let group = AvailabilityGroupFixture::new(lab, "ADD DATABASE").await;
     let params = group.params("S2", json!({ "database": "db3" }));
-    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, params, UndoMethod::RestoreFixture, &group))
-        .await;
+    run_cycle(
+        &CrashableAgent::new(),
+        &ActionTestCase::changes(action, params, ActionUndoMethod::RestoreFixture, &group),
+    )
+    .await;
 }
 
-async fn checks(synchronized: &'static str, role: &'static str, sample: &'static str) {
+async fn availability_group_checks_are_read_only(synchronized: &'static str, role: &'static str, sample: &'static str) {
     let mut group = AvailabilityGroupFixture::healthy("").await;
     group.instance_to_kill = Some("S2");
     run_cycle(

@@ -1,5 +1,5 @@
-//! Test case for `pg.logical.state`, against the catalogs of a real PostgreSQL server. The states of a running
-//! subscription are tested with Data Mover, in `tests/e2e`.
+//! Test case for the `pg.logical.state` action, against the catalogs of a real PostgreSQL server. The states of a
+//! running subscription are covered by the end-to-end tests in `tests/e2e`.
 
 use std::path::Path;
 
@@ -39,15 +39,15 @@ impl LogicalReplicationFixture {
 
     async fn status(&self, ignore_tables: &[&str]) -> ReplicationStatus {
         let data = self.0.act("pg.logical.state", self.params(ignore_tables)).await.expect("a result").data;
-        assert!(data.to_string().len() < 16 * 1024, "too long for a sample: {data}");
+        assert!(data.to_string().len() < 16 * 1024, "too long for a replication status sample: {data}");
         serde_json::from_value(data[STATUS_KEY].clone()).expect("a status")
     }
 }
 
 #[async_trait]
 impl SystemUnderTest for LogicalReplicationFixture {
-    async fn snapshot(&self, kept: &Path) -> String {
-        self.0.snapshot(kept).await
+    async fn snapshot(&self, run_directory: &Path) -> String {
+        self.0.snapshot(run_directory).await
     }
 
     async fn inject_failure(&self) {

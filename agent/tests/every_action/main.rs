@@ -1,8 +1,8 @@
 //! Tests every action for idempotency and crash recovery: runs it twice, kills the agent at each failpoint, undoes it
 //! and runs it again. The external state is compared after each step.
 //!
-//! The test cases are checked against the action catalogue, so an action without one fails the first test. Tasks run on
-//! the real executor and journal, in a separate process that is killed at the chosen failpoint ([`agent_process`]).
+//! A test fails if an action in the catalogue has no test case. Tasks run on the real executor and journal, in a
+//! separate process that is killed at the chosen failpoint ([`agent_process`]).
 
 #[path = "../../actions/tests/log_shipping/fixture.rs"]
 #[allow(dead_code, reason = "a part of it is used here")]
@@ -13,15 +13,18 @@ mod appliances;
 
 use baton_agent::{host, policy, secrets};
 
-/// Declares tests together with the actions they cover. Each test receives the action names as arguments, so none can
-/// be listed without being used. Tests that mostly wait for servers run concurrently as one test.
+/// Declares tests together with the actions that they cover. Each test receives the action names as arguments, so an
+/// action cannot be listed without being tested.
+///
+/// With `side by side`, the listed tests run concurrently inside one test function. This suits tests that mostly wait
+/// for servers.
 macro_rules! rows {
     (side by side; $($test:ident($($action:literal),+);)+) => {
         pub const ROWS: &[&str] = &[$($($action),+),+];
 
         #[test]
-        fn rows() {
-            $crate::side_by_side(&[$((stringify!($test), || $crate::wait_for($test($($action),+)))),+]);
+        fn actions_are_idempotent_and_survive_agent_crash() {
+            $crate::run_concurrently(&[$((stringify!($test), || $crate::block_on_test_case($test($($action),+)))),+]);
         }
     };
     ($($test:ident($($action:literal),+);)+) => {
@@ -31,7 +34,7 @@ macro_rules! rows {
             $(
                 #[test]
                 fn $test() {
-                    $crate::wait_for(super::$test($($action),+));
+                    $crate::block_on_test_case(super::$test($($action),+));
                 }
             )+
         }
@@ -58,7 +61,7 @@ mod waits;
 use std::{collections::BTreeSet, future::Future, sync::Mutex, thread};
 
 /// The names of all actions that have a test case.
-fn rows() -> Vec<&'static str> {
+fn tested_action_names() -> Vec<&'static str> {
     [
         files::ROWS,
         groups::ROWS,
@@ -75,41 +78,41 @@ fn rows() -> Vec<&'static str> {
 }
 
 /// Runs one test case on its own runtime.
-fn wait_for(row: impl Future<Output = ()>) {
+fn block_on_test_case(case: impl Future<Output = ()>) {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
-    runtime.expect("a runtime").block_on(row);
+    runtime.expect("a runtime").block_on(case);
 }
 
 /// Number of test cases that run concurrently. They mostly wait for servers, and a small machine can run this many.
 const CONCURRENCY: usize = 3;
 
 /// Runs each test case on its own thread, continuing after failures.
-fn side_by_side(rows: &[(&'static str, fn())]) {
+fn run_concurrently(rows: &[(&'static str, fn())]) {
     let (next, failed) = (Mutex::new(rows.iter()), Mutex::new(Vec::new()));
     thread::scope(|scope| {
         for _ in 0..CONCURRENCY {
             scope.spawn(|| {
                 loop {
-                    let Some(&(name, row)) = next.lock().expect("whole").next() else { return };
-                    let thread = thread::Builder::new().name(name.to_owned()).spawn(row).expect("a thread");
+                    let Some(&(name, case)) = next.lock().expect("the lock is not poisoned").next() else { return };
+                    let thread = thread::Builder::new().name(name.to_owned()).spawn(case).expect("a thread");
                     if thread.join().is_err() {
-                        failed.lock().expect("whole").push(name);
+                        failed.lock().expect("the lock is not poisoned").push(name);
                     }
                 }
             });
         }
     });
-    let failed = failed.into_inner().expect("whole");
+    let failed = failed.into_inner().expect("the lock is not poisoned");
     assert!(failed.is_empty(), "failed: {failed:?}");
 }
 
 #[test]
-fn action_catalogue_matches_test_cases() {
+fn every_action_has_a_test_case() {
     let registered: BTreeSet<&str> = baton_model::action::catalogue().iter().map(|entry| entry.name).collect();
-    let with_a_row: BTreeSet<&str> = rows().into_iter().collect();
-    let without: Vec<_> = registered.difference(&with_a_row).collect();
+    let tested: BTreeSet<&str> = tested_action_names().into_iter().collect();
+    let without: Vec<_> = registered.difference(&tested).collect();
     assert!(without.is_empty(), "no test case in agent/tests/every_action: {without:?}");
-    let unknown: Vec<_> = with_a_row.difference(&registered).collect();
+    let unknown: Vec<_> = tested.difference(&registered).collect();
     assert!(unknown.is_empty(), "the agent does not know {unknown:?}");
 }
 

@@ -23,7 +23,7 @@ use serde_json::json;
 
 use super::{
     agent::CrashableAgent,
-    case::{ActionTestCase, SystemUnderTest, UndoMethod},
+    case::{ActionTestCase, ActionUndoMethod, SystemUnderTest},
     cycle::run_cycle,
 };
 
@@ -45,28 +45,27 @@ struct PostgresPairFixture {
 }
 
 impl PostgresPairFixture {
-    /// `a` is primary, and `b` streams from it under the name `b`.
+    /// Starts two PostgreSQL servers: the primary `a`, and a streaming standby whose application name is `b`.
     async fn new() -> Self {
         let home = tempfile::Builder::new().prefix("baton-pg-").tempdir().expect("a directory");
         fs::set_permissions(home.path(), fs::Permissions::from_mode(0o755)).expect("permissions");
         let mut programs: Vec<PathBuf> =
             glob::glob("/usr/lib/postgresql/*/bin").expect("a pattern").flatten().collect();
         programs.sort();
-        let place = |(name, address): (&str, &str)| {
+        let endpoint = |(name, address): (&str, &str)| {
             let port = TcpListener::bind((address, 0)).and_then(|socket| socket.local_addr()).expect("a port").port();
             (name.to_owned(), address.to_owned(), port)
         };
-        let places = [("a", "127.0.22.1"), ("b", "127.0.22.2")].map(place).into();
+        let endpoints = [("a", "127.0.22.1"), ("b", "127.0.22.2")].map(endpoint).into();
         let programs = programs.pop().expect("PostgreSQL's server programs are installed");
-        let built =
-            servers::build(home.path(), &PostgresServerOptions { programs, endpoints: places, fsync: false }).await;
+        let built = servers::build(home.path(), &PostgresServerOptions { programs, endpoints, fsync: false }).await;
         let mut built = built.unwrap_or_else(|error| panic!("{error:?}")).into_iter();
         let (Some(a), Some(b)) = (built.next(), built.next()) else { panic!("two servers") };
         let mut pair = Self { home, a, b, initially_running: [true, true] };
         pair.a.run("CREATE TABLE t (n int); INSERT INTO t SELECT generate_series(1, 100)").await.expect("a table");
-        pair.a.wait_for_standbys(1).await.expect("it has the table");
+        pair.a.wait_for_standbys(1).await.expect("the standby has replayed the table");
         pair.save_initial_state();
-        pair.a.wait_for_standbys(1).await.expect("it follows again");
+        pair.a.wait_for_standbys(1).await.expect("the standby is streaming again");
         pair
     }
 
@@ -117,9 +116,11 @@ impl SystemUnderTest for PostgresPairFixture {
             let sql =
                 "SELECT pg_is_in_recovery(), (SELECT count(*) FROM t), current_setting('synchronous_standby_names')";
             let row = client.query_one(sql, &[]).await.expect("a row");
-            let (follows, rows, sync_standbys): (bool, i64, String) = (row.get(0), row.get(1), row.get(2));
-            text +=
-                &format!("{}: only answers: {follows}, {rows} rows, commits wait for {sync_standbys:?}\n", server.name);
+            let (in_recovery, rows, sync_standbys): (bool, i64, String) = (row.get(0), row.get(1), row.get(2));
+            text += &format!(
+                "{}: only answers: {in_recovery}, {rows} rows, commits wait for {sync_standbys:?}\n",
+                server.name
+            );
         }
         text
     }
@@ -131,7 +132,7 @@ impl SystemUnderTest for PostgresPairFixture {
         }
         self.start();
         if self.initially_running == [true, true] {
-            self.a.wait_for_standbys(1).await.expect("it follows again");
+            self.a.wait_for_standbys(1).await.expect("the standby is streaming again");
         }
     }
 
@@ -154,13 +155,18 @@ async fn pg_stop_and_start_are_idempotent(stop: &'static str, start: &'static st
     let start_params = json!({ "server": pair.a.location(), "role": "primary" });
     run_cycle(
         &agent,
-        &ActionTestCase::changes(stop, stop_params.clone(), UndoMethod::Action(start, start_params.clone()), &pair),
+        &ActionTestCase::changes(
+            stop,
+            stop_params.clone(),
+            ActionUndoMethod::Action(start, start_params.clone()),
+            &pair,
+        ),
     )
     .await;
     agent.prepare(stop, &stop_params).await;
     run_cycle(
         &agent,
-        &ActionTestCase::changes(start, start_params.clone(), UndoMethod::Action(stop, stop_params), &pair),
+        &ActionTestCase::changes(start, start_params.clone(), ActionUndoMethod::Action(stop, stop_params), &pair),
     )
     .await;
 
@@ -174,13 +180,13 @@ async fn pg_stop_and_start_are_idempotent(stop: &'static str, start: &'static st
     let end = |report: &TaskReport| {
         report.data["wal"].as_u64().unwrap_or_else(|| panic!("no end of WAL reported: {report:?}"))
     };
-    // Allow a small difference: if the last WAL record fills its page, the next record begins after the next page's
-    // header.
+    // Allow the two WAL positions to differ by a page header. If the last WAL record fills its page, the next record
+    // begins after the header of the next page.
     let between = end(&read).checked_sub(end(&replayed));
     assert!(between.is_some_and(|bytes| bytes <= 40), "{read:?} {replayed:?}");
 
-    // Scenario: a failover starts while an operator is restarting the primary. The primary's WAL must end at the
-    // position that the step reported.
+    // Simulate a failover that starts while an operator is restarting the primary. The restarted server must not accept
+    // writes beyond the WAL position that the stop step reported.
     pair.undo().await;
     agent.next_run();
     pair.a.run_init_script("stop").expect("it stops");
@@ -188,7 +194,7 @@ async fn pg_stop_and_start_are_idempotent(stop: &'static str, start: &'static st
     pair.a.run_init_script("start").expect("it starts");
     assert!(found.outcome == TaskOutcome::Changed && found.data["wal"].is_u64(), "{found:?}");
     assert!(
-        !pair.a.is_writable().await.expect("it answers"),
+        !pair.a.is_writable().await.expect("the server responds"),
         "the server accepts writes past the reported end of WAL: {found:?}"
     );
 }
@@ -201,7 +207,7 @@ async fn pg_checks_and_synchronous_replication_are_idempotent(
     let pair = PostgresPairFixture::new().await;
     let agent = pair.agent();
     let sync_standbys = |names: &[&str]| json!({ "server": pair.a.location(), "standbys": names });
-    let undo = UndoMethod::Action(synchronous, sync_standbys(&[]));
+    let undo = ActionUndoMethod::Action(synchronous, sync_standbys(&[]));
     run_cycle(&agent, &ActionTestCase::changes(synchronous, sync_standbys(&["b"]), undo, &pair)).await;
     let primary = json!({ "server": pair.a.location(), "expect": "role == 'primary' && size(standbys) == 1" });
     run_cycle(&agent, &ActionTestCase::checks(state, primary, SHORT, &pair)).await;
@@ -214,8 +220,8 @@ async fn pg_checks_and_synchronous_replication_are_idempotent(
     let unproven = agent.perform("1", ready, &json!({ "server": pair.b.location(), "proof": null })).await;
     assert!(unproven.fault.as_ref().is_some_and(|fault| fault.code == "BTN-0833"), "{unproven:?}");
 
-    // Regression test: Patroni writes the standby's name into postgresql.conf, and such a synchronous standby was
-    // treated as unnamed.
+    // Regression test: Patroni puts `primary_conninfo`, which holds the standby's name, in postgresql.conf. The agent
+    // did not find the name in that file, and so did not recognize the standby as synchronous.
     let waited = agent.perform("2", synchronous, &sync_standbys(&["b"])).await;
     let [own, main] = ["postgresql.auto.conf", "postgresql.conf"].map(|name| pair.b.data().join(name));
     let [written, before] = [&own, &main].map(|file| fs::read_to_string(file).expect("read"));
@@ -238,9 +244,10 @@ async fn pg_promote_and_follow_are_idempotent(
         let sql = format!("SELECT pg_create_physical_replication_slot('{slot}')");
         pair.a.run(&sql).await.expect("a slot");
     }
-    // Patroni also creates replication slots on standbys. These slots are left unused after Patroni is removed.
+    // Create an unused replication slot on the standby, such as Patroni leaves behind when it is removed.
     pair.b.run("SELECT pg_create_physical_replication_slot('patroni_a', true)").await.expect("a slot");
-    // This server has always been primary, and its standby settings were configured by hand.
+    // Give the primary a hand-written `primary_conninfo`. Its options must be preserved when the server becomes a
+    // standby.
     let main = pair.a.data().join("postgresql.conf");
     let own = format!("primary_conninfo = 'host={} keepalives_idle=7'\n", pair.b.address);
     fs::write(&main, fs::read_to_string(&main).expect("read") + &own).expect("written");
@@ -251,21 +258,24 @@ async fn pg_promote_and_follow_are_idempotent(
     assert_eq!(stopped.outcome, TaskOutcome::Changed, "{stopped:?}");
     pair.save_initial_state();
     let proven = json!({ "server": pair.b.location(), "proof": stopped.data });
-    run_cycle(&agent, &ActionTestCase::changes(promote, proven.clone(), UndoMethod::RestoreFixture, &pair)).await;
+    run_cycle(&agent, &ActionTestCase::changes(promote, proven.clone(), ActionUndoMethod::RestoreFixture, &pair)).await;
     let accepted = json!({ "server": pair.b.location(), "accept_data_loss": true });
-    run_cycle(&agent, &ActionTestCase::changes(force_promote, accepted, UndoMethod::RestoreFixture, &pair)).await;
+    run_cycle(&agent, &ActionTestCase::changes(force_promote, accepted, ActionUndoMethod::RestoreFixture, &pair)).await;
 
     agent.next_run();
     let promoted = agent.perform("0", promote, &proven).await;
-    assert!(promoted.summary.contains("pg_drop_replication_slot('patroni_a')"), "it fills the disk: {promoted:?}");
+    assert!(
+        promoted.summary.contains("pg_drop_replication_slot('patroni_a')"),
+        "the summary must warn about the unused slot: {promoted:?}"
+    );
     pair.save_initial_state();
-    // The connection settings of the upstream server, with a user that it accepts. The follower's own service and data
-    // directory are passed separately.
+    // `upstream` holds only the address and user for connecting to the new primary. The standby's own service and data
+    // directory are passed in `server`.
     let upstream = json!({ "host": pair.b.address, "port": pair.b.port, "user": "postgres" });
     let behind = json!({ "server": pair.a.location(), "name": "a", "upstream": upstream, "at_worst": "rewind" });
-    run_cycle(&agent, &ActionTestCase::changes(follow, behind.clone(), UndoMethod::RestoreFixture, &pair)).await;
+    run_cycle(&agent, &ActionTestCase::changes(follow, behind.clone(), ActionUndoMethod::RestoreFixture, &pair)).await;
     agent.prepare(follow, &behind).await;
-    let client = pair.a.client().await.expect("it answers");
+    let client = pair.a.client().await.expect("the server responds");
     let left = client.query("SELECT slot_name::text FROM pg_replication_slots", &[]).await.expect("its slots");
     let left: Vec<String> = left.iter().map(|row| row.get(0)).collect();
     assert_eq!(left, ["barman"], "the backup tool's slot stays, and that of the former standby goes");
@@ -276,10 +286,10 @@ async fn pg_promote_and_follow_are_idempotent(
     diverged_primary_is_rewound_using_archive(follow).await;
 }
 
-/// Regression test. The WAL archive already had the new timeline, so the crashed primary could not start as a standby.
-/// `pg_rewind` then rejected it, and a full base backup was taken.
+/// Regression test. The WAL archive already had the new timeline, so the crashed old primary could not start as a
+/// standby. `pg_rewind` then rejected it, and the agent took a full base backup instead.
 ///
-/// In this test, the WAL back to the fork point exists only in the archive.
+/// In this test, the WAL that `pg_rewind` needs to reach the point of divergence exists only in the archive.
 async fn diverged_primary_is_rewound_using_archive(follow: &str) {
     let pair = PostgresPairFixture::new().await;
     let agent = pair.agent();
@@ -291,7 +301,7 @@ async fn diverged_primary_is_rewound_using_archive(follow: &str) {
     for sql in ["INSERT INTO t VALUES (0)", "SELECT pg_switch_wal()", "CHECKPOINT"] {
         pair.a.run(sql).await.expect("it takes writes");
     }
-    let client = pair.a.client().await.expect("it answers");
+    let client = pair.a.client().await.expect("the server responds");
     let row = client.query_one("SELECT pg_walfile_name(redo_lsn) FROM pg_control_checkpoint()", &[]).await;
     let needed: String = row.expect("a row").get(0);
     pair.a.kill().expect("it runs");
@@ -302,7 +312,8 @@ async fn diverged_primary_is_rewound_using_archive(follow: &str) {
         fs::remove_file(log.join(old)).expect("removed");
     }
     agent.next_run();
-    // An earlier attempt was killed while the server replayed its WAL with no upstream.
+    // Simulate an earlier attempt that was killed during WAL replay: it had backed up the configuration files and
+    // cleared `primary_conninfo`.
     let backup_directory = agent.run_directory().join("postgresql");
     fs::create_dir_all(&backup_directory).expect("made");
     for name in ["postgresql.conf", "postgresql.auto.conf", "pg_hba.conf"] {
@@ -319,7 +330,7 @@ async fn diverged_primary_is_rewound_using_archive(follow: &str) {
     assert!(settings.contains("keepalives_idle=''7''"), "it has lost an option of its connection: {settings}");
 }
 
-/// A standby that its upstream rejects briefly reports "streaming" on each connection attempt.
+/// A standby briefly reports "streaming" on each connection attempt, even if its upstream server then rejects it.
 ///
 /// Regression test: a switchover precheck passed at such a moment, and the primary was stopped although the standby
 /// could not receive the remaining WAL.
@@ -361,16 +372,17 @@ async fn standby_rejected_by_upstream_never_counts_as_streaming() {
     assert!(ready.fault.is_none(), "{ready:?}");
 }
 
-/// Regression test: a primary's disk filled up. After the failover it was reported as following, received no WAL, and
-/// crashed with a PANIC a minute later.
+/// Regression test: a primary's disk filled up in the middle of a WAL record. After the failover, that server was
+/// reported as a working standby, but it received no WAL and crashed with a PANIC a minute later.
 #[tokio::test]
 async fn server_with_partial_wal_record_becomes_standby_without_rewind() {
     let pair = PostgresPairFixture::new().await;
     let agent = pair.agent();
-    let client = pair.a.client().await.expect("it answers");
+    let client = pair.a.client().await.expect("the server responds");
     let last = client.query_one("SELECT pg_walfile_name(pg_current_wal_insert_lsn() + 1)", &[]).await;
     let last: String = last.expect("a row").get(0);
-    // The record is longer than a WAL segment. No commit follows, so no data file on either server depends on it.
+    // Write a WAL record that is longer than a WAL segment. No commit follows, so no data file on either server depends
+    // on the record.
     pair.a.run("SELECT pg_logical_emit_message(false, 'test', repeat('x', 17000000))").await.expect("a record");
     pair.a.run("SELECT pg_switch_wal()").await.expect("it is on the disk");
     pair.a.wait_for_standbys(1).await.expect("both have it");

@@ -1,5 +1,5 @@
-//! Test cases for commands and cmdlets, whose effects are counted in files. PowerShell is replaced by the mock built
-//! with the test binaries.
+//! Test cases for actions that run commands and PowerShell cmdlets. Each effect is recorded in a file, so that it can
+//! be counted. A mock replaces PowerShell.
 
 use std::{
     fs,
@@ -12,14 +12,14 @@ use serde_json::{Value, json};
 
 use super::{
     agent::CrashableAgent,
-    case::{ActionEffectKind, ActionTestCase, SystemUnderTest, UndoMethod},
+    case::{ActionEffectKind, ActionTestCase, ActionUndoMethod, SystemUnderTest},
     cycle::run_cycle,
     snapshot::files_below,
 };
 
 rows! {
-    observable_exec_run_is_idempotent("exec.run");
-    unobservable_exec_run_is_not_retried_after_crash("exec.run");
+    command_with_verifiable_effect_is_idempotent("exec.run");
+    command_with_unverifiable_effect_is_not_retried_after_crash("exec.run");
     powershell_cmdlet_is_idempotent("exec.powershell");
 }
 
@@ -57,17 +57,17 @@ impl SystemUnderTest for CommandFixture {
     }
 }
 
-async fn observable_exec_run_is_idempotent(action: &'static str) {
+async fn command_with_verifiable_effect_is_idempotent(action: &'static str) {
     let fixture = CommandFixture::new();
     let made = fixture.path("world/made");
     let params =
         json!({ "argv": fixture.shell("echo x >> \"$effects\"; echo made > \"$world/made\""), "creates": made });
     let gone = json!({ "argv": ["/bin/sh", "-c", format!("! test -e '{}'", made.display())] });
-    let undo = UndoMethod::Action("exec.run", json!({ "argv": ["/bin/rm", made], "unless": gone }));
+    let undo = ActionUndoMethod::Action("exec.run", json!({ "argv": ["/bin/rm", made], "unless": gone }));
     run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, params, undo, &fixture)).await;
 }
 
-async fn unobservable_exec_run_is_not_retried_after_crash(action: &'static str) {
+async fn command_with_unverifiable_effect_is_not_retried_after_crash(action: &'static str) {
     let fixture = CommandFixture::new();
     let params = json!({ "argv": fixture.shell("echo x >> \"$effects\"") });
     let case = ActionTestCase {
@@ -80,11 +80,12 @@ async fn unobservable_exec_run_is_not_retried_after_crash(action: &'static str) 
     run_cycle(&CrashableAgent::new(), &case).await;
 }
 
-/// The mock shell's stored pool state, and its log of mutating cmdlet calls.
-struct ChatPoolFixture(tempfile::TempDir);
+/// A simulated Lync Persistent Chat pool: the state that the mock PowerShell stores, and its log of mutating cmdlet
+/// calls.
+struct LyncChatPoolFixture(tempfile::TempDir);
 
 #[async_trait]
-impl SystemUnderTest for ChatPoolFixture {
+impl SystemUnderTest for LyncChatPoolFixture {
     async fn snapshot(&self, _kept: &Path) -> String {
         let text = fs::read_to_string(self.0.path().join("lync.json")).expect("a state");
         let mut state: Value = serde_json::from_str(&text).expect("JSON");
@@ -100,7 +101,7 @@ impl SystemUnderTest for ChatPoolFixture {
 }
 
 async fn powershell_cmdlet_is_idempotent(action: &'static str) {
-    let pool = ChatPoolFixture(tempfile::tempdir().expect("a directory"));
+    let pool = LyncChatPoolFixture(tempfile::tempdir().expect("a directory"));
     let shell = Path::new(env!("CARGO_BIN_EXE_baton-agent")).with_file_name("baton-pwsh");
     assert!(shell.is_file(), "{} is not there: run \"cargo build --workspace --bins\" first", shell.display());
     std::os::unix::fs::symlink(&shell, pool.0.path().join("pwsh")).expect("a link");
@@ -118,9 +119,10 @@ async fn powershell_cmdlet_is_idempotent(action: &'static str) {
             "expect": format!("result.PoolState == '{state}'"),
         })
     };
-    let undo = UndoMethod::Action("exec.powershell", set("Normal"));
+    let undo = ActionUndoMethod::Action("exec.powershell", set("Normal"));
     let agent = CrashableAgent::new();
-    // The mock shell fills in the defaults of the stored state on its first call.
+    // Call the mock PowerShell once before the test cycle, because its first call writes default values into the stored
+    // state.
     let observed = agent.observe(action, &set("FailedOver")).await;
     assert!(matches!(observed, Ok(DryRunObservation::Differs { .. })), "{observed:?}");
     run_cycle(&agent, &ActionTestCase::changes(action, set("FailedOver"), undo, &pool)).await;

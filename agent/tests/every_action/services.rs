@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::{
     agent::CrashableAgent,
-    case::{ActionEffectKind, ActionTestCase, SystemUnderTest, UndoMethod},
+    case::{ActionEffectKind, ActionTestCase, ActionUndoMethod, SystemUnderTest},
     cycle::run_cycle,
     snapshot::until,
 };
@@ -43,7 +43,7 @@ esac
 exit 0
 "#;
 
-/// The service `pom`.
+/// A SysV init service named `pom`, backed by a real process.
 struct SysvServiceFixture {
     directory: tempfile::TempDir,
     /// The command whose calls are counted as effects.
@@ -54,20 +54,20 @@ struct SysvServiceFixture {
 
 impl SysvServiceFixture {
     fn new(counted: &'static str, runs: bool) -> Self {
-        let product = Self { directory: tempfile::tempdir().expect("a directory"), counted, initially_running: runs };
-        fs::write(product.path("pom"), SCRIPT).expect("written");
-        fs::set_permissions(product.path("pom"), fs::Permissions::from_mode(0o755)).expect("set");
-        product.command(if runs { "start" } else { "stop" });
-        product
+        let service = Self { directory: tempfile::tempdir().expect("a directory"), counted, initially_running: runs };
+        fs::write(service.path("pom"), SCRIPT).expect("written");
+        fs::set_permissions(service.path("pom"), fs::Permissions::from_mode(0o755)).expect("set");
+        service.command(if runs { "start" } else { "stop" });
+        service
     }
 
     fn path(&self, name: &str) -> PathBuf {
         self.directory.path().canonicalize().expect("real").join(name)
     }
 
-    fn command(&self, word: &str) {
-        let status = Command::new(self.path("pom")).arg(word).stdout(Stdio::null()).status().expect("it starts");
-        assert!(status.success(), "{word}: {status:?}");
+    fn command(&self, verb: &str) {
+        let status = Command::new(self.path("pom")).arg(verb).stdout(Stdio::null()).status().expect("it starts");
+        assert!(status.success(), "{verb}: {status:?}");
     }
 
     fn is_running(&self) -> bool {
@@ -122,41 +122,41 @@ impl Drop for SysvServiceFixture {
 }
 
 async fn service_start_is_idempotent(action: &'static str) {
-    let product = SysvServiceFixture::new("start", false);
-    let undo = UndoMethod::Action("service.stop", product.params());
-    run_cycle(&product.agent(), &ActionTestCase::changes(action, product.params(), undo, &product)).await;
+    let service = SysvServiceFixture::new("start", false);
+    let undo = ActionUndoMethod::Action("service.stop", service.params());
+    run_cycle(&service.agent(), &ActionTestCase::changes(action, service.params(), undo, &service)).await;
 }
 
 async fn service_stop_is_idempotent(action: &'static str) {
-    let product = SysvServiceFixture::new("stop", true);
-    let undo = UndoMethod::Action("service.start", product.params());
-    run_cycle(&product.agent(), &ActionTestCase::changes(action, product.params(), undo, &product)).await;
+    let service = SysvServiceFixture::new("stop", true);
+    let undo = ActionUndoMethod::Action("service.start", service.params());
+    run_cycle(&service.agent(), &ActionTestCase::changes(action, service.params(), undo, &service)).await;
 }
 
 async fn service_restart_is_not_retried_after_crash(action: &'static str) {
-    let product = SysvServiceFixture::new("start", true);
-    let row = ActionTestCase {
+    let service = SysvServiceFixture::new("start", true);
+    let case = ActionTestCase {
         action,
-        params: product.params(),
+        params: service.params(),
         kind: ActionEffectKind::Unobservable,
-        system: &product,
+        system: &service,
         setup_steps: Vec::new(),
     };
-    run_cycle(&product.agent(), &row).await;
-    assert!(product.is_running());
+    run_cycle(&service.agent(), &case).await;
+    assert!(service.is_running());
 }
 
 async fn service_running_check_is_read_only(action: &'static str) {
-    let product = SysvServiceFixture::new("start", true);
-    run_cycle(&product.agent(), &ActionTestCase::checks(action, product.params(), SHORT, &product)).await;
+    let service = SysvServiceFixture::new("start", true);
+    run_cycle(&service.agent(), &ActionTestCase::checks(action, service.params(), SHORT, &service)).await;
 }
 
 async fn service_stopped_check_is_read_only(action: &'static str) {
-    let product = SysvServiceFixture::new("start", false);
-    run_cycle(&product.agent(), &ActionTestCase::checks(action, product.params(), SHORT, &product)).await;
+    let service = SysvServiceFixture::new("start", false);
+    run_cycle(&service.agent(), &ActionTestCase::checks(action, service.params(), SHORT, &service)).await;
 }
 
-/// Two processes of one program, which differ from others only by their executable.
+/// Two running processes of a test program. Actions select them by the path of the executable.
 struct WorkerProcessFixture {
     directory: tempfile::TempDir,
     children: Mutex<Vec<Child>>,
@@ -182,7 +182,7 @@ impl WorkerProcessFixture {
     }
 
     fn reap(&self) -> usize {
-        let mut children = self.children.lock().expect("whole");
+        let mut children = self.children.lock().expect("the lock is not poisoned");
         children.retain_mut(|child| child.try_wait().expect("a child").is_none());
         children.len()
     }
@@ -200,7 +200,7 @@ impl SystemUnderTest for WorkerProcessFixture {
         assert_eq!(self.reap(), 0, "the old ones are gone");
         for _ in 0..2 {
             let child = Command::new(self.program()).spawn().expect("started");
-            self.children.lock().expect("whole").push(child);
+            self.children.lock().expect("the lock is not poisoned").push(child);
         }
         until("the workers", || fs::read_to_string(&up).unwrap_or_default().lines().count() == 2).await;
     }
@@ -212,7 +212,7 @@ impl SystemUnderTest for WorkerProcessFixture {
 
 impl WorkerProcessFixture {
     fn kill_all(&self) {
-        for child in self.children.lock().expect("whole").iter_mut() {
+        for child in self.children.lock().expect("the lock is not poisoned").iter_mut() {
             let _ = child.kill();
             let _ = child.wait();
         }
@@ -230,8 +230,11 @@ async fn process_stop_is_idempotent(action: &'static str) {
     let mut params = workers.params();
     params["grace"] = json!("5s");
     params["settle"] = json!("100ms");
-    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, params, UndoMethod::RestoreFixture, &workers))
-        .await;
+    run_cycle(
+        &CrashableAgent::new(),
+        &ActionTestCase::changes(action, params, ActionUndoMethod::RestoreFixture, &workers),
+    )
+    .await;
 }
 
 async fn process_running_check_is_read_only(action: &'static str) {

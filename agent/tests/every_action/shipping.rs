@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use super::{
     agent::CrashableAgent,
-    case::{ActionTestCase, SystemUnderTest, UndoMethod},
+    case::{ActionTestCase, ActionUndoMethod, SystemUnderTest},
     cycle::run_cycle,
     instances::{DATABASE, LogShippingFixture, PRIMARY, SECONDARY},
     snapshot::{files_below, until},
@@ -24,48 +24,48 @@ use super::{
 
 rows! {
     side by side;
-    backup("mssql.backup");
-    restore("mssql.restore");
-    kill_connections("mssql.kill_connections");
-    copy("mssql.log_shipping.copy");
-    apply("mssql.log_shipping.apply");
-    recover("mssql.log_shipping.recover");
-    shipping_primary("mssql.log_shipping.primary");
-    shipping_secondary("mssql.log_shipping.secondary");
-    shipping_remove("mssql.log_shipping.remove");
-    shipping_state("mssql.log_shipping.state");
+    database_backup_is_idempotent("mssql.backup");
+    database_restore_is_idempotent("mssql.restore");
+    killing_database_connections_is_idempotent("mssql.kill_connections");
+    copying_log_backups_is_idempotent("mssql.log_shipping.copy");
+    applying_log_backups_is_idempotent("mssql.log_shipping.apply");
+    recovering_log_shipping_secondary_is_idempotent("mssql.log_shipping.recover");
+    configuring_log_shipping_primary_is_idempotent("mssql.log_shipping.primary");
+    configuring_log_shipping_secondary_is_idempotent("mssql.log_shipping.secondary");
+    removing_log_shipping_is_idempotent("mssql.log_shipping.remove");
+    log_shipping_state_check_is_read_only("mssql.log_shipping.state");
 }
 
 const SHORT: TimeSpan = TimeSpan::from_secs(20);
-/// The directories that are restored. The agent's own files are excluded.
+/// The directories that the test restores to undo a change. The agent's own files are not included.
 const RESTORED_DIRECTORIES: [&str; 3] = ["world", "share", "own"];
 
 /// Identifies the SQL statement whose executions the test counts: an instance name and a substring of the statement.
-type CountedStatement = Option<(&'static str, &'static str)>;
+type SqlStatementToCount = Option<(&'static str, &'static str)>;
 
 struct LogShippingSystemUnderTest {
-    world: LogShippingFixture,
+    fixture: LogShippingFixture,
     initial_state: tempfile::TempDir,
-    counted: CountedStatement,
-    /// User sessions on the secondary. Their liveness is part of the snapshot.
+    counted: SqlStatementToCount,
+    /// Open user sessions on the secondary instance. The snapshot records whether each is still connected.
     users: Mutex<Vec<SqlServerSession>>,
 }
 
 impl LogShippingSystemUnderTest {
     /// Saves the current state as the initial state.
-    fn new(world: LogShippingFixture, counted: CountedStatement) -> Self {
-        let beginning = tempfile::tempdir().expect("a directory");
-        let directory = SimulationStateDirectory::new(world.path("world"));
+    fn new(fixture: LogShippingFixture, counted: SqlStatementToCount) -> Self {
+        let initial_state = tempfile::tempdir().expect("a directory");
+        let directory = SimulationStateDirectory::new(fixture.path("world"));
         // Hold the lock during the copy, because the simulated instances write to their files continuously.
         let _lock = directory.lock().expect("locked");
-        for place in RESTORED_DIRECTORIES {
-            copy_directory(&world.path(place), &beginning.path().join(place));
+        for directory_name in RESTORED_DIRECTORIES {
+            copy_directory(&fixture.path(directory_name), &initial_state.path().join(directory_name));
         }
-        Self { world, initial_state: beginning, counted, users: Mutex::default() }
+        Self { fixture, initial_state, counted, users: Mutex::default() }
     }
 
     fn params(&self, instance: &str, more: Value) -> Value {
-        let mut params = json!({ "connection": self.world.connection(instance), "database": DATABASE });
+        let mut params = json!({ "connection": self.fixture.connection(instance), "database": DATABASE });
         for (key, value) in more.as_object().expect("a map") {
             params[key] = value.clone();
         }
@@ -73,11 +73,11 @@ impl LogShippingSystemUnderTest {
     }
 
     fn describe_instances(&self) -> String {
-        let directory = SimulationStateDirectory::new(self.world.path("world"));
+        let directory = SimulationStateDirectory::new(self.fixture.path("world"));
         let _lock = directory.lock().expect("locked");
-        let (_, truth) = directory.load().expect("a world");
+        let (_, state) = directory.load().expect("the simulator state");
         let mut text = String::new();
-        for (name, server) in &truth.servers {
+        for (name, server) in &state.servers {
             for (database, one) in &server.databases {
                 let _ = writeln!(
                     text,
@@ -120,55 +120,56 @@ impl LogShippingSystemUnderTest {
 impl SystemUnderTest for LogShippingSystemUnderTest {
     async fn snapshot(&self, _kept: &Path) -> String {
         let mut text = self.describe_instances();
-        // Copied files are compared by their bytes. Files that an instance writes are compared by their names.
-        text.push_str(&files_below(&self.world.path("share")));
-        for name in self.world.files("own") {
-            let beside = fs::read(self.world.path("share").join(&name)).ok();
-            let same = beside.is_some() && fs::read(self.world.path("own").join(&name)).ok() == beside;
+        // Compare the files on the share by content. For the secondary's own directory, record each file's name and
+        // whether it matches the file on the share.
+        text.push_str(&files_below(&self.fixture.path("share")));
+        for name in self.fixture.files("own") {
+            let beside = fs::read(self.fixture.path("share").join(&name)).ok();
+            let same = beside.is_some() && fs::read(self.fixture.path("own").join(&name)).ok() == beside;
             let _ = writeln!(text, "own/{name}, as on the share: {same}");
         }
-        let users = std::mem::take(&mut *self.users.lock().expect("whole"));
+        let users = std::mem::take(&mut *self.users.lock().expect("the lock is not poisoned"));
         for mut user in users {
-            let lives = user.batch("SELECT 1").await.is_ok();
-            let _ = writeln!(text, "a user: {}", if lives { "is in" } else { "is out" });
-            self.users.lock().expect("whole").push(user);
+            let is_connected = user.batch("SELECT 1").await.is_ok();
+            let _ = writeln!(text, "a user: {}", if is_connected { "is in" } else { "is out" });
+            self.users.lock().expect("the lock is not poisoned").push(user);
         }
         text
     }
 
     fn effects(&self) -> Option<usize> {
         let (instance, what) = self.counted?;
-        let received = SqlServerSimulationController::open(&self.world.path("world")).received(instance);
+        let received = SqlServerSimulationController::open(&self.fixture.path("world")).received(instance);
         Some(received.iter().filter(|one| one.text.contains(what)).count())
     }
 
     async fn undo(&self) {
-        let users = std::mem::take(&mut *self.users.lock().expect("whole")).len();
+        let users = std::mem::take(&mut *self.users.lock().expect("the lock is not poisoned")).len();
         for name in [PRIMARY, SECONDARY] {
-            self.world.kill(name);
+            self.fixture.kill(name);
         }
-        for place in RESTORED_DIRECTORIES {
-            fs::remove_dir_all(self.world.path(place)).expect("removed");
-            copy_directory(&self.initial_state.path().join(place), &self.world.path(place));
+        for directory_name in RESTORED_DIRECTORIES {
+            fs::remove_dir_all(self.fixture.path(directory_name)).expect("removed");
+            copy_directory(&self.initial_state.path().join(directory_name), &self.fixture.path(directory_name));
         }
         for name in [PRIMARY, SECONDARY] {
-            self.world.start_instance(name).await;
+            self.fixture.start_instance(name).await;
         }
         until("no database is recovering", || !self.describe_instances().contains("Recovering")).await;
         for _ in 0..users {
-            let user = self.world.session(SECONDARY, DATABASE).await.expect("a session");
-            self.users.lock().expect("whole").push(user);
+            let user = self.fixture.session(SECONDARY, DATABASE).await.expect("a session");
+            self.users.lock().expect("the lock is not poisoned").push(user);
         }
     }
 
     async fn inject_failure(&self) {
-        self.world.kill(SECONDARY);
+        self.fixture.kill(SECONDARY);
     }
 }
 
 fn copy_directory(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("made");
-    for entry in fs::read_dir(from).expect("a folder").flatten() {
+    for entry in fs::read_dir(from).expect("a directory").flatten() {
         let target = to.join(entry.file_name());
         if entry.file_type().expect("a kind").is_dir() {
             copy_directory(&entry.path(), &target);
@@ -180,29 +181,32 @@ fn copy_directory(from: &Path, to: &Path) {
 
 /// Creates an environment with five log backups on the share and, if `copied`, also in the secondary's own directory.
 async fn with_five_log_backups(copied: bool) -> LogShippingFixture {
-    let world = LogShippingFixture::with_seeded_secondary().await;
-    world.create_five_log_backups().await;
+    let fixture = LogShippingFixture::with_seeded_secondary().await;
+    fixture.create_five_log_backups().await;
     if copied {
-        copy_directory(&world.path("share"), &world.path("own"));
+        copy_directory(&fixture.path("share"), &fixture.path("own"));
     }
-    world
+    fixture
 }
 
-fn text(world: &LogShippingFixture, name: &str) -> String {
-    let path: PathBuf = world.path(name);
+fn text(fixture: &LogShippingFixture, name: &str) -> String {
+    let path: PathBuf = fixture.path(name);
     path.to_str().expect("text").to_owned()
 }
 
-async fn backup(action: &'static str) {
+async fn database_backup_is_idempotent(action: &'static str) {
     let shipped = LogShippingSystemUnderTest::new(
         LogShippingFixture::with_seeded_secondary().await,
         Some((PRIMARY, "BACKUP DATABASE [mgc] TO DISK")),
     );
-    let params = shipped.params(PRIMARY, json!({ "path": text(&shipped.world, "share/mine.bak") }));
+    let params = shipped.params(PRIMARY, json!({ "path": text(&shipped.fixture, "share/mine.bak") }));
     // Compare file names only, because a backup contains a timestamp and its bytes differ each time.
     let named = FileNameSnapshotFixture(&shipped);
-    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, params, UndoMethod::RestoreFixture, &named))
-        .await;
+    run_cycle(
+        &CrashableAgent::new(),
+        &ActionTestCase::changes(action, params, ActionUndoMethod::RestoreFixture, &named),
+    )
+    .await;
 }
 
 /// Like the wrapped fixture, but its snapshot lists the files on the share by name only.
@@ -211,7 +215,7 @@ struct FileNameSnapshotFixture<'a>(&'a LogShippingSystemUnderTest);
 #[async_trait]
 impl SystemUnderTest for FileNameSnapshotFixture<'_> {
     async fn snapshot(&self, _kept: &Path) -> String {
-        let verified = format!("{:?}\n", self.0.world.files("share"));
+        let verified = format!("{:?}\n", self.0.fixture.files("share"));
         self.0.describe_instances() + &verified
     }
     fn effects(&self) -> Option<usize> {
@@ -222,62 +226,77 @@ impl SystemUnderTest for FileNameSnapshotFixture<'_> {
     }
 }
 
-async fn restore(action: &'static str) {
-    let world = LogShippingFixture::start().await;
-    world.sql(PRIMARY, &[&format!("CREATE DATABASE [{DATABASE}]")]).await;
-    world.write(PRIMARY, "CREATE TABLE note (id int, text nvarchar(100))").await;
-    let full = text(&world, "own/full.bak");
-    world.sql(PRIMARY, &[&format!("BACKUP DATABASE [{DATABASE}] TO DISK = N'{full}'")]).await;
+async fn database_restore_is_idempotent(action: &'static str) {
+    let fixture = LogShippingFixture::start().await;
+    fixture.sql(PRIMARY, &[&format!("CREATE DATABASE [{DATABASE}]")]).await;
+    fixture.write(PRIMARY, "CREATE TABLE note (id int, text nvarchar(100))").await;
+    let full = text(&fixture, "own/full.bak");
+    fixture.sql(PRIMARY, &[&format!("BACKUP DATABASE [{DATABASE}] TO DISK = N'{full}'")]).await;
     let mut paths = vec![full];
     for number in 1..=3u32 {
         let file = format!("{}.trn", 9 - number);
-        world.log_backup(number, "own", &file).await;
-        paths.insert(0, text(&world, &format!("own/{file}")));
+        fixture.log_backup(number, "own", &file).await;
+        paths.insert(0, text(&fixture, &format!("own/{file}")));
     }
-    let shipped = LogShippingSystemUnderTest::new(world, Some((SECONDARY, "RESTORE DATABASE [mgc] FROM")));
+    let shipped = LogShippingSystemUnderTest::new(fixture, Some((SECONDARY, "RESTORE DATABASE [mgc] FROM")));
     let params = shipped.params(SECONDARY, json!({ "paths": paths, "then": "recovery" }));
-    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, params, UndoMethod::RestoreFixture, &shipped))
-        .await;
+    run_cycle(
+        &CrashableAgent::new(),
+        &ActionTestCase::changes(action, params, ActionUndoMethod::RestoreFixture, &shipped),
+    )
+    .await;
 }
 
-async fn kill_connections(action: &'static str) {
-    let world = LogShippingFixture::with_seeded_secondary().await;
-    world.act(&*world.recover()).await.expect("online");
-    let shipped = LogShippingSystemUnderTest::new(world, None);
+async fn killing_database_connections_is_idempotent(action: &'static str) {
+    let fixture = LogShippingFixture::with_seeded_secondary().await;
+    fixture.act(&*fixture.recover()).await.expect("online");
+    let shipped = LogShippingSystemUnderTest::new(fixture, None);
     for _ in 0..2 {
-        let user = shipped.world.session(SECONDARY, DATABASE).await.expect("a session");
-        shipped.users.lock().expect("whole").push(user);
+        let user = shipped.fixture.session(SECONDARY, DATABASE).await.expect("a session");
+        shipped.users.lock().expect("the lock is not poisoned").push(user);
     }
     let params = shipped.params(SECONDARY, json!({}));
-    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, params, UndoMethod::RestoreFixture, &shipped))
-        .await;
+    run_cycle(
+        &CrashableAgent::new(),
+        &ActionTestCase::changes(action, params, ActionUndoMethod::RestoreFixture, &shipped),
+    )
+    .await;
 }
 
-async fn copy(action: &'static str) {
+async fn copying_log_backups_is_idempotent(action: &'static str) {
     let shipped = LogShippingSystemUnderTest::new(with_five_log_backups(false).await, None);
-    let more = json!({ "source": text(&shipped.world, "share"), "destination": text(&shipped.world, "own") });
+    let more = json!({ "source": text(&shipped.fixture, "share"), "destination": text(&shipped.fixture, "own") });
     let params = shipped.params(SECONDARY, more);
-    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, params, UndoMethod::RestoreFixture, &shipped))
-        .await;
+    run_cycle(
+        &CrashableAgent::new(),
+        &ActionTestCase::changes(action, params, ActionUndoMethod::RestoreFixture, &shipped),
+    )
+    .await;
 }
 
-async fn apply(action: &'static str) {
+async fn applying_log_backups_is_idempotent(action: &'static str) {
     let shipped = LogShippingSystemUnderTest::new(with_five_log_backups(true).await, Some((SECONDARY, "/a.trn' WITH")));
-    let params = shipped.params(SECONDARY, json!({ "directory": text(&shipped.world, "own") }));
-    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, params, UndoMethod::RestoreFixture, &shipped))
-        .await;
+    let params = shipped.params(SECONDARY, json!({ "directory": text(&shipped.fixture, "own") }));
+    run_cycle(
+        &CrashableAgent::new(),
+        &ActionTestCase::changes(action, params, ActionUndoMethod::RestoreFixture, &shipped),
+    )
+    .await;
 }
 
-async fn recover(action: &'static str) {
+async fn recovering_log_shipping_secondary_is_idempotent(action: &'static str) {
     let shipped =
         LogShippingSystemUnderTest::new(with_five_log_backups(false).await, Some((SECONDARY, "WITH RECOVERY")));
     let params = shipped.params(SECONDARY, json!({}));
-    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, params, UndoMethod::RestoreFixture, &shipped))
-        .await;
+    run_cycle(
+        &CrashableAgent::new(),
+        &ActionTestCase::changes(action, params, ActionUndoMethod::RestoreFixture, &shipped),
+    )
+    .await;
 }
 
 fn primary(shipped: &LogShippingSystemUnderTest) -> Value {
-    let share = text(&shipped.world, "share");
+    let share = text(&shipped.fixture, "share");
     let more =
         json!({ "backup_directory": share, "backup_share": share, "every": "1h", "secondary_server": SECONDARY });
     shipped.params(PRIMARY, more)
@@ -285,44 +304,49 @@ fn primary(shipped: &LogShippingSystemUnderTest) -> Value {
 
 fn secondary(shipped: &LogShippingSystemUnderTest) -> Value {
     let more = json!({
-        "primary_server": PRIMARY, "primary_database": DATABASE, "source": text(&shipped.world, "share"),
-        "destination": text(&shipped.world, "own"), "every": "1h",
+        "primary_server": PRIMARY, "primary_database": DATABASE, "source": text(&shipped.fixture, "share"),
+        "destination": text(&shipped.fixture, "own"), "every": "1h",
     });
     shipped.params(SECONDARY, more)
 }
 
-async fn shipping_primary(action: &'static str) {
+async fn configuring_log_shipping_primary_is_idempotent(action: &'static str) {
     let shipped = LogShippingSystemUnderTest::new(
         LogShippingFixture::with_seeded_secondary().await,
         Some((PRIMARY, "sp_add_log_shipping_primary_database")),
     );
     let params = primary(&shipped);
-    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, params, UndoMethod::RestoreFixture, &shipped))
-        .await;
+    run_cycle(
+        &CrashableAgent::new(),
+        &ActionTestCase::changes(action, params, ActionUndoMethod::RestoreFixture, &shipped),
+    )
+    .await;
 }
 
-async fn shipping_secondary(action: &'static str) {
+async fn configuring_log_shipping_secondary_is_idempotent(action: &'static str) {
     let shipped = LogShippingSystemUnderTest::new(
         LogShippingFixture::with_seeded_secondary().await,
         Some((SECONDARY, "sp_add_log_shipping_secondary_database")),
     );
-    let undo = UndoMethod::Action("mssql.log_shipping.remove", shipped.params(SECONDARY, json!({})));
+    let undo = ActionUndoMethod::Action("mssql.log_shipping.remove", shipped.params(SECONDARY, json!({})));
     run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, secondary(&shipped), undo, &shipped)).await;
 }
 
-async fn shipping_remove(action: &'static str) {
-    let world = LogShippingFixture::with_seeded_secondary().await;
-    let setting = LogShippingSystemUnderTest::new(world, None);
-    let set_up = setting.world.action("mssql.log_shipping.secondary", SECONDARY, secondary(&setting));
-    setting.world.assert_changes(&*set_up).await;
-    let shipped =
-        LogShippingSystemUnderTest::new(setting.world, Some((SECONDARY, "sp_delete_log_shipping_secondary_database")));
-    let undo = UndoMethod::Action("mssql.log_shipping.secondary", secondary(&shipped));
+async fn removing_log_shipping_is_idempotent(action: &'static str) {
+    let fixture = LogShippingFixture::with_seeded_secondary().await;
+    let setting = LogShippingSystemUnderTest::new(fixture, None);
+    let set_up = setting.fixture.action("mssql.log_shipping.secondary", SECONDARY, secondary(&setting));
+    setting.fixture.assert_changes(&*set_up).await;
+    let shipped = LogShippingSystemUnderTest::new(
+        setting.fixture,
+        Some((SECONDARY, "sp_delete_log_shipping_secondary_database")),
+    );
+    let undo = ActionUndoMethod::Action("mssql.log_shipping.secondary", secondary(&shipped));
     let params = shipped.params(SECONDARY, json!({}));
     run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, params, undo, &shipped)).await;
 }
 
-async fn shipping_state(action: &'static str) {
+async fn log_shipping_state_check_is_read_only(action: &'static str) {
     let shipped = LogShippingSystemUnderTest::new(LogShippingFixture::with_seeded_secondary().await, None);
     let params = shipped.params(SECONDARY, json!({}));
     run_cycle(&CrashableAgent::new(), &ActionTestCase::checks(action, params, SHORT, &shipped)).await;

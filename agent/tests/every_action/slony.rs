@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use super::{
     agent::CrashableAgent,
     appliances::{DATABASES, SlonyFixture, SlonyTestServer, processes, signal, wait_until},
-    case::{ActionTestCase, SystemUnderTest, UndoMethod},
+    case::{ActionTestCase, ActionUndoMethod, SystemUnderTest},
     cycle::run_cycle,
 };
 
@@ -31,17 +31,17 @@ rows! {
     slony_failover_actions_are_idempotent("slony.evidence", "slony.lost_rows", "slony.advance_sequences", "slony.failover");
 }
 
-/// Timeouts for a check that fails immediately, and for one that waits until it times out.
+/// Timeout for a check that is expected to fail immediately. `WAIT_TIMEOUT` is for checks that fail only by timing out.
 const SHORT: TimeSpan = TimeSpan::from_secs(15);
 const WAIT_TIMEOUT: TimeSpan = TimeSpan::from_secs(4);
 
 /// Two Slony servers, with copies of their databases in the initial state.
 struct SlonyPairFixture {
-    world: SlonyFixture,
+    fixture: SlonyFixture,
     /// Whether each server's slon daemons are running in the initial state.
     slons: [bool; 2],
     /// The index of the server that is down in the initial state, if any.
-    dead: Option<usize>,
+    down_server: Option<usize>,
     /// How a check is made to fail.
     fault: InjectedSlonyFault,
 }
@@ -57,8 +57,8 @@ enum InjectedSlonyFault {
 
 impl SlonyPairFixture {
     /// Saves the databases' current state as the initial state.
-    async fn new(world: SlonyFixture, slons: [bool; 2]) -> Self {
-        let pair = Self { world, slons, dead: None, fault: InjectedSlonyFault::KillServer(0) };
+    async fn new(fixture: SlonyFixture, slons: [bool; 2]) -> Self {
+        let pair = Self { fixture, slons, down_server: None, fault: InjectedSlonyFault::KillServer(0) };
         pair.kill_slons();
         pair.shorten_slon_intervals();
         for appliance in pair.both() {
@@ -73,12 +73,12 @@ impl SlonyPairFixture {
     }
 
     fn both(&self) -> [&SlonyTestServer; 2] {
-        [&self.world.a, &self.world.b]
+        [&self.fixture.a, &self.fixture.b]
     }
 
     fn runs(&self, appliance: &SlonyTestServer) -> bool {
         // The pid file shows whether the server is running, because the fixture removes it when it kills the server.
-        self.world.home.path().join(appliance.name).join("data/postmaster.pid").exists()
+        self.fixture.home.path().join(appliance.name).join("data/postmaster.pid").exists()
     }
 
     /// Shortens the polling intervals of the slon daemons, effective from their next start. This speeds up the tests,
@@ -91,7 +91,7 @@ impl SlonyPairFixture {
         }
     }
 
-    /// Kills all slons.
+    /// Kills the Slony replication daemons (slon) on both servers.
     fn kill_slons(&self) {
         for appliance in self.both() {
             // Repeat until none is left, because slon's watchdog process may start a new daemon in the meantime.
@@ -117,16 +117,17 @@ impl SlonyPairFixture {
         }
     }
 
-    /// Waits until each node has confirmed the other's events. Until then the snapshot keeps changing.
+    /// Waits until each Slony node has confirmed the other node's events. Until then, the databases keep changing and
+    /// snapshots cannot be compared.
     async fn wait_for_confirmations(&self, database: &str) {
-        let heard = "WITH own AS (SELECT _slony.getlocalnodeid('_slony') AS id),
+        let confirmed_sql = "WITH own AS (SELECT _slony.getlocalnodeid('_slony') AS id),
             told AS (SELECT coalesce(max(ev_seqno), 0) AS last FROM _slony.sl_event, own WHERE ev_origin = id AND ev_type <> 'SYNC')
             SELECT bool_and(last <= coalesce((SELECT max(con_seqno) FROM _slony.sl_confirm WHERE con_origin = id AND con_received = no_id), 0))
             FROM _slony.sl_node, own, told WHERE no_id <> id";
         let end = Instant::now() + Duration::from_secs(60);
         for appliance in self.both() {
             let client = appliance.client(database).await;
-            while client.query_one(heard, &[]).await.expect("nodes").get::<_, Option<bool>>(0) == Some(false) {
+            while client.query_one(confirmed_sql, &[]).await.expect("nodes").get::<_, Option<bool>>(0) == Some(false) {
                 assert!(Instant::now() < end, "{database} on {}: events were not confirmed in time", appliance.name);
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
@@ -141,14 +142,17 @@ impl SlonyPairFixture {
                 continue;
             }
             let client = appliance.client(database).await;
-            let mut ask = async |what: &str, sql: &str| {
+            let mut append_query = async |what: &str, sql: &str| {
                 let rows = client.query(sql, &[]).await.unwrap_or_else(|error| panic!("{what}: {error:?}"));
                 let cells: Vec<String> = rows.iter().map(|row| row.get::<_, String>(0)).collect();
                 let _ = writeln!(text, "{database} {what}: {}", cells.join("; "));
             };
-            ask("schemas", "SELECT nspname::text FROM pg_namespace WHERE nspname IN ('_slony', 'baton') ORDER BY 1")
-                .await;
-            ask(
+            append_query(
+                "schemas",
+                "SELECT nspname::text FROM pg_namespace WHERE nspname IN ('_slony', 'baton') ORDER BY 1",
+            )
+            .await;
+            append_query(
                 "triggers",
                 "SELECT tgrelid::regclass::text || ' ' || tgname::text || ' ' || tgenabled::text FROM pg_trigger WHERE NOT tgisinternal
                    AND tgrelid::regclass::text IN ('appliance', 'session', 'keyless') ORDER BY 1",
@@ -159,28 +163,28 @@ impl SlonyPairFixture {
                 let sql = format!(
                     "SELECT count(*) || ' ' || coalesce(md5(string_agg({columns}, ',' ORDER BY {columns})), '-') FROM {table} t"
                 );
-                ask(table, &sql).await;
+                append_query(table, &sql).await;
             }
-            ask("sequence", "SELECT last_value::text FROM session_id_seq").await;
+            append_query("sequence", "SELECT last_value::text FROM session_id_seq").await;
             let slony = client.query_one("SELECT to_regnamespace('_slony') IS NOT NULL", &[]).await.expect("a row");
             if !slony.get::<_, bool>(0) {
                 continue;
             }
-            let mut ask = async |what: &str, sql: &str| {
+            let mut append_query = async |what: &str, sql: &str| {
                 let rows = client.query(sql, &[]).await.unwrap_or_else(|error| panic!("{what}: {error:?}"));
                 let cells: Vec<String> = rows.iter().map(|row| row.get::<_, String>(0)).collect();
                 let _ = writeln!(text, "{database} {what}: {}", cells.join("; "));
             };
-            ask("local node", "SELECT _slony.getlocalnodeid('_slony')::text").await;
-            ask("nodes", "SELECT no_id::text FROM _slony.sl_node ORDER BY 1").await;
-            ask("sets", "SELECT set_id || ' of ' || set_origin || ' ' || (set_locked IS NOT NULL) FROM _slony.sl_set ORDER BY 1").await;
-            ask("tables", "SELECT tab_relname::text FROM _slony.sl_table ORDER BY 1").await;
-            ask(
+            append_query("local node", "SELECT _slony.getlocalnodeid('_slony')::text").await;
+            append_query("nodes", "SELECT no_id::text FROM _slony.sl_node ORDER BY 1").await;
+            append_query("sets", "SELECT set_id || ' of ' || set_origin || ' ' || (set_locked IS NOT NULL) FROM _slony.sl_set ORDER BY 1").await;
+            append_query("tables", "SELECT tab_relname::text FROM _slony.sl_table ORDER BY 1").await;
+            append_query(
                 "subscriptions",
                 "SELECT sub_set || ' from ' || sub_provider || ' to ' || sub_receiver || ' ' || sub_active FROM _slony.sl_subscribe ORDER BY 1",
             )
             .await;
-            ask("paths", "SELECT pa_server || ' for ' || pa_client FROM _slony.sl_path ORDER BY 1").await;
+            append_query("paths", "SELECT pa_server || ' for ' || pa_client FROM _slony.sl_path ORDER BY 1").await;
         }
         text
     }
@@ -217,7 +221,7 @@ impl SystemUnderTest for SlonyPairFixture {
     async fn undo(&self) {
         self.kill_slons();
         for (number, appliance) in self.both().into_iter().enumerate() {
-            if self.dead == Some(number) {
+            if self.down_server == Some(number) {
                 continue;
             }
             if !self.runs(appliance) {
@@ -238,12 +242,12 @@ impl SystemUnderTest for SlonyPairFixture {
             InjectedSlonyFault::StopReplication => {
                 self.kill_slons();
                 for database in DATABASES {
-                    run(&self.world.a.client(database).await, "INSERT INTO session (note) VALUES ('late')").await;
+                    run(&self.fixture.a.client(database).await, "INSERT INTO session (note) VALUES ('late')").await;
                 }
             }
             InjectedSlonyFault::DropSchema => {
                 self.kill_slons();
-                run(&self.world.a.client(DATABASES[0]).await, "DROP SCHEMA _slony CASCADE").await;
+                run(&self.fixture.a.client(DATABASES[0]).await, "DROP SCHEMA _slony CASCADE").await;
             }
         }
     }
@@ -255,67 +259,73 @@ fn with_databases(mut params: Value) -> Value {
 }
 
 async fn slony_copy_is_idempotent(copy: &'static str) {
-    let world = SlonyFixture::start().await;
+    let fixture = SlonyFixture::start().await;
     for database in DATABASES {
         let sql = "INSERT INTO session (note) SELECT 'note ' || n FROM generate_series(1, 50) n";
-        run(&world.a.client(database).await, sql).await;
+        run(&fixture.a.client(database).await, sql).await;
     }
-    let pair = SlonyPairFixture::new(world, [false, false]).await;
-    let params = with_databases(json!({ "from": pair.world.a.server(), "to": pair.world.b.server() }));
-    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(copy, params, UndoMethod::RestoreFixture, &pair)).await;
+    let pair = SlonyPairFixture::new(fixture, [false, false]).await;
+    let params = with_databases(json!({ "from": pair.fixture.a.server(), "to": pair.fixture.b.server() }));
+    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(copy, params, ActionUndoMethod::RestoreFixture, &pair))
+        .await;
 }
 
 async fn slony_init_and_drop_are_idempotent(init: &'static str, drop: &'static str) {
     let pair = SlonyPairFixture::new(SlonyFixture::start().await, [false, false]).await;
     let agent = CrashableAgent::new();
-    let one = with_databases(json!({ "origin": pair.world.a.server(), "primary": "A" }));
-    let none = with_databases(json!({ "server": pair.world.a.server() }));
-    run_cycle(&agent, &ActionTestCase::changes(init, one.clone(), UndoMethod::Action(drop, none.clone()), &pair)).await;
+    let one = with_databases(json!({ "origin": pair.fixture.a.server(), "primary": "A" }));
+    let none = with_databases(json!({ "server": pair.fixture.a.server() }));
+    run_cycle(&agent, &ActionTestCase::changes(init, one.clone(), ActionUndoMethod::Action(drop, none.clone()), &pair))
+        .await;
     agent.prepare(init, &one).await;
-    run_cycle(&agent, &ActionTestCase::changes(drop, none, UndoMethod::Action(init, one), &pair)).await;
+    run_cycle(&agent, &ActionTestCase::changes(drop, none, ActionUndoMethod::Action(init, one), &pair)).await;
 }
 
 /// Builds the action parameters for both Slony servers, with the first server as the origin.
-fn both(world: &SlonyFixture) -> Value {
-    with_databases(json!({ "origin": world.a.server(), "subscriber": world.b.server(), "primary": "A" }))
+fn both(fixture: &SlonyFixture) -> Value {
+    with_databases(json!({ "origin": fixture.a.server(), "subscriber": fixture.b.server(), "primary": "A" }))
 }
 
 async fn slony_start_stop_and_join_are_idempotent(start: &'static str, stop: &'static str, join: &'static str) {
-    let world = SlonyFixture::start().await;
-    world.assert_changes("slony.init", with_databases(json!({ "origin": world.a.server(), "primary": "A" }))).await;
+    let fixture = SlonyFixture::start().await;
+    fixture.assert_changes("slony.init", with_databases(json!({ "origin": fixture.a.server(), "primary": "A" }))).await;
     // Keep the slon daemons stopped, because events that they replicate to the other node could not be undone.
-    let pair = SlonyPairFixture::new(world, [false, false]).await;
-    let (agent, a) = (CrashableAgent::new(), &pair.world.a);
+    let pair = SlonyPairFixture::new(fixture, [false, false]).await;
+    let (agent, a) = (CrashableAgent::new(), &pair.fixture.a);
     let running = with_databases(json!({ "server": a.server(), "scripts": a.scripts() }));
     let ended = with_databases(json!({ "server": a.server(), "arguments_contain": a.conninfo_prefix() }));
-    run_cycle(&agent, &ActionTestCase::changes(start, running.clone(), UndoMethod::Action(stop, ended.clone()), &pair))
-        .await;
+    run_cycle(
+        &agent,
+        &ActionTestCase::changes(start, running.clone(), ActionUndoMethod::Action(stop, ended.clone()), &pair),
+    )
+    .await;
     agent.prepare(start, &running).await;
-    run_cycle(&agent, &ActionTestCase::changes(stop, ended, UndoMethod::Action(start, running), &pair)).await;
+    run_cycle(&agent, &ActionTestCase::changes(stop, ended, ActionUndoMethod::Action(start, running), &pair)).await;
 
-    let pair = SlonyPairFixture::new(pair.world, [false, false]).await;
-    run_cycle(&agent, &ActionTestCase::changes(join, both(&pair.world), UndoMethod::RestoreFixture, &pair)).await;
+    let pair = SlonyPairFixture::new(pair.fixture, [false, false]).await;
+    run_cycle(&agent, &ActionTestCase::changes(join, both(&pair.fixture), ActionUndoMethod::RestoreFixture, &pair))
+        .await;
 }
 
 async fn slony_subscribe_is_idempotent(subscribe: &'static str) {
-    let world = SlonyFixture::start().await;
-    world.assert_changes("slony.init", both(&world)).await;
-    let pair = SlonyPairFixture::new(world, [true, true]).await;
+    let fixture = SlonyFixture::start().await;
+    fixture.assert_changes("slony.init", both(&fixture)).await;
+    let pair = SlonyPairFixture::new(fixture, [true, true]).await;
     run_cycle(
         &CrashableAgent::new(),
-        &ActionTestCase::changes(subscribe, both(&pair.world), UndoMethod::RestoreFixture, &pair),
+        &ActionTestCase::changes(subscribe, both(&pair.fixture), ActionUndoMethod::RestoreFixture, &pair),
     )
     .await;
 }
 
 async fn slony_move_set_is_idempotent(move_set: &'static str) {
     let pair = SlonyPairFixture::new(SlonyFixture::replicated().await, [true, true]).await;
-    let (a, b) = (pair.world.a.server(), pair.world.b.server());
+    let (a, b) = (pair.fixture.a.server(), pair.fixture.b.server());
     let there = with_databases(json!({ "old_origin": a, "new_origin": b }));
     let back = with_databases(json!({ "old_origin": b, "new_origin": a }));
     run_cycle(
         &CrashableAgent::new(),
-        &ActionTestCase::changes(move_set, there, UndoMethod::Action(move_set, back), &pair),
+        &ActionTestCase::changes(move_set, there, ActionUndoMethod::Action(move_set, back), &pair),
     )
     .await;
 }
@@ -327,7 +337,7 @@ async fn slony_checks_are_read_only(
     state: &'static str,
 ) {
     let mut pair = SlonyPairFixture::new(SlonyFixture::replicated().await, [true, true]).await;
-    let (a, b) = (pair.world.a.server(), pair.world.b.server());
+    let (a, b) = (pair.fixture.a.server(), pair.fixture.b.server());
     let agent = CrashableAgent::new();
     let between = with_databases(json!({ "origin": a, "subscriber": b }));
     pair.fault = InjectedSlonyFault::StopReplication;
@@ -349,32 +359,35 @@ async fn slony_failover_actions_are_idempotent(
     advance_sequences: &'static str,
     failover: &'static str,
 ) {
-    let world = SlonyFixture::replicated().await;
-    for appliance in [&world.a, &world.b] {
-        world.stop_slons(appliance).await;
+    let fixture = SlonyFixture::replicated().await;
+    for appliance in [&fixture.a, &fixture.b] {
+        fixture.stop_slons(appliance).await;
     }
-    let (a, b) = (world.a.server(), world.b.server());
+    let (a, b) = (fixture.a.server(), fixture.b.server());
     let of_b = with_databases(json!({ "server": b }));
-    let known = world.act(evidence, of_b.clone()).await.expect("evidence").data;
+    let known = fixture.act(evidence, of_b.clone()).await.expect("evidence").data;
     for database in DATABASES {
-        run(&world.a.client(database).await, "INSERT INTO session (note) VALUES ('lost')").await;
+        run(&fixture.a.client(database).await, "INSERT INTO session (note) VALUES ('lost')").await;
     }
-    let mut pair = SlonyPairFixture::new(world, [false, false]).await;
+    let mut pair = SlonyPairFixture::new(fixture, [false, false]).await;
     pair.fault = InjectedSlonyFault::KillServer(1);
     run_cycle(&CrashableAgent::new(), &ActionTestCase::checks(evidence, of_b, SHORT, &pair)).await;
     pair.fault = InjectedSlonyFault::KillServer(0);
     let lost = with_databases(json!({ "server": a, "evidence": known }));
     run_cycle(&CrashableAgent::new(), &ActionTestCase::checks(lost_rows, lost, SHORT, &pair)).await;
 
-    pair.dead = Some(0);
-    pair.world.a.kill();
+    pair.down_server = Some(0);
+    pair.fixture.a.kill();
     let ahead = with_databases(json!({ "server": b, "by": 1_000_000 }));
     run_cycle(
         &CrashableAgent::new(),
-        &ActionTestCase::changes(advance_sequences, ahead, UndoMethod::RestoreFixture, &pair),
+        &ActionTestCase::changes(advance_sequences, ahead, ActionUndoMethod::RestoreFixture, &pair),
     )
     .await;
     let forced = with_databases(json!({ "failed": a, "backup": b }));
-    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(failover, forced, UndoMethod::RestoreFixture, &pair))
-        .await;
+    run_cycle(
+        &CrashableAgent::new(),
+        &ActionTestCase::changes(failover, forced, ActionUndoMethod::RestoreFixture, &pair),
+    )
+    .await;
 }

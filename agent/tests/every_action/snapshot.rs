@@ -42,7 +42,7 @@ pub fn files_below(directory: &Path) -> String {
     found.sort();
     let mut text = String::new();
     for path in found {
-        let metadata = path.symlink_metadata().expect("it is there");
+        let metadata = path.symlink_metadata().expect("the file exists");
         let name = path.strip_prefix(directory).expect("below it").display().to_string();
         let bytes = fs::read(&path).expect("read");
         let _ = writeln!(text, "{name} {:o} {} {}", metadata.mode(), metadata.uid(), bytes.escape_ascii());

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::{
     agent::CrashableAgent,
     appliances::{PASSWORD, SlonyFixture},
-    case::{ActionTestCase, SystemUnderTest, UndoMethod},
+    case::{ActionTestCase, ActionUndoMethod, SystemUnderTest},
     cycle::run_cycle,
 };
 
@@ -35,25 +35,25 @@ impl SystemUnderTest for SlonyFixture {
     }
 }
 
-fn connection(world: &SlonyFixture) -> Value {
-    json!({ "host": world.a.address, "port": world.a.port, "database": "fdb", "user": "slony", "password": PASSWORD })
+fn connection(fixture: &SlonyFixture) -> Value {
+    json!({ "host": fixture.a.address, "port": fixture.a.port, "database": "fdb", "user": "slony", "password": PASSWORD })
 }
 
 /// Builds parameters that add to a column, with an `unless` query that detects the change.
-fn add(world: &SlonyFixture, difference: i32, wanted: i32) -> Value {
+fn add(fixture: &SlonyFixture, difference: i32, wanted: i32) -> Value {
     json!({
-        "connection": connection(world),
+        "connection": connection(fixture),
         "statements": [{ "sql": format!("UPDATE appliance SET capabilities = capabilities + ({difference}) WHERE name = $1"), "params": ["A"], "rows": 1 }],
         "unless": { "sql": format!("SELECT capabilities = {wanted} FROM appliance WHERE name = $1"), "params": ["A"] },
     })
 }
 
 async fn sql_exec_is_idempotent_and_query_is_read_only(exec: &'static str, query: &'static str) {
-    let world = SlonyFixture::start().await;
-    let undo = UndoMethod::Action("sql.exec", add(&world, -1, 0));
-    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(exec, add(&world, 1, 1), undo, &world)).await;
+    let fixture = SlonyFixture::start().await;
+    let undo = ActionUndoMethod::Action("sql.exec", add(&fixture, -1, 0));
+    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(exec, add(&fixture, 1, 1), undo, &fixture)).await;
     let params = json!({
-        "connection": connection(&world), "sql": "SELECT max(capabilities) AS most FROM appliance", "expect": "rows[0].most < 10",
+        "connection": connection(&fixture), "sql": "SELECT max(capabilities) AS most FROM appliance", "expect": "rows[0].most < 10",
     });
-    run_cycle(&CrashableAgent::new(), &ActionTestCase::checks(query, params, SHORT, &world)).await;
+    run_cycle(&CrashableAgent::new(), &ActionTestCase::checks(query, params, SHORT, &fixture)).await;
 }

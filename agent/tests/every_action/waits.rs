@@ -26,9 +26,9 @@ use super::{
 rows! {
     wait_tcp_fails_when_port_is_closed("wait.tcp");
     wait_http_fails_when_server_is_down("wait.http");
-    wait_until_fails_when_command_keeps_failing("wait.until");
+    waiting_for_command_fails_when_command_keeps_failing("wait.until");
     exec_check_fails_on_unexpected_output("exec.check");
-    wait_pause_fails_when_timeout_is_too_short("wait.pause");
+    pause_fails_when_step_timeout_is_shorter_than_pause("wait.pause");
     disk_space_check_fails_for_missing_path("host.room");
 }
 
@@ -61,11 +61,11 @@ impl HttpServerFixture {
                 let _ = stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 5\r\nconnection: close\r\n\r\nready");
             }
         });
-        *self.open.lock().expect("whole") = Some((stop, serving));
+        *self.open.lock().expect("the lock is not poisoned") = Some((stop, serving));
     }
 
     fn close(&self) {
-        if let Some((stop, serving)) = self.open.lock().expect("whole").take() {
+        if let Some((stop, serving)) = self.open.lock().expect("the lock is not poisoned").take() {
             stop.store(true, Ordering::Relaxed);
             drop(TcpStream::connect(self.address));
             serving.join().expect("it does not panic");
@@ -124,7 +124,7 @@ impl SystemUnderTest for MarkerFileFixture {
     }
 }
 
-async fn wait_until_fails_when_command_keeps_failing(action: &'static str) {
+async fn waiting_for_command_fails_when_command_keeps_failing(action: &'static str) {
     let fixture = MarkerFileFixture(tempfile::tempdir().expect("a directory"));
     fs::write(fixture.mark(), "").expect("written");
     let params =
@@ -146,7 +146,7 @@ async fn disk_space_check_fails_for_missing_path(action: &'static str) {
     run_cycle(&CrashableAgent::new(), &ActionTestCase::checks(action, params, SHORT, &fixture)).await;
 }
 
-async fn wait_pause_fails_when_timeout_is_too_short(action: &'static str) {
+async fn pause_fails_when_step_timeout_is_shorter_than_pause(action: &'static str) {
     let fixture = MarkerFileFixture(tempfile::tempdir().expect("a directory"));
     fs::write(fixture.mark(), "").expect("written");
     // A pause action can fail only if the step's timeout is shorter than the pause.

@@ -15,10 +15,10 @@ use crate::{
 /// Sends a GET request, as a load balancer would. Returns the status code and body.
 fn http_get(port: u16, path: &str) -> (u16, String) {
     use std::io::{Read as _, Write as _};
-    let mut stream = std::net::TcpStream::connect(("127.0.0.1", port)).expect("somebody listens");
-    write!(stream, "GET {path} HTTP/1.1\r\nHost: agent\r\nConnection: close\r\n\r\n").expect("asked");
+    let mut stream = std::net::TcpStream::connect(("127.0.0.1", port)).expect("the agent accepts the connection");
+    write!(stream, "GET {path} HTTP/1.1\r\nHost: agent\r\nConnection: close\r\n\r\n").expect("the request is sent");
     let mut response = String::new();
-    stream.read_to_string(&mut response).expect("answered");
+    stream.read_to_string(&mut response).expect("the response is read");
     let (head, body) = response.split_once("\r\n\r\n").expect("a head and a body");
     let status = head.split(' ').nth(1).expect("a status").parse().expect("a number");
     (status, body.to_owned())
@@ -82,7 +82,8 @@ async fn primary_endpoint_without_lease_requires_coordinator_confirmation() {
     assert_eq!(http_get(port, &primary_path).0, 503);
     peer.confirmation = Some(pb::Confirmation { groups: vec![primary.group.to_string()], majority_ago_ms: 0 });
     peer.until("200", async |_| http_get(port, &primary_path).0 == 200).await;
-    // The role may have moved while the agent was down, and its heartbeats now go unanswered.
+    // Restart the agent and leave its heartbeats unanswered. It must not report itself as primary, because the role may
+    // have moved while it was down.
     env.kill();
     env.start(&[&coordinator]);
     until("it listens", || std::net::TcpStream::connect(("127.0.0.1", port)).is_ok()).await;

@@ -1,4 +1,4 @@
-//! Tests the lease guarantee for an unreachable host: either its exclusive components stop in time, or its agent has
+//! Tests the lease guarantee for an unreachable host: either its primary-only components stop in time, or its agent has
 //! reported beforehand that it cannot stop them.
 
 use std::{cell::RefCell, io::Write};
@@ -28,7 +28,7 @@ fn shell(script: &str) -> Value {
     json!({ "argv": ["/bin/sh", "-c", script] })
 }
 
-/// The stop runs `script`. The component counts as stopped if `unless` succeeds.
+/// Builds a component whose stop action runs `script`. The component counts as stopped if the `unless` script succeeds.
 fn stopped_by(daemon: &DummyDaemon, script: &str, unless: &str) -> AssignedComponent {
     let mut params = shell(script);
     params["unless"] = shell(unless);
@@ -53,7 +53,7 @@ async fn component_is_killed_when_stop_times_out_after_lease_expiry() {
     peer.until("the lease", async |peer| peer.lease_reports.iter().any(|lease_report| lease_report.lease_left.0 > 0))
         .await;
     peer.renewals.clear();
-    peer.until("its end", async |_| !daemon.borrow_mut().is_running()).await;
+    peer.until("the component to stop", async |_| !daemon.borrow_mut().is_running()).await;
     peer.until("the intervention", async |peer| {
         peer.interventions.iter().any(|intervention| intervention.what.contains("by force"))
     })
@@ -61,13 +61,13 @@ async fn component_is_killed_when_stop_times_out_after_lease_expiry() {
 }
 
 #[tokio::test]
-async fn host_is_not_fenced_while_probe_sees_component_running() {
+async fn host_is_not_reported_fenced_while_probe_sees_component_running() {
     let mut env = AgentTestEnv::new();
     let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));
     let stop = DummyDaemon::new(&mut env, "unit").watched(PROBE_INTERVAL).stop;
     let mut coordinator = env.coordinator("c1").await;
     let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
-    // Simulates an operator starting the product manually while its unit is stopped.
+    // Simulate an operator who starts the server by hand, so that the configured stop action cannot see it.
     daemon.borrow_mut().start();
     let watched = AssignedComponent { stop, ..daemon.borrow().watched(PROBE_INTERVAL) };
     peer.assign((1, 10), &[assignment(HostRole::Standby, 10, None, vec![watched])]).await;
@@ -75,13 +75,13 @@ async fn host_is_not_fenced_while_probe_sees_component_running() {
         let matches_text = |what: &str| what.contains("something else started it");
         peer.health_reports.iter().any(|seen| seen.health == ComponentHealth::Intruding && matches_text(&seen.what))
     };
-    peer.until("an intruder", async |peer| {
+    peer.until("the report of the running component", async |peer| {
         assert!(!is_fenced(peer), "{:?}", peer.health_reports);
         intrudes(peer)
     })
     .await;
     daemon.borrow_mut().kill();
-    peer.until("quiet", async |peer| is_fenced(peer)).await;
+    peer.until("the host to be fenced", async |peer| is_fenced(peer)).await;
 }
 
 #[tokio::test]
@@ -108,11 +108,11 @@ async fn same_program_in_container_does_not_block_fencing() {
     let sees =
         |peer: &AgentConnection, health: ComponentHealth| peer.health_reports.iter().any(|seen| seen.health == health);
     peer.assign((1, 10), &[assignment(HostRole::Primary, 10, None, vec![watched.clone()])]).await;
-    peer.until("its life", async |peer| sees(peer, ComponentHealth::Healthy)).await;
+    peer.until("a healthy report", async |peer| sees(peer, ComponentHealth::Healthy)).await;
     daemon.borrow_mut().kill();
-    peer.until("its death", async |peer| sees(peer, ComponentHealth::Failed)).await;
+    peer.until("a failure report", async |peer| sees(peer, ComponentHealth::Failed)).await;
     peer.assign((1, 11), &[assignment(HostRole::Standby, 11, None, vec![watched])]).await;
-    peer.until("quiet", async |peer| is_fenced(peer)).await;
+    peer.until("the host to be fenced", async |peer| is_fenced(peer)).await;
 }
 
 #[tokio::test]
@@ -134,7 +134,7 @@ async fn stop_denied_by_policy_is_reported_before_lease_expires() {
     peer.until("a refusal", async |peer| leased(peer) && reports_unable(peer, "BTN-0403")).await;
     std::fs::write(env.path("policy.toml"), policy).expect("written");
     env.signal(libc::SIGHUP);
-    peer.until("nothing to say", async |peer| leased(peer) && !reports_unable(peer, "")).await;
+    peer.until("the policy error to clear", async |peer| leased(peer) && !reports_unable(peer, "")).await;
 }
 
 #[tokio::test]
@@ -171,16 +171,16 @@ async fn host_removed_from_group_stays_fenced_across_restart() {
     peer.assign((1, 11), &[]).await;
     peer.assigned(11).await;
     daemon.borrow_mut().start();
-    peer.until("its end", async |_| !daemon.borrow_mut().is_running()).await;
+    peer.until("the component to stop", async |_| !daemon.borrow_mut().is_running()).await;
     env.kill();
     daemon.borrow_mut().start();
     let unresponsive = env.coordinator("c2").await;
     env.start(&[&unresponsive]);
-    until("its end after the restart", || !daemon.borrow_mut().is_running()).await;
+    until("the component to stop after the restart", || !daemon.borrow_mut().is_running()).await;
 }
 
 #[tokio::test]
-async fn leave_running_setting_keeps_components_running_at_agent_shutdown() {
+async fn agent_can_be_configured_to_leave_components_running_at_shutdown() {
     let mut env = AgentTestEnv::new();
     env.configuration = "on_stop = \"leave_running\"\n".to_owned();
     let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));
@@ -202,12 +202,13 @@ async fn standby_component_is_stopped_promptly_despite_long_probe_interval() {
     let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
     let watched = daemon.borrow().watched(TimeSpan::from_secs(3600));
     peer.assign((1, 10), &[assignment(HostRole::Standby, 10, None, vec![watched])]).await;
-    peer.until("quiet", async |peer| is_fenced(peer)).await;
+    peer.until("the host to be fenced", async |peer| is_fenced(peer)).await;
     daemon.borrow_mut().start();
-    peer.until("its end", async |_| !daemon.borrow_mut().is_running()).await;
+    peer.until("the component to stop", async |_| !daemon.borrow_mut().is_running()).await;
 }
 
-/// The failure that partitions a host may also take out its log disk.
+/// Fencing must not depend on logging, because the failure that cuts off a host's network may also block the disk that
+/// holds its log.
 #[tokio::test]
 async fn fencing_works_while_log_writes_block() {
     let mut env = AgentTestEnv::new();
@@ -226,5 +227,5 @@ async fn fencing_works_while_log_writes_block() {
     daemon.borrow_mut().start();
     let standby = assignment(HostRole::Standby, 10, None, vec![daemon.borrow().watched(PROBE_INTERVAL)]);
     peer.assign((1, 10), &[standby]).await;
-    peer.until("its end", async |_| !daemon.borrow_mut().is_running()).await;
+    peer.until("the component to stop", async |_| !daemon.borrow_mut().is_running()).await;
 }

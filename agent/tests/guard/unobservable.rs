@@ -1,5 +1,5 @@
-//! Tests components that must not run but cannot be observed. They are stopped anyway, and one that is not installed is
-//! not reported as running.
+//! Tests fencing when the agent cannot check whether a component is running. The agent stops such a component anyway. A
+//! component that is not installed is not reported as running.
 
 use std::{
     cell::RefCell,
@@ -22,12 +22,12 @@ use crate::{
 };
 
 #[tokio::test]
-async fn component_is_stopped_when_unless_command_is_missing() {
+async fn component_is_stopped_even_if_its_check_command_is_missing() {
     assert_stopped_despite_broken_check(|missing_path| serde_json::json!({ "argv": [missing_path] })).await;
 }
 
 #[tokio::test]
-async fn component_is_stopped_when_unless_secret_is_missing() {
+async fn component_is_stopped_even_if_its_check_needs_missing_secret() {
     // The policy allows the secret, but it does not exist.
     let secret = serde_json::json!({ "pieces": [{ "secret": "fdb" }] });
     assert_stopped_despite_broken_check(
@@ -36,8 +36,8 @@ async fn component_is_stopped_when_unless_secret_is_missing() {
     .await;
 }
 
-/// Asserts that the component is stopped although its `unless` check is broken. The `unless` closure builds that check
-/// from the path of a missing program.
+/// Asserts that the agent stops a component even if the stop action's `unless` check cannot run. The argument builds
+/// that check, given the path of a program that does not exist.
 async fn assert_stopped_despite_broken_check(unless: impl Fn(&str) -> serde_json::Value) {
     let mut env = AgentTestEnv::new();
     let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));
@@ -47,8 +47,8 @@ async fn assert_stopped_despite_broken_check(unless: impl Fn(&str) -> serde_json
     let stop = Some(kill_unless(daemon.borrow_mut().start(), unless(&missing_path)));
     let watched = AssignedComponent { stop, ..daemon.borrow().watched(PROBE_INTERVAL) };
     peer.assign((1, 10), &[assignment(HostRole::Standby, 10, None, vec![watched])]).await;
-    peer.until("its end", async |_| !daemon.borrow_mut().is_running()).await;
-    peer.until("quiet", async |peer| is_fenced(peer)).await;
+    peer.until("the component to stop", async |_| !daemon.borrow_mut().is_running()).await;
+    peer.until("the host to be fenced", async |peer| is_fenced(peer)).await;
     assert!(peer.interventions.iter().all(|intervention| !intervention.failed), "{:?}", peer.interventions);
     // The host stays fenced, although the check of the component's state never succeeds.
     assert_stays_true(&mut peer, async |peer| assert!(is_fenced(peer), "{:?}", peer.health_reports)).await;
@@ -66,7 +66,7 @@ async fn supervisor_waits_briefly_for_component_to_exit() {
 /// The test's stop command fails on its second run because there is nothing left to stop, as many real stop commands
 /// do.
 #[tokio::test]
-async fn component_exiting_late_after_non_idempotent_stop_counts_as_stopped() {
+async fn component_that_exits_slowly_is_eventually_reported_as_stopped() {
     let peer = stop_slow_component(2.5, false, |pid| format!("mkdir $0 && kill {pid}")).await;
     assert!(
         peer.interventions.iter().any(|intervention| intervention.failed),
@@ -84,22 +84,22 @@ async fn stop_slow_component(seconds: f32, has_working_check: bool, stop: impl F
     let mut coordinator = env.coordinator("c1").await;
     let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
     let pid = daemon.borrow_mut().start();
-    until("its traps", || daemon.borrow().is_up()).await;
+    until("its signal handlers", || daemon.borrow().is_up()).await;
     let mut stop = unless_missing(&missing_path, &["/bin/sh", "-c", &stop(pid), &once]);
     if has_working_check {
         stop.params["unless"] = serde_json::json!({ "argv": ["/bin/sh", "-c", format!("! kill -0 {pid}")] });
     }
     let watched = AssignedComponent { stop: Some(stop), ..daemon.borrow().watched(PROBE_INTERVAL) };
     peer.assign((1, 10), &[assignment(HostRole::Standby, 10, None, vec![watched])]).await;
-    // The `unless` check still sees a component that is shutting down.
-    peer.until("quiet", async |peer| !daemon.borrow_mut().is_running() && is_fenced(peer)).await;
+    // Wait for the process to exit too, because the stop action's `unless` check sees the component until then.
+    peer.until("the host to be fenced", async |peer| !daemon.borrow_mut().is_running() && is_fenced(peer)).await;
     peer
 }
 
-/// An unresponsive component may still be running. Only a stop that succeeds after it was last seen running proves that
-/// it has exited.
+/// A component that fails its health probe may still be running. It counts as stopped only if a stop action succeeds
+/// after it was last seen running.
 #[tokio::test]
-async fn unresponsive_component_is_stopped_again_if_seen_running_after_stop() {
+async fn component_seen_running_after_stop_must_be_stopped_again() {
     let mut env = AgentTestEnv::new();
     let missing_path = missing_program(&mut env);
     let (once, up) = (env.path_string("once"), env.path_string("up"));
@@ -119,7 +119,7 @@ async fn unresponsive_component_is_stopped_again_if_seen_running_after_stop() {
     std::fs::remove_file(&up).expect("removed");
     assert_stays_true(&mut peer, async |peer| assert!(!is_fenced(peer), "{:?}", peer.health_reports)).await;
     std::fs::remove_dir(&once).expect("removed");
-    peer.until("quiet", async |peer| is_fenced(peer)).await;
+    peer.until("the host to be fenced", async |peer| is_fenced(peer)).await;
 }
 
 #[tokio::test]
@@ -146,21 +146,23 @@ async fn assert_stopped_on_each_expiry(hangs_after_stop: bool) {
     let watched =
         AssignedComponent { timeout: TimeSpan::from_secs(3600), ..component_with_command_probe(&probe, stop) };
     let primary = assignment(HostRole::Primary, 10, lease(3_000), vec![watched]);
-    let over = |peer: &AgentConnection| peer.lease_reports.iter().all(|lease_report| lease_report.lease_left.0 == 0);
+    let is_expired =
+        |peer: &AgentConnection| peer.lease_reports.iter().all(|lease_report| lease_report.lease_left.0 == 0);
     let leased = |peer: &AgentConnection| peer.lease_reports.iter().any(|lease_report| lease_report.lease_left.0 > 0);
     peer.renew(1, std::slice::from_ref(&primary));
     peer.assign((1, 10), std::slice::from_ref(&primary)).await;
     peer.until("the lease", async |peer| leased(peer)).await;
     let before = env.line_count("stops");
     peer.renewals.clear();
-    peer.until("its stop", async |peer| over(peer) && env.line_count("stops") > before).await;
+    peer.until("its stop", async |peer| is_expired(peer) && env.line_count("stops") > before).await;
     if !hangs_after_stop {
         let stopped =
             |peer: &AgentConnection| peer.health_reports.iter().any(|seen| seen.health == ComponentHealth::Stopped);
-        peer.until("its end", async |peer| stopped(peer)).await;
+        peer.until("the component to stop", async |peer| stopped(peer)).await;
         std::fs::write(&hangs, "").expect("written");
     }
-    // The hung probe cannot tell whether the component has been restarted.
+    // Renew the lease, then let it expire again. The hung probe cannot tell whether the component was restarted in
+    // between, so the agent must stop it again.
     peer.renew(1, &[primary]);
     peer.until("the lease again", async |peer| leased(peer)).await;
     let stopped = env.line_count("stops");
@@ -175,15 +177,15 @@ async fn component_stop_is_reported_despite_concurrent_lease_renewal() {
 }
 
 #[tokio::test]
-async fn stop_of_unobservable_component_is_reported_despite_concurrent_lease_renewal() {
+async fn precautionary_stop_is_reported_despite_concurrent_lease_renewal() {
     assert_stop_reported_after_renewal(ComponentHealth::Failed, |_, stop| {
         component_with_command_probe(&["/bin/sh", "-c", "exit 1"], stop)
     })
     .await;
 }
 
-/// Asserts that the stop is reported even though the lease was renewed. The report matters because nothing restarts the
-/// component automatically.
+/// Asserts that the agent reports a component stop even if the lease is renewed while the stop is in progress.
+/// Operators need this report, because nothing restarts the component automatically.
 async fn assert_stop_reported_after_renewal(
     health: ComponentHealth,
     watched: impl Fn(&DummyDaemon, StopAction) -> AssignedComponent,
@@ -201,7 +203,7 @@ async fn assert_stop_reported_after_renewal(
     let leased = |peer: &AgentConnection| peer.lease_reports.iter().any(|lease_report| lease_report.lease_left.0 > 0);
     peer.renew(1, std::slice::from_ref(&primary));
     peer.assign((1, 10), std::slice::from_ref(&primary)).await;
-    peer.until("a look", async |peer| peer.health_reports.iter().any(|seen| seen.health == health)).await;
+    peer.until("a health report", async |peer| peer.health_reports.iter().any(|seen| seen.health == health)).await;
     peer.renewals.clear();
     peer.until("its stop", async |_| env.line_count("stops") > 0).await;
     peer.renew(1, &[primary]);
@@ -223,14 +225,16 @@ async fn stopped_component_is_polled_at_normal_interval() {
     let unless = serde_json::json!({ "argv": ["/bin/sh", "-c", check_script, checks_file] });
     let watched = AssignedComponent { stop: Some(kill_unless(pid, unless)), ..daemon.borrow().watched(PROBE_INTERVAL) };
     let primary = assignment(HostRole::Primary, 10, lease(3_000), vec![watched]);
-    // The probe sees the component, and the stop action has its own `unless` check.
+    // Start as primary with a running component. The test later counts how often the stop action's `unless` check runs.
     peer.renew(1, std::slice::from_ref(&primary));
     peer.assign((1, 10), &[primary]).await;
-    peer.until("a look", async |peer| peer.health_reports.iter().any(|seen| seen.health == ComponentHealth::Healthy))
-        .await;
+    peer.until("a health report", async |peer| {
+        peer.health_reports.iter().any(|seen| seen.health == ComponentHealth::Healthy)
+    })
+    .await;
     peer.renewals.clear();
-    peer.until("its end", async |_| !daemon.borrow_mut().is_running()).await;
-    peer.until("its end seen", async |peer| {
+    peer.until("the component to stop", async |_| !daemon.borrow_mut().is_running()).await;
+    peer.until("the report that it has stopped", async |peer| {
         peer.health_reports.iter().any(|seen| seen.health == ComponentHealth::Stopped)
     })
     .await;
@@ -283,11 +287,11 @@ async fn hung_probe_does_not_delay_stop_after_lease_expiry() {
     assert!(daemon.borrow_mut().is_running());
     drop(peer);
     drop(coordinator);
-    until("its end", || !daemon.borrow_mut().is_running()).await;
+    until("the component to stop", || !daemon.borrow_mut().is_running()).await;
     assert!(env.line_count("asked") > 1, "the probe ran again after the lease expired");
 }
 
-/// A program that the policy allows and that does not exist.
+/// Returns the path of a program that does not exist, and adds that path to the host policy.
 fn missing_program(env: &mut AgentTestEnv) -> String {
     let missing_path = env.path_string("nowhere");
     env.policy = env.policy.replace("programs = [", &format!("programs = ['{missing_path}', "));
@@ -339,7 +343,7 @@ async fn uninstalled_component_is_not_reported_as_running() {
         stop: Some(StopAction { action: "service.stop".into(), params: service }),
     };
     peer.assign((1, 10), &[assignment(HostRole::Standby, 10, None, vec![watched])]).await;
-    peer.until("a look", async |peer| !peer.health_reports.is_empty()).await;
+    peer.until("a health report", async |peer| !peer.health_reports.is_empty()).await;
     let unknown =
         |peer: &AgentConnection| peer.health_reports.iter().all(|seen| seen.health == ComponentHealth::Unknown);
     assert_stays_true(&mut peer, async |peer| assert!(unknown(peer), "{:?}", peer.health_reports)).await;

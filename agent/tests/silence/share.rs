@@ -13,7 +13,7 @@ use std::{
 };
 
 /// A mounted share that hangs on access. Dropping it unblocks all waiting calls.
-pub struct HungShare {
+pub struct HungNetworkShare {
     mount_point: PathBuf,
     /// The server end of the FUSE mount. Once it is closed, the kernel fails all requests to the share.
     server: Option<File>,
@@ -32,11 +32,11 @@ pub fn can_mount() -> bool {
     // SAFETY: a plain system call, about this thread alone.
     let unshared = unsafe { libc::unshare(libc::CLONE_NEWNS) };
     assert_eq!(unshared, 0, "a namespace of mounts: {}", io::Error::last_os_error());
-    mount(None, Path::new("/"), libc::MS_REC | libc::MS_PRIVATE, None).expect("mounts that nobody else sees");
+    mount(None, Path::new("/"), libc::MS_REC | libc::MS_PRIVATE, None).expect("make the mounts private");
     true
 }
 
-impl HungShare {
+impl HungNetworkShare {
     /// Creates the directory and mounts the share on it.
     pub fn at(place: &Path) -> Self {
         std::fs::create_dir(place).expect("made");
@@ -47,7 +47,7 @@ impl HungShare {
     }
 }
 
-impl Drop for HungShare {
+impl Drop for HungNetworkShare {
     fn drop(&mut self) {
         drop(self.server.take());
         let place = CString::new(self.mount_point.as_os_str().as_bytes()).expect("it was mounted by this name");

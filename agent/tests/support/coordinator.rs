@@ -59,15 +59,16 @@ pub struct AgentConnection {
     down: mpsc::Sender<Result<pb::ToAgent, Status>>,
     /// All messages that arrived while the test waited for something else.
     pub log: Vec<Up>,
-    /// The leader term that heartbeat responses report as confirmed, or 0 for none. The responses also carry the lease
-    /// renewals.
+    /// The leader term that the mock's heartbeat responses report as confirmed by a quorum. 0 means that no term is
+    /// confirmed.
     pub confirmed_term: u64,
     pub renewals: Vec<LeaseRenewalMessage>,
-    /// `None` imitates an older coordinator, which sends no confirmation.
+    /// The role confirmation to send in heartbeat responses. `None` imitates an older coordinator version, which sends
+    /// none.
     pub confirmation: Option<pb::Confirmation>,
     /// The lease reports from the agent's last heartbeat.
     pub lease_reports: Vec<LeaseReport>,
-    /// The last state of each component.
+    /// The latest health report of each component.
     pub health_reports: Vec<ComponentProbeResult>,
     /// The agent's reports of component stops that it initiated, including duplicates.
     pub interventions: Vec<AgentIntervention>,
@@ -160,8 +161,10 @@ impl MockCoordinator {
 
     /// Waits for the agent's next session and its `Hello`.
     pub async fn accept_session(&mut self) -> AgentConnection {
-        let mut peer =
-            tokio::time::timeout(WAIT_TIMEOUT, self.sessions.recv()).await.expect("in time").expect("a session");
+        let mut peer = tokio::time::timeout(WAIT_TIMEOUT, self.sessions.recv())
+            .await
+            .expect("the agent connects before the timeout")
+            .expect("a session");
         peer.wait("Hello", |message| matches!(message, Up::Hello(_)).then_some(())).await;
         peer
     }
@@ -171,7 +174,7 @@ impl MockCoordinator {
     pub async fn accept_as_leader(&mut self, term: u64) -> (AgentConnection, wire::FenceAcknowledgement) {
         loop {
             let opened = tokio::time::timeout(WAIT_TIMEOUT, self.sessions.recv()).await;
-            let mut peer = opened.expect("in time").expect("a session");
+            let mut peer = opened.expect("the agent connects before the timeout").expect("a session");
             // If the agent has disconnected, the send fails and the next read detects it.
             let _ = peer.down.send(Ok(pb::ToAgent { message: Some(leader_announcement(term)) })).await;
             let acknowledged = async {
@@ -185,7 +188,8 @@ impl MockCoordinator {
                 }
                 None
             };
-            if let Some(answer) = tokio::time::timeout(WAIT_TIMEOUT, acknowledged).await.expect("an answer or the end")
+            if let Some(answer) =
+                tokio::time::timeout(WAIT_TIMEOUT, acknowledged).await.expect("the agent acknowledges or disconnects")
             {
                 return (peer, answer);
             }
@@ -233,7 +237,7 @@ impl AgentConnection {
                 self.lease_reports = assignment::parse_lease_reports(&beat.tenures).expect("well formed");
                 let reply = pb::HeartbeatReply {
                     sequence: beat.sequence,
-                    // This timestamp is deliberately wrong, because the agent must measure its lease from its own
+                    // Send a deliberately wrong timestamp. The agent must ignore it, and measure the lease by its own
                     // clock.
                     sent_monotonic_ms: beat.sent_monotonic_ms + 3_600_000,
                     confirmed_term: self.confirmed_term,
@@ -260,7 +264,7 @@ impl AgentConnection {
     pub async fn until(&mut self, description: &str, condition: impl AsyncFn(&AgentConnection) -> bool) {
         let reading = async {
             while !condition(self).await {
-                // The timeout cannot lose a partially read message, because the stream buffers it.
+                // Cancelling the read on timeout is safe, because the stream buffers any partially received message.
                 if let Ok(message) = tokio::time::timeout(Duration::from_millis(10), self.read()).await {
                     self.log.push(message);
                 }
@@ -290,7 +294,7 @@ impl AgentConnection {
         .await
     }
 
-    /// Renews these leases from the next heartbeat on.
+    /// Makes the mock renew the leases of these role assignments in every later heartbeat response.
     pub fn renew(&mut self, term: u64, assignments: &[RoleAssignment]) {
         self.confirmed_term = term;
         let of = |assignment: &RoleAssignment| LeaseRenewalMessage {
@@ -354,7 +358,7 @@ impl AgentConnection {
     }
 }
 
-/// Builds an `exec.run` task order for a shell script.
+/// Builds the task order (the command sent to the agent) that runs a shell script with `exec.run`.
 pub fn order(host: &str, step: &str, (term, index): (u64, u64), script: &str, timeout: TimeSpan) -> TaskOrder {
     exec(host, step, (term, index), serde_json::json!({ "argv": ["/bin/sh", "-c", script] }), timeout)
 }

@@ -1,4 +1,4 @@
-//! A dummy process for the agent to supervise, and the assignment of its group.
+//! A dummy process for the agent to supervise, and helpers that build role assignments for its group.
 
 use std::{
     path::PathBuf,
@@ -22,28 +22,28 @@ pub struct DummyDaemon {
 }
 
 impl DummyDaemon {
-    pub fn new(world: &mut AgentTestEnv, name: &str) -> Self {
-        Self::running(world, name, "")
+    pub fn new(env: &mut AgentTestEnv, name: &str) -> Self {
+        Self::running(env, name, "")
     }
 
     /// A program that ignores SIGTERM.
-    pub fn stubborn(world: &mut AgentTestEnv, name: &str) -> Self {
-        Self::running(world, name, "trap '' TERM\n")
+    pub fn stubborn(env: &mut AgentTestEnv, name: &str) -> Self {
+        Self::running(env, name, "trap '' TERM\n")
     }
 
     /// A program that takes this many seconds to exit after SIGTERM.
-    pub fn slow(world: &mut AgentTestEnv, name: &str, seconds: f32) -> Self {
-        Self::running(world, name, &format!("trap 'read -t {seconds} <&3; exit' TERM\n"))
+    pub fn slow(env: &mut AgentTestEnv, name: &str, seconds: f32) -> Self {
+        Self::running(env, name, &format!("trap 'read -t {seconds} <&3; exit' TERM\n"))
     }
 
-    fn running(world: &mut AgentTestEnv, name: &str, first: &str) -> Self {
-        let script = world.directory.path().canonicalize().expect("real").join(name);
+    fn running(env: &mut AgentTestEnv, name: &str, first: &str) -> Self {
+        let script = env.directory.path().canonicalize().expect("real").join(name);
         // The script waits with the shell's `read` builtin, because forking would create a second process of the same
         // program.
         let waits = "[ -p $0.fifo ] || mkfifo $0.fifo; exec 3<> $0.fifo; : > $0.up\nwhile :; do read -t 0.05 <&3; done";
         let text = format!("#!/bin/bash\n{first}{waits}\n");
         std::fs::write(&script, text).expect("written");
-        world.policy = world.policy.replace("programs = [", &format!("programs = ['{}', ", script.display()));
+        env.policy = env.policy.replace("programs = [", &format!("programs = ['{}', ", script.display()));
         Self { script, started: Vec::new() }
     }
 

@@ -1,7 +1,7 @@
-//! A virtual host for agent tests, controlled from outside over its system bus.
+//! A virtual host for agent tests, controlled from outside over its system D-Bus.
 //!
-//! It needs root and systemd; without them, tests report that they were skipped. The host itself is implemented in the
-//! lab.
+//! It needs root and systemd; without them, tests report that they were skipped. This module only wraps the virtual
+//! host of the test lab.
 
 use std::{
     path::{Path, PathBuf},
@@ -39,14 +39,14 @@ impl VirtualHost {
         Some(Self(host))
     }
 
-    /// Runs one of this program's tests in the host, where it sees processes and systemd as an agent there does.
-    /// Returns whether it succeeded, and its output.
+    /// Runs one test of the current test binary inside the virtual host, so that the test sees that host's processes
+    /// and systemd. Returns whether it succeeded, and its output.
     pub async fn test_inside(&self, name: &str, variable: &str) -> (bool, String) {
         let program = "/run/test";
         std::fs::copy(std::env::current_exe().expect("this program"), self.path(program)).expect("copied");
         let command = self.0.command(&["env", &format!("{variable}=1"), program, "--exact", name, "--nocapture"]);
         let ended = tokio::process::Command::new(&command[0]).args(&command[1..]).kill_on_drop(true).output();
-        let ended = timeout(LONG, ended).await.expect("in time").expect("it starts");
+        let ended = timeout(LONG, ended).await.expect("the test ends before the timeout").expect("it starts");
         let output = [ended.stdout, ended.stderr].concat();
         (ended.status.success(), String::from_utf8_lossy(&output).into_owned())
     }
@@ -75,7 +75,7 @@ impl VirtualHost {
     pub async fn try_systemctl(&self, arguments: &[&str]) -> bool {
         let command = self.command(arguments);
         let ended = tokio::process::Command::new(&command[0]).args(&command[1..]).status();
-        timeout(LONG, ended).await.expect("in time").expect("it starts").success()
+        timeout(LONG, ended).await.expect("systemctl ends before the timeout").expect("it starts").success()
     }
 
     pub fn context(&self) -> ActionContext {
@@ -84,16 +84,16 @@ impl VirtualHost {
 
     /// Builds the fencing supervisor's action context for a host where other groups own the given systemd units.
     pub fn context_with_other_units(&self, others: &[&str]) -> ActionContext {
-        let apart = others.iter().map(|unit| (*unit).to_owned()).collect();
+        let other_groups_units = others.iter().map(|unit| (*unit).to_owned()).collect();
         context_on(
-            HostEnvironment { bus: Some(self.address()), other_groups_units: apart, ..HostEnvironment::default() },
+            HostEnvironment { bus: Some(self.address()), other_groups_units, ..HostEnvironment::default() },
             None,
         )
     }
 }
 
-/// Builds an action context for this host. It belongs to a runbook step if `task` is given, and to the agent itself
-/// otherwise.
+/// Builds an action context for the given host. With a `task`, the action runs as a runbook step. Without one, it runs
+/// on the agent's own initiative.
 pub fn context_on(host: HostEnvironment, task: Option<TaskId>) -> ActionContext {
     let policy = Policy::parse(Path::new("/policy"), "services = ['*']\nprograms = ['/**']").expect("a policy");
     ActionContext::new(ActionContextOptions {

@@ -16,8 +16,8 @@ pub struct AgentTestEnv {
     pub policy: String,
     /// Extra TOML for the agent's configuration file. Top-level keys must come before tables.
     pub configuration: String,
-    /// The root directory under which the agent finds systemd units. Without a virtual host it contains no units, so
-    /// the agent never touches those of the test machine.
+    /// The root directory under which the agent looks for systemd units. The default is a directory without units, so
+    /// that the agent never touches those of the test machine.
     pub host_root: Option<PathBuf>,
     agent: Option<Child>,
 }
@@ -72,7 +72,7 @@ impl AgentTestEnv {
         let child = self.agent.as_mut().expect("it runs");
         let mut status = None;
         until("the agent to exit", || {
-            status = child.try_wait().expect("it is ours");
+            status = child.try_wait().expect("the agent is a child process");
             status.is_some()
         })
         .await;

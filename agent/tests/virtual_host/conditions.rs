@@ -1,5 +1,5 @@
-//! Tests systemd start conditions on a real systemd: units need the agent's permit to start at boot, manually, or by an
-//! order.
+//! Tests start conditions on a real systemd. A unit with a start condition needs the agent's permit file, whether it is
+//! started at boot, manually or by a runbook step.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ const BOOT: (&str, &str) = (
 const LONG_RUNNING_UNIT: &str = "[Service]\nExecStart=/bin/sleep infinity\n";
 const SHIPPED_AGENT_UNIT: &str = include_str!("../../../deploy/systemd/baton-agent.service");
 
-/// The component `database` of group `g`.
+/// Builds the primary-only component `database`, which runs as the systemd unit `db`.
 fn watched() -> AssignedComponent {
     watched_as("db")
 }
@@ -60,7 +60,7 @@ async fn wait_for_boot(host: &VirtualHost) {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    timeout(LONG, up).await.expect("the boot does not end");
+    timeout(LONG, up).await.expect("the boot finishes");
 }
 
 fn agent_env_for(host: &VirtualHost, policy: &str) -> AgentTestEnv {
@@ -110,17 +110,18 @@ async fn systemd_unit_with_start_condition_starts_only_on_primary() {
     assert!(is_active(&host, "db").await);
 
     peer.assign((1, 12), &[assignment(HostRole::Standby, 12, None, vec![watched()])]).await;
-    peer.until("its end", async |peer| {
+    peer.until("the component to stop", async |peer| {
         peer.lease_reports.iter().any(|lease_report| lease_report.quiet && lease_report.index == 12)
     })
     .await;
-    assert!(!host.try_systemctl(&["start", "db"]).await, "the role has gone");
+    assert!(!host.try_systemctl(&["start", "db"]).await, "the host is no longer primary");
     let fault = start(&mut peer, "2", 13).await.fault.expect("refused");
     assert_eq!(fault.code, "BTN-0515", "{fault:?}");
     assert!(fault.message.contains("this host is not primary of g"), "{fault:?}");
 }
 
-/// A soft reboot keeps /run, and starts enabled units before any agent.
+/// Start permit files must be removed at shutdown. A soft reboot keeps /run, so a leftover file would let systemd start
+/// the database before the agent is up.
 #[tokio::test]
 async fn start_permits_survive_agent_restart_but_not_host_shutdown() {
     let last = SHIPPED_AGENT_UNIT.lines().find(|line| line.starts_with("ExecStopPost=")).expect("a last command");
@@ -176,7 +177,8 @@ async fn agent_warns_about_boot_enabled_service_without_start_condition() {
     .await;
 }
 
-/// The stop action demotes the server to a replica, and has its own `unless` check.
+/// The component's stop action only demotes the server to a replica. Such a server may run on any host, so starting it
+/// at boot needs no warning.
 #[tokio::test]
 async fn replica_enabled_at_boot_raises_no_warning() {
     let Some(host) =
@@ -208,7 +210,8 @@ async fn replica_enabled_at_boot_raises_no_warning() {
     .await;
 }
 
-/// A refused mount could end the boot in emergency mode.
+/// The agent must not add a start condition to a mount that the boot requires. If systemd refused that mount, the host
+/// could boot into emergency mode.
 #[tokio::test]
 async fn mount_required_for_boot_gets_warning_instead_of_start_condition() {
     let mount = "[Mount]\nWhat=tmpfs\nWhere=/srv/db\nType=tmpfs\n";

@@ -27,7 +27,7 @@ use crate::{
 
 fn service(verb: &str, name: &str) -> Box<dyn HostAction> {
     let action = Action::parse(&format!("service.{verb}"), &json!({ "name": name, "manager": "systemd" }));
-    action::bind(&action.expect("an action")).expect("it makes sense")
+    action::bind(&action.expect("an action")).expect("valid parameters")
 }
 
 /// Performs the action. Returns its summary or its fault.
@@ -87,7 +87,8 @@ async fn systemd_wrapper_unit_reports_status_of_its_server_unit() {
         assert!(failure.contains("db-main.service is deactivating"), "{failure}");
         fs::write(host.path("/run/allowed"), "").expect("written");
     };
-    let (stopped, ()) = timeout(LONG, futures::future::join(stop, watch)).await.expect("in time");
+    let (stopped, ()) =
+        timeout(LONG, futures::future::join(stop, watch)).await.expect("the stop ends before the timeout");
     stopped.expect("stopped");
     act(&host, "stopped", "db").await.expect("both have ended");
 
@@ -132,7 +133,7 @@ async fn stopping_systemd_wrapper_unit_leaves_other_groups_server_running() {
     let context = host.context_with_other_units(&["db@b"]);
     let (stop, systemd) =
         (service("stop", "db"), SystemdManager::connect(Some(&host.address())).await.expect("it answers"));
-    let startups = systemd.startups("db", &context).await.expect("it says what starts");
+    let startups = systemd.startups("db", &context).await.expect("the startup information");
     assert_eq!(startups.iter().map(|startup| startup.unit.as_str()).collect::<Vec<_>>(), ["db@a.service"]);
     assert!(matches!(stop.observe(&context).await.expect("seen"), DryRunObservation::Differs { .. }));
     stop.act(&context).await.expect("it stops");
@@ -146,7 +147,7 @@ async fn stopping_systemd_wrapper_unit_leaves_other_groups_server_running() {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    timeout(LONG, dead).await.expect("it goes on");
+    timeout(LONG, dead).await.expect("the killed server stops");
     act(&host, "running", "db@b").await.expect("it is another group's");
 }
 
@@ -167,11 +168,11 @@ async fn killing_systemd_target_kills_its_member_units() {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    timeout(LONG, dead).await.expect("its server goes on");
+    timeout(LONG, dead).await.expect("the killed server stops");
 }
 
 #[tokio::test]
-async fn systemd_bindsto_and_upholds_directives_count_as_start_dependencies() {
+async fn agent_detects_units_started_through_bindsto_or_upholds() {
     const LASTS: &str = "[Service]\nExecStart=/bin/sleep infinity\n";
     let keeper = format!("[Unit]\nBindsTo=bound.service\nUpholds=upheld.service\n{LASTS}");
     let wrapper = "[Unit]\nUpholds=db-main.service\n[Service]\nType=oneshot\nExecStart=/bin/true\nRemainAfterExit=on\n";
@@ -189,7 +190,7 @@ async fn systemd_bindsto_and_upholds_directives_count_as_start_dependencies() {
     host.systemctl(&["start", "keeper"]).await;
     let systemd = SystemdManager::connect(Some(&host.address())).await.expect("it answers");
     for unit in ["bound", "upheld"] {
-        let startups = systemd.startups(unit, &host.context()).await.expect("it says who starts it");
+        let startups = systemd.startups(unit, &host.context()).await.expect("the startup information");
         let started_by: Vec<&String> = startups.iter().flat_map(|startup| &startup.started_by).collect();
         assert_eq!(started_by, ["keeper.service"], "{unit}");
     }
@@ -197,7 +198,8 @@ async fn systemd_bindsto_and_upholds_directives_count_as_start_dependencies() {
     assert!(failure.contains("db-main") && failure.contains("a start condition of the unit"), "{failure}");
 }
 
-/// A service's status ignores systemd units that are stopped along with it but not started by it.
+/// The failed `helper` unit must not affect the service's status. It is stopped along with the service (`PartOf`), but
+/// the service does not start it.
 #[tokio::test]
 async fn systemd_oneshot_unit_counts_as_running_while_its_child_lives() {
     let server = "[Service]\nType=oneshot\nRemainAfterExit=yes\nExecStart=/bin/sh -c 'sleep infinity &'\n";
@@ -206,7 +208,7 @@ async fn systemd_oneshot_unit_counts_as_running_while_its_child_lives() {
         return;
     };
     wait_for_bus(&host).await;
-    // systemd unloads a stopped `PartOf` unit, unless it has failed.
+    // Make the helper unit fail, so that it stays loaded. systemd unloads a stopped `PartOf` unit unless it has failed.
     assert!(!host.try_systemctl(&["start", "helper"]).await);
     act(&host, "start", "db").await.expect("started");
     act(&host, "running", "db").await.expect("its server runs");
@@ -254,7 +256,8 @@ async fn dead_init_script_daemon_is_detected_and_restarted() {
     act(&host, "start", "pomd").await.expect("started again");
     assert_eq!(fs::read_to_string(host.path("/run/starts")).expect("read").lines().count(), 2);
 
-    // Only the init script can see a daemon outside the unit's control group.
+    // Simulate a daemon that runs outside the unit's control group. systemd cannot see it, so the agent must rely on
+    // the init script's status.
     host.systemctl(&["kill", "-s", "KILL", "pomd"]).await;
     fs::write(scripts.join("runs"), "").expect("written");
     act(&host, "running", "pomd").await.expect("its script says so");
@@ -263,7 +266,7 @@ async fn dead_init_script_daemon_is_detected_and_restarted() {
 /// Many init scripts have no `status` command, and the processes that they start may leave the systemd unit's control
 /// group.
 #[tokio::test]
-async fn init_script_lacking_status_runs_directly_when_systemd_reports_active() {
+async fn init_script_without_status_command_is_started_even_if_unit_active() {
     let directory = tempfile::tempdir().expect("a directory");
     let scripts = directory.path().join("init.d");
     fs::create_dir(&scripts).expect("made");
@@ -289,15 +292,15 @@ async fn init_script_lacking_status_runs_directly_when_systemd_reports_active() 
             act(&host, "start", name).await.expect("it is up");
         }
         let starts = fs::read_to_string(host.path(&format!("/run/starts-{name}"))).expect("it was started");
-        assert_eq!(starts.lines().count(), 1, "{name}: what may run is not ended for another start");
+        assert_eq!(starts.lines().count(), 1, "{name}: a service that may be running is not restarted");
         act(&host, "stop", name).await.expect("stopped");
         act(&host, "stopped", name).await.expect("it is down");
     }
-    let asked = fs::read_to_string(scripts.join("asked")).expect("it may have been dead");
+    let asked = fs::read_to_string(scripts.join("asked")).expect("the init script was run directly");
     assert_eq!(asked.lines().count(), 1, "the second start, and no other");
 }
 
-/// Debian's init scripts exit immediately with success if their unit is masked.
+/// Debian's init scripts exit with 0 and no output if their systemd unit is masked. That must not be read as "running".
 #[tokio::test]
 async fn masked_service_with_silent_init_script_has_unknown_state() {
     let scripts = tempfile::tempdir().expect("a directory");
@@ -351,13 +354,13 @@ async fn failed_service_start_reports_reason_without_waiting() {
     let failure = act(&host, "start", "limited").await.expect_err("too often");
     assert!(failure.contains("systemctl reset-failed limited.service"), "{failure}");
 
-    let done = act(&host, "start", "work").await.expect("it did its work");
+    let done = act(&host, "start", "work").await.expect("the oneshot unit succeeds");
     assert!(done.contains("its commands completed successfully"), "{done}");
-    let done = act(&host, "start", "rules").await.expect("it did its work");
+    let done = act(&host, "start", "rules").await.expect("the oneshot unit succeeds");
     assert!(done.contains("has no running process"), "{done}");
-    act(&host, "running", "rules").await.expect_err("whether anything runs cannot be told");
+    act(&host, "running", "rules").await.expect_err("the unit has no process to check");
 
-    // This start involves two systemd jobs on the same D-Bus connection.
+    // Start and then restart the service, to test two systemd jobs on the same D-Bus connection.
     act(&host, "start", "lasts").await.expect("started");
     act(&host, "restart", "lasts").await.expect("restarted");
     act(&host, "running", "lasts").await.expect("it runs");
@@ -367,7 +370,7 @@ async fn failed_service_start_reports_reason_without_waiting() {
 }
 
 #[tokio::test]
-async fn service_stop_action_reports_sigkill_and_socket_activation() {
+async fn service_stop_reports_forced_kill_and_warns_of_socket_activation() {
     let units = [
         TARGET,
         (
@@ -391,7 +394,7 @@ async fn service_stop_action_reports_sigkill_and_socket_activation() {
     assert!(down.contains("cache.socket can start it"), "{down}");
 }
 
-/// systemd reports the alias as "inactive (dead)" while the unit is running.
+/// For a unit alias that it has not resolved, systemd reports "inactive (dead)" even while the real unit is running.
 #[tokio::test]
 async fn unresolved_systemd_unit_alias_is_not_reported_as_stopped() {
     let Some(host) = VirtualHost::boot(&[TARGET]).await else { return };
@@ -412,8 +415,8 @@ async fn unresolved_systemd_unit_alias_is_not_reported_as_stopped() {
 /// The environment variable that is set when the test binary runs inside the virtual host.
 const INSIDE: &str = "BATON_TEST_INSIDE";
 
-/// systemd's restart delay is longer than the action waits, so the action can predict the restart only from the unit's
-/// configuration.
+/// The units have a one-hour restart delay, so the action cannot observe a restart. It must predict one from the unit's
+/// `Restart=` setting.
 #[tokio::test]
 async fn process_stop_fails_if_systemd_would_restart_process() {
     if std::env::var_os(INSIDE).is_some() {
@@ -450,9 +453,9 @@ async fn stop_unit_processes() {
     };
     let end = async |seconds: &str, task: Option<TaskId>| {
         let which = json!({ "program": "sleep", "arguments_contain": seconds, "grace": "200ms", "settle": "2s" });
-        let stop = action::bind(&Action::parse("process.stop", &which).expect("an action")).expect("it makes sense");
+        let stop = action::bind(&Action::parse("process.stop", &which).expect("an action")).expect("valid parameters");
         let context = context_on(HostEnvironment::default(), task);
-        // The shell may not have called exec yet.
+        // Wait for the `sleep` process to appear, because the unit's shell may not have called exec yet.
         let runs = async {
             while !matches!(stop.observe(&context).await, Ok(DryRunObservation::Differs { .. })) {
                 tokio::time::sleep(Duration::from_millis(50)).await;
@@ -467,7 +470,10 @@ async fn stop_unit_processes() {
     let refused = end("47001", Some(task.clone())).await;
     assert!(refused.contains("BTN-0520") && refused.contains("refusing to terminate"), "{refused}");
     assert!(refused.contains("service.stop with the name always.service"), "{refused}");
-    assert_eq!(end("47002", Some(task.clone())).await, "", "a TERM is no failure, so it stays away");
+    assert_eq!(end("47002", Some(task.clone())).await, "", "SIGTERM does not trigger Restart=on-failure");
     let killed = end("47003", Some(task)).await;
-    assert!(killed.contains("BTN-0520") && killed.contains("stubborn.service"), "a KILL is one: {killed}");
+    assert!(
+        killed.contains("BTN-0520") && killed.contains("stubborn.service"),
+        "SIGKILL triggers Restart=on-failure: {killed}"
+    );
 }

@@ -1,7 +1,8 @@
-//! Access control for the console: a one-time login URL, accepted only under a local host name.
+//! Access control for the web console: a one-time login URL, accepted only under a local host name.
 //!
-//! The URL works once, because the command that opens a browser exposes it to every user of the machine. It redirects
-//! to a path with a secret key. A cookie is not used, because it would be sent to every port of this host.
+//! The URL works only once, because every user of the machine can see it in the command line that opens the browser. It
+//! redirects to a path that contains a secret key. A cookie is not used, because browsers would send it to every port
+//! of this host.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
@@ -17,7 +18,7 @@ pub const LOGIN_TOKEN_TTL: Duration = Duration::from_secs(120);
 
 /// The result of a login attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum LoginOutcome {
+pub enum ConsoleLoginOutcome {
     /// The token is valid: redirect to the secret path.
     Accepted,
     /// The token was used before.
@@ -28,7 +29,8 @@ pub enum LoginOutcome {
     Invalid,
 }
 
-/// The secret path key, and the one-time login token that reveals it.
+/// The console's credentials: a secret key that every URL path must contain, and a one-time login token that is
+/// exchanged for that key.
 pub struct ConsoleAuth {
     random: RandomSource,
     key: String,
@@ -53,23 +55,23 @@ impl ConsoleAuth {
     }
 
     /// Whether this is the current login token, even if it has expired.
-    pub fn is_login_token(&self, token_shown: &str) -> bool {
-        secrets_equal(token_shown, &self.login_token)
+    pub fn is_login_token(&self, presented_token: &str) -> bool {
+        secrets_equal(presented_token, &self.login_token)
     }
 
-    pub fn login(&mut self, token_shown: &str, now: Instant) -> LoginOutcome {
-        if !self.is_login_token(token_shown) {
-            return LoginOutcome::Invalid;
+    pub fn login(&mut self, presented_token: &str, now: Instant) -> ConsoleLoginOutcome {
+        if !self.is_login_token(presented_token) {
+            return ConsoleLoginOutcome::Invalid;
         }
         if self.used {
-            return LoginOutcome::AlreadyUsed;
+            return ConsoleLoginOutcome::AlreadyUsed;
         }
         if now.saturating_duration_since(self.issued_at) > LOGIN_TOKEN_TTL {
             (self.login_token, self.issued_at) = (random_token(&self.random), now);
-            return LoginOutcome::Expired;
+            return ConsoleLoginOutcome::Expired;
         }
         self.used = true;
-        LoginOutcome::Accepted
+        ConsoleLoginOutcome::Accepted
     }
 
     pub fn is_valid_key(&self, key: &str) -> bool {
@@ -83,12 +85,14 @@ fn random_token(random: &RandomSource) -> String {
 }
 
 /// Compares digests instead of the values, so that timing does not reveal a matching prefix.
-fn secrets_equal(shown: &str, own: &str) -> bool {
-    Digest::of_bytes(shown.as_bytes()) == Digest::of_bytes(own.as_bytes())
+fn secrets_equal(presented: &str, own: &str) -> bool {
+    Digest::of_bytes(presented.as_bytes()) == Digest::of_bytes(own.as_bytes())
 }
 
-/// Returns whether the path is exactly a login URL, `/once/TOKEN`, the only path served without the secret key. Any
-/// other path under `/once` would be routed to a page with `once` as its key.
+/// Returns whether the path has exactly the form of a login URL, `/once/TOKEN`. Only such paths are served without the
+/// secret key.
+///
+/// The match must be exact, because the router would treat any longer path as a console page whose key is `once`.
 pub fn is_login_path(path: &str) -> bool {
     path.strip_prefix("/once/").is_some_and(|token| !token.is_empty() && !token.contains('/'))
 }
@@ -140,13 +144,13 @@ mod tests {
         let now = Instant::now();
         let mut auth = new_auth(now);
         let login_token = auth.login_token().to_owned();
-        assert_eq!(auth.login("", now), LoginOutcome::Invalid);
-        assert_eq!(auth.login(&login_token[1..], now), LoginOutcome::Invalid);
-        assert_eq!(auth.login(&login_token, now + LOGIN_TOKEN_TTL), LoginOutcome::Accepted);
-        assert_eq!(auth.login(&login_token, now + LOGIN_TOKEN_TTL), LoginOutcome::AlreadyUsed);
+        assert_eq!(auth.login("", now), ConsoleLoginOutcome::Invalid);
+        assert_eq!(auth.login(&login_token[1..], now), ConsoleLoginOutcome::Invalid);
+        assert_eq!(auth.login(&login_token, now + LOGIN_TOKEN_TTL), ConsoleLoginOutcome::Accepted);
+        assert_eq!(auth.login(&login_token, now + LOGIN_TOKEN_TTL), ConsoleLoginOutcome::AlreadyUsed);
         assert_eq!(
             auth.login(&login_token, now + LOGIN_TOKEN_TTL * 9),
-            LoginOutcome::AlreadyUsed,
+            ConsoleLoginOutcome::AlreadyUsed,
             "a used token is not reported as expired"
         );
     }
@@ -157,10 +161,10 @@ mod tests {
         let mut auth = new_auth(now);
         let login_token = auth.login_token().to_owned();
         let late = now + LOGIN_TOKEN_TTL + Duration::from_millis(1);
-        assert_eq!(auth.login(&login_token, late), LoginOutcome::Expired);
-        assert_eq!(auth.login(&login_token, late), LoginOutcome::Invalid);
+        assert_eq!(auth.login(&login_token, late), ConsoleLoginOutcome::Expired);
+        assert_eq!(auth.login(&login_token, late), ConsoleLoginOutcome::Invalid);
         let again = auth.login_token().to_owned();
-        assert_eq!(auth.login(&again, late), LoginOutcome::Accepted);
+        assert_eq!(auth.login(&again, late), ConsoleLoginOutcome::Accepted);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The console's backend: views and commands of the coordinators, and output to the operator's terminal.
+//! The web console's backend: it queries the coordinators, sends them commands, and prints to the operator's terminal.
 //!
 //! This is a trait so that the pages can be tested without a network.
 
@@ -23,7 +23,8 @@ pub trait ConsoleBackend: Send + Sync + 'static {
 
     async fn run(&self, run: &RunId) -> Result<RunView, Fault>;
 
-    /// A task's full output. If its host is unreachable, returns the known part with a note.
+    /// Returns a task's full output. If the task's host is unreachable, returns the part that the coordinators have
+    /// stored, with a note.
     async fn output(&self, run: &RunId, step: &str, host: &HostName) -> Result<String, Fault>;
 
     async fn plan(&self, request: PlanRequest) -> Result<PlanView, Fault>;
@@ -31,7 +32,8 @@ pub trait ConsoleBackend: Send + Sync + 'static {
     /// Starts a run. Repeating a request with the same `request_id` returns the same run.
     async fn start(&self, request: StartRequest) -> Result<RunId, Fault>;
 
-    /// Sends a command to a run. A repeated `request_id` is answered but not applied twice.
+    /// Sends an operator command to a run. A request that repeats a `request_id` gets a response, but is not applied
+    /// again.
     async fn act(&self, request: ActRequest) -> Result<RunView, Fault>;
 
     /// Prints a line on the terminal that started the console.

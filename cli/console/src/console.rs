@@ -26,24 +26,24 @@ use maud::{Markup, html};
 use tokio::net::TcpListener;
 
 use crate::{
-    auth::{ConsoleAuth, LoginOutcome, is_local_host, is_login_path, is_same_origin},
+    auth::{ConsoleAuth, ConsoleLoginOutcome, is_local_host, is_login_path, is_same_origin},
     backend::ConsoleBackend,
     page::{self, PageBody, PageFragment, PageRenderContext},
     peer_user,
-    plan_requests::PlanCache,
+    plan_requests::DisplayedPlanCache,
     route::LivePageRoute,
-    run_commands::{RunCommand, parse_form},
+    run_commands::{RunControlCommand, parse_form},
 };
 
 mod read_pages;
 mod start_run;
 
-/// The console exits after this long without a request.
+/// The console exits if it receives no request for this long.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(12 * 3600);
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The console's error codes. `OUTCOME_UNKNOWN` is the code that the coordinator client uses for a change whose outcome
-/// is unknown.
+/// The error codes that the web console uses. `OUTCOME_UNKNOWN` comes from the coordinator client, when it cannot tell
+/// whether a change was applied.
 mod code {
     pub const LOGIN_URL: &str = "BTN-0280";
     pub const HOST: &str = "BTN-0281";
@@ -59,8 +59,8 @@ pub struct WebConsole {
     backend: Arc<dyn ConsoleBackend>,
     auth: Mutex<ConsoleAuth>,
     random: RandomSource,
-    reader: PageRenderContext,
-    plan_cache: Mutex<PlanCache>,
+    render_context: PageRenderContext,
+    plan_cache: Mutex<DisplayedPlanCache>,
     last_request: Mutex<Instant>,
 }
 
@@ -71,15 +71,15 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl WebConsole {
     /// Creates the console for the given operator, and generates its secret base path.
-    pub fn new(backend: Arc<dyn ConsoleBackend>, random: RandomSource, reader: PageRenderContext) -> Arc<Self> {
+    pub fn new(backend: Arc<dyn ConsoleBackend>, random: RandomSource, context: PageRenderContext) -> Arc<Self> {
         let now = Instant::now();
         let auth = ConsoleAuth::new(random.fork(), now);
-        let reader = PageRenderContext { base: format!("/{}", auth.key()), ..reader };
+        let context = PageRenderContext { base: format!("/{}", auth.key()), ..context };
         let (auth, plan_cache, last_request) = (Mutex::new(auth), Mutex::default(), Mutex::new(now));
-        Arc::new(Self { backend, auth, random, reader, plan_cache, last_request })
+        Arc::new(Self { backend, auth, random, render_context: context, plan_cache, last_request })
     }
 
-    /// The one-time login path.
+    /// Returns the URL path that logs the operator in. It can be used only once.
     pub fn login_path(&self) -> String {
         format!("/once/{}", lock(&self.auth).login_token())
     }
@@ -103,7 +103,7 @@ impl WebConsole {
         *lock(&self.last_request) = Instant::now();
     }
 
-    /// Builds the router for all requests. It can be used without a network.
+    /// Builds the HTTP router for all console URLs. The router can also be called directly, without a listening socket.
     pub fn router(self: Arc<Self>) -> Router {
         Router::new()
             .route("/once/{token}", get(login))
@@ -111,8 +111,8 @@ impl WebConsole {
             .route("/{key}/", get(read_pages::groups))
             .route("/{key}/group/{group}", get(read_pages::group))
             .route("/{key}/group/{group}/plan/{runbook}", get(start_run::plan))
-            // Accept GET too, because a reopened browser requests its last URL even if that URL was a form's POST
-            // target.
+            // Accept GET as well as POST. A reopened browser requests its last URL with GET, even if a form was posted
+            // to that URL.
             .route("/{key}/start", post(start_run::start).get(home))
             .route("/{key}/run/{run}", get(read_pages::run))
             .route("/{key}/run/{run}/say", post(submit_run_command).get(read_pages::back_to_run))
@@ -132,7 +132,7 @@ impl WebConsole {
     }
 
     /// Builds the current content of a page.
-    async fn page_content(&self, route: &LivePageRoute, reader: &PageRenderContext) -> Result<PageBody, Fault> {
+    async fn page_content(&self, route: &LivePageRoute, context: &PageRenderContext) -> Result<PageBody, Fault> {
         Ok(match route {
             LivePageRoute::Groups => {
                 let view = self.backend.status().await?;
@@ -140,36 +140,38 @@ impl WebConsole {
                     Some(run) => self.backend.run(run).await.ok(),
                     None => None,
                 };
-                page::groups::render(&view, run.as_ref(), reader)
+                page::groups::render(&view, run.as_ref(), context)
             }
             LivePageRoute::Group(group) => {
                 let (view, runs) = (self.backend.group(group).await?, self.backend.runs(Some(group)).await?);
-                page::group::render(&view, &runs, reader)
+                page::group::render(&view, &runs, context)
             }
-            LivePageRoute::Run(run) => page::run::render(&self.backend.run(run).await?, reader),
-            LivePageRoute::Runs => page::runs::render(&self.backend.runs(None).await?, local_time(), reader),
-            LivePageRoute::Hosts => page::hosts::render(&self.backend.hosts().await?, local_time(), reader),
+            LivePageRoute::Run(run) => page::run::render(&self.backend.run(run).await?, context),
+            LivePageRoute::Runs => page::runs::render(&self.backend.runs(None).await?, local_time(), context),
+            LivePageRoute::Hosts => page::hosts::render(&self.backend.hosts().await?, local_time(), context),
         })
     }
 
-    /// The context for a new page. Each page has a unique id, so that pressing a button twice sends one command.
+    /// Returns a rendering context with a new, unique page ID. The ID makes form submissions idempotent, so a double
+    /// click sends only one command.
     fn new_page_context(&self) -> PageRenderContext {
         let page = to_hex(&self.random.bytes::<16>());
-        PageRenderContext { page_id: page, ..self.reader.clone() }
+        PageRenderContext { page_id: page, ..self.render_context.clone() }
     }
 
     async fn render_page(&self, route: LivePageRoute) -> Response {
-        let reader = self.new_page_context();
-        let live = reader.url(format_args!("live/{route}?page={}", reader.page_id));
-        let content = match self.page_content(&route, &reader).await {
+        let context = self.new_page_context();
+        let live = context.url(format_args!("live/{route}?page={}", context.page_id));
+        let content = match self.page_content(&route, &context).await {
             // Retry once, because an unreachable coordinator may have used up the whole request timeout. The retry goes
             // to another coordinator.
-            Err(fault) if is_unavailable(&fault) => self.page_content(&route, &reader).await,
+            Err(fault) if is_unavailable(&fault) => self.page_content(&route, &context).await,
             content => content,
         };
         match content {
-            Ok(content) => Html(page::render_document(&content, Some(&live), &reader)).into_response(),
-            // A missing page will not appear later, so the browser does not poll for it.
+            Ok(content) => Html(page::render_document(&content, Some(&live), &context)).into_response(),
+            // Give the error page a live-update stream so that it can recover. A 404 page gets none, because a missing
+            // page will not appear later.
             Err(fault) => {
                 self.error_page(&fault, "", (http_status(&fault) != StatusCode::NOT_FOUND).then_some(live.as_str()))
             }
@@ -178,28 +180,33 @@ impl WebConsole {
 
     /// Renders an error page. `back` is the previous page's path. `live` is the event stream that signals recovery.
     fn error_page(&self, fault: &Fault, back: &str, live: Option<&str>) -> Response {
-        self.render_error(fault, html! { p { a.button href=(self.reader.url(back)) { "Back" } } }, live)
+        self.render_error(fault, html! { p { a.button href=(self.render_context.url(back)) { "Back" } } }, live)
     }
 
-    /// The 404 page for an unknown path below the secret key. Requests without the key get [`plain_not_found`], which has no
-    /// links.
+    /// Renders the 404 page for a URL that contains the console's secret key but matches no page. Requests without the
+    /// key get [`plain_not_found`] instead, which has no links.
     fn not_found_page(&self) -> Response {
-        self.error_page(&Fault::new(code::NOT_FOUND, "page not found.", "Go back to the list of groups."), "", None)
+        self.error_page(
+            &Fault::new(code::NOT_FOUND, "the requested console page was not found.", "Go back to the list of groups."),
+            "",
+            None,
+        )
     }
 
-    /// Renders the error from a form submission. `form` holds the form's path and fields, so that it can be resent
-    /// after a timeout. Its unique id ensures that it is applied only once.
+    /// Renders the error page for a failed form submission. `form` holds the form's path and fields, so that the
+    /// operator can resend the form after a timeout. Resending is safe, because the form carries a unique ID and is
+    /// applied only once.
     fn form_error_page(&self, fault: &Fault, form: (&str, &HashMap<String, String>), back: &str) -> Response {
         if !is_unavailable(fault) {
             return self.error_page(fault, back, None);
         }
         let (path, fields) = form;
         let retry_form = html! {
-            form method="post" action=(self.reader.url(path)) {
+            form method="post" action=(self.render_context.url(path)) {
                 @for (name, value) in fields { input type="hidden" name=(name) value=(value); }
                 p.do {
                     button.main { "Retry" }
-                    a.button href=(self.reader.url(back)) { "Back" }
+                    a.button href=(self.render_context.url(back)) { "Back" }
                     "Retrying is safe: the command is applied only once."
                 }
             }
@@ -211,10 +218,10 @@ impl WebConsole {
     fn render_error(&self, fault: &Fault, actions: Markup, live: Option<&str>) -> Response {
         let parts = vec![PageFragment {
             id: "fault-sheet",
-            markup: html! { (page::render_fault(fault, &self.reader)) (actions) },
+            markup: html! { (page::render_fault(fault, &self.render_context)) (actions) },
         }];
         let content = PageBody { title: fault.code.clone(), now: local_time(), has_form: false, parts };
-        (http_status(fault), Html(page::render_document(&content, live, &self.reader))).into_response()
+        (http_status(fault), Html(page::render_document(&content, live, &self.render_context))).into_response()
     }
 
     /// Checks the host, secret key, origin and read-only mode. Returns the error if the request must be rejected.
@@ -243,11 +250,11 @@ impl WebConsole {
         }
         let fault =
             Fault::new(code::READ_ONLY, "the console is read-only.", "Start \"baton web\" without --read-only.");
-        self.reader.read_only.then_some((StatusCode::FORBIDDEN, fault))
+        self.render_context.read_only.then_some((StatusCode::FORBIDDEN, fault))
     }
 }
 
-/// The local time, for pages without a timestamp from a coordinator.
+/// Returns this machine's current time. Pages use it when their data has no timestamp from a coordinator.
 fn local_time() -> Moment {
     Moment(SystemClock::new().now_unix_ms())
 }
@@ -266,7 +273,7 @@ fn http_status(fault: &Fault) -> StatusCode {
     }
 }
 
-/// Whether no coordinator responded, so that the request can be retried.
+/// Returns whether the error means that the coordinators are unavailable, in which case the request can be retried.
 fn is_unavailable(fault: &Fault) -> bool {
     http_status(fault) == StatusCode::SERVICE_UNAVAILABLE
 }
@@ -315,34 +322,34 @@ async fn login(
         console.backend.print_line("Rejected a login attempt from another user of this machine.");
         return plain_not_found().await;
     }
-    let visit = lock(&console.auth).login(&token, Instant::now());
-    let gone = |message: &str, remedy: &str| {
+    let login_outcome = lock(&console.auth).login(&token, Instant::now());
+    let expired_response = |message: &str, remedy: &str| {
         (StatusCode::GONE, Fault::new(code::LOGIN_URL, message, remedy).to_string()).into_response()
     };
-    match visit {
-        LoginOutcome::Accepted => Redirect::to(&console.reader.url("")).into_response(),
-        LoginOutcome::AlreadyUsed => {
+    match login_outcome {
+        ConsoleLoginOutcome::Accepted => Redirect::to(&console.render_context.url("")).into_response(),
+        ConsoleLoginOutcome::AlreadyUsed => {
             // The login URL was already used. Warn on the terminal, because someone other than the operator may have
             // used it first.
             console.backend.print_line(
                 "The login address was used a second time. If you did not open it twice, someone else has \
                  access to the console: stop it with Ctrl-C.",
             );
-            gone(
+            expired_response(
                 "this one-time login address has already been used.",
                 "Continue in the page that it opened. If you have no such page, someone else has access: \
                  stop \"baton web\" with Ctrl-C.",
             )
         }
-        LoginOutcome::Expired => {
+        ConsoleLoginOutcome::Expired => {
             let host = headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
             console.backend.print_line(&format!(
                 "The login address has expired. New address: http://{host}{}",
                 console.login_path()
             ));
-            gone("this login address has expired.", "Use the new address shown in the terminal.")
+            expired_response("this login address has expired.", "Use the new address shown in the terminal.")
         }
-        LoginOutcome::Invalid => plain_not_found().await,
+        ConsoleLoginOutcome::Invalid => plain_not_found().await,
     }
 }
 
@@ -355,7 +362,7 @@ async fn fallback(State(console): State<Arc<WebConsole>>) -> Response {
 }
 
 async fn home(State(console): State<Arc<WebConsole>>) -> Redirect {
-    Redirect::to(&console.reader.url(""))
+    Redirect::to(&console.render_context.url(""))
 }
 
 async fn submit_run_command(
@@ -365,7 +372,7 @@ async fn submit_run_command(
 ) -> Response {
     let Ok(run) = run.parse::<RunId>() else { return console.not_found_page() };
     let fields = parse_form(&form);
-    let command = RunCommand::decode(field(&fields, "word"));
+    let command = RunControlCommand::decode(field(&fields, "word"));
     let back = format!("run/{run}");
     if command.is_irreversible() {
         let view = match console.backend.run(&run).await {
@@ -373,18 +380,18 @@ async fn submit_run_command(
             Err(fault) => return console.error_page(&fault, &back, None),
         };
         let offered =
-            view.words.iter().find(|offered| RunCommand::from_offered(offered, &run).as_ref() == Some(&command));
+            view.words.iter().find(|offered| RunControlCommand::from_offered(offered, &run).as_ref() == Some(&command));
         // If the run no longer accepts this command, redirect to the run page, which shows the commands available now.
-        let Some(offered) = offered else { return Redirect::to(&console.reader.url(&back)).into_response() };
+        let Some(offered) = offered else { return Redirect::to(&console.render_context.url(&back)).into_response() };
         // Another operator may have changed the run since the confirmation was shown. In that case, confirm again.
         if field(&fields, "sure") != page::confirm::confirmation_token(&view, offered) {
-            let reader = console.new_page_context();
-            let content = page::confirm::render(&view, offered, &command, field(&fields, "reason"), &reader);
-            return Html(page::render_document(&content, None, &reader)).into_response();
+            let context = console.new_page_context();
+            let content = page::confirm::render(&view, offered, &command, field(&fields, "reason"), &context);
+            return Html(page::render_document(&content, None, &context)).into_response();
         }
     }
     match console.backend.act(command.build_request(&run, field(&fields, "page"), field(&fields, "reason"))).await {
-        Ok(_) => Redirect::to(&console.reader.url(&back)).into_response(),
+        Ok(_) => Redirect::to(&console.render_context.url(&back)).into_response(),
         Err(fault) => console.form_error_page(&fault, (format!("{back}/say").as_str(), &fields), &back),
     }
 }

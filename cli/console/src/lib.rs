@@ -1,7 +1,9 @@
 //! The web console of `baton web`, served on the operator's own machine as an alternative to the command line.
 //!
-//! It makes no decisions: the coordinators report which commands a run accepts, and their effects. Except for the wall
-//! display, only the user who started the console has access. Stale data is never shown as current. In reading order:
+//! The console makes no decisions. The coordinators report which commands a run accepts, and what each command does.
+//! Only the user who started the console has access, except to the wall display. Stale data is never shown as current.
+//!
+//! The modules are listed in reading order.
 
 pub mod backend;
 pub mod auth;

@@ -1,7 +1,7 @@
 //! Renders API views as HTML pages.
 //!
-//! Text from hosts is untrusted. `html!` escapes all of it. [`render_html`] replaces invisible characters that could alter how
-//! text reads with their code points.
+//! Text from hosts is untrusted, and the `html!` macro escapes all of it. In addition, [`render_html`] replaces
+//! invisible characters with their code points, because they could disguise the text.
 
 use std::fmt::Write as _;
 
@@ -49,8 +49,8 @@ pub struct PageRenderContext {
     pub read_only: bool,
     /// Unique ID of this page load, so that a double click sends only one command.
     pub page_id: String,
-    /// Whether the browser script fills in elapsed times. If so, they are rendered empty, so that passing time alone
-    /// does not change a page fragment.
+    /// Whether the browser script fills in elapsed times. If so, the server renders them empty, so that a page fragment
+    /// does not need a live update merely because time has passed.
     pub client_side_timers: bool,
 }
 
@@ -153,7 +153,7 @@ pub struct PageFragment {
 /// The content of a page, without the header.
 pub struct PageBody {
     pub title: String,
-    /// The coordinators' time when the data was read.
+    /// The time at which the page's data was read, by the coordinators' clock.
     pub now: Moment,
     /// The page has a form that the user may be filling in, so it does not auto-refresh without JavaScript.
     pub has_form: bool,

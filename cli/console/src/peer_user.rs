@@ -1,8 +1,10 @@
-//! Determines which local user opened a connection.
+//! Determines which local user opened a connection to the console.
 //!
-//! The command that opens a browser exposes the login URL to every user of the machine, and a program waiting for it is
-//! faster than any browser. So the connection's owner is checked. If the system does not report it, as on Windows, no
-//! connection is rejected. Windows does not show other users' command lines.
+//! The login URL appears in the command line that opens the browser, so every user of the machine can see it. Another
+//! user's program could open the URL before the browser does. The console therefore checks who owns the connection.
+//!
+//! If the operating system does not report the owner, as on Windows, no connection is rejected. Windows does not show
+//! other users' command lines.
 
 use std::{
     fs,
@@ -27,8 +29,10 @@ fn effective_uid(status: &str) -> Option<u32> {
     numbers.split_whitespace().nth(1)?.parse().ok()
 }
 
-/// Returns whether `table` shows that another user owns the connection from `peer`. Root is exempt: it can read the
-/// secret key anyway, and it forwards other users' connections, for example through a tunnel.
+/// Returns whether `table`, the content of `/proc/net/tcp`, shows that another user owns the connection from `peer`.
+///
+/// Connections owned by root are accepted. Root can read the console's secret key anyway, and it forwards other users'
+/// connections, for example through a tunnel.
 fn is_owned_by_other_user(table: &str, own: u32, peer: SocketAddrV4) -> bool {
     let address = format!("{:08X}:{:04X}", u32::from_ne_bytes(peer.ip().octets()), peer.port());
     // The columns are: index, local address, remote address, four more, and the owner's uid.
@@ -64,7 +68,7 @@ mod tests {
         let is_foreign =
             |own: u32, port: u16| is_owned_by_other_user(&table, own, SocketAddrV4::new(Ipv4Addr::LOCALHOST, port));
         assert!(!is_foreign(1000, 50_001) && is_foreign(1000, 50_002));
-        assert!(!is_foreign(1000, 50_003), "root's");
+        assert!(!is_foreign(1000, 50_003), "a connection owned by root is accepted");
         assert!(!is_foreign(1000, 50_004), "the owner is unknown");
         assert!(!is_foreign(0, 50_002), "a console run by root accepts every local user");
         assert_eq!(effective_uid("Name:\tbaton\nUid:\t1000\t1001\t1000\t1000\nGid:\t7\t7\t7\t7\n"), Some(1001));

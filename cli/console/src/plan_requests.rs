@@ -39,8 +39,8 @@ pub fn build_plan_request(group: &GroupName, runbook: &RunbookName, fields: &Has
     }
 }
 
-/// Maps a CLI planning command to its console page and runbook. The page prompts for values that the operator must
-/// supply.
+/// Converts a `baton plan` or `baton adopt` command line to the path of the matching plan page and the runbook's name.
+/// The page asks for any values that the operator must supply.
 pub fn plan_page_for_command(command: &str) -> Option<(String, &str)> {
     if let Some(adopted) = command.strip_prefix("baton adopt ") {
         return Some((format!("group/{}/plan/{ADOPT}", adopted.split(' ').next()?), ADOPT));
@@ -60,8 +60,8 @@ pub struct DisplayedPlan {
 }
 
 impl DisplayedPlan {
-    /// Returns the displayed plan with the operator's reason added. `fresh` is a new plan made with that reason, and
-    /// must be identical otherwise.
+    /// Returns the displayed plan with the operator's reason added. `fresh` is the result of planning again with that
+    /// reason. Fails if `fresh` differs from the displayed plan in anything but the reason.
     pub fn with_reason(mut self, reason: &str, fresh: PlanView) -> Result<Self, Fault> {
         let as_before = ExecutionPlan { reason: self.view.plan.reason.clone(), ..fresh.plan.clone() };
         if as_before != self.view.plan {
@@ -73,32 +73,35 @@ impl DisplayedPlan {
         Ok(self)
     }
 
-    /// Builds the start request, which is idempotent per `id`. `typed` is the group name entered to accept data loss.
+    /// Builds the request that starts this plan. Requests with the same `id` start only one run. `typed` is the group
+    /// name that the operator typed to accept data loss.
     pub fn start_request(self, id: &str, typed: &str) -> StartRequest {
-        let bill = self.view.bill.map(|bill| serde_json::to_vec(&bill).expect("a data-loss estimate has string keys"));
+        let data_loss_estimate = self.view.bill.map(|data_loss_estimate| {
+            serde_json::to_vec(&data_loss_estimate).expect("a data-loss estimate serializes to JSON")
+        });
         StartRequest {
             request_id: id.to_owned(),
             plan: Some(PlanRequest { observe: false, ..self.request }),
             digest: self.view.digest.0,
-            shown: serde_json::to_vec(&self.view.plan).expect("a plan has string keys").into(),
+            shown: serde_json::to_vec(&self.view.plan).expect("a plan serializes to JSON").into(),
             accepted_data_loss: typed.to_owned(),
-            shown_bill: bill.unwrap_or_default().into(),
+            shown_bill: data_loss_estimate.unwrap_or_default().into(),
         }
     }
 }
 
 /// The most recently displayed plans, by ID.
 #[derive(Default)]
-pub struct PlanCache(VecDeque<(String, Instant, DisplayedPlan)>);
+pub struct DisplayedPlanCache(VecDeque<(String, Instant, DisplayedPlan)>);
 
-impl PlanCache {
+impl DisplayedPlanCache {
     pub fn insert(&mut self, id: String, shown: DisplayedPlan, now: Instant) {
         self.0.push_front((id, now, shown));
         self.0.truncate(CACHE_CAPACITY);
     }
 
-    /// Replaces the cached plan with one that includes the operator's reason. A retried start then sends the same
-    /// request, even if the run has since changed the group.
+    /// Replaces the cached plan with a version that includes the operator's reason. If the operator retries the start,
+    /// the console then sends an identical request, even if the run has already changed the group.
     pub fn update(&mut self, id: &str, renewed: DisplayedPlan) {
         if let Some((_, _, shown)) = self.0.iter_mut().find(|(known, _, _)| known == id) {
             *shown = renewed;
@@ -150,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn plan_form_keeps_safety_check_overrides_until_reason_is_cleared() {
+    fn plan_form_drops_safety_check_override_whose_reason_is_empty() {
         let overrides = |form: &str| {
             let request = build_plan_request(
                 &"pom".parse().unwrap(),
@@ -180,7 +183,7 @@ mod tests {
 
     #[test]
     fn plan_cache_evicts_by_age_and_capacity() {
-        let (mut cache, now) = (PlanCache::default(), Instant::now());
+        let (mut cache, now) = (DisplayedPlanCache::default(), Instant::now());
         cache.insert("first".into(), displayed_plan(), now);
         assert_eq!(cache.find("first", now + CACHE_TTL), Some(displayed_plan()));
         assert_eq!(cache.find("first", now + CACHE_TTL + Duration::from_millis(1)), None);

@@ -29,22 +29,22 @@ impl fmt::Display for LivePageRoute {
 
 /// The path does not match any page.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct UnknownRoute;
+pub struct UnknownPageRouteError;
 
 impl FromStr for LivePageRoute {
-    type Err = UnknownRoute;
+    type Err = UnknownPageRouteError;
 
-    fn from_str(path: &str) -> Result<Self, UnknownRoute> {
+    fn from_str(path: &str) -> Result<Self, UnknownPageRouteError> {
         match path.split_once('/') {
             None => match path {
                 "groups" => Ok(LivePageRoute::Groups),
                 "runs" => Ok(LivePageRoute::Runs),
                 "hosts" => Ok(LivePageRoute::Hosts),
-                _ => Err(UnknownRoute),
+                _ => Err(UnknownPageRouteError),
             },
-            Some(("group", group)) => group.parse().map(LivePageRoute::Group).map_err(|_| UnknownRoute),
-            Some(("run", run)) => run.parse().map(LivePageRoute::Run).map_err(|_| UnknownRoute),
-            Some(_) => Err(UnknownRoute),
+            Some(("group", group)) => group.parse().map(LivePageRoute::Group).map_err(|_| UnknownPageRouteError),
+            Some(("run", run)) => run.parse().map(LivePageRoute::Run).map_err(|_| UnknownPageRouteError),
+            Some(_) => Err(UnknownPageRouteError),
         }
     }
 }
@@ -59,7 +59,7 @@ mod tests {
             assert_eq!(path.parse::<LivePageRoute>().unwrap().to_string(), path);
         }
         for invalid in ["", "run", "run/pom", "run/pom-17/", "group/a b", "other/pom"] {
-            assert_eq!(invalid.parse::<LivePageRoute>(), Err(UnknownRoute), "{invalid}");
+            assert_eq!(invalid.parse::<LivePageRoute>(), Err(UnknownPageRouteError), "{invalid}");
         }
     }
 }

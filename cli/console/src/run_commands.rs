@@ -10,18 +10,20 @@ pub fn parse_form(form: &[u8]) -> HashMap<String, String> {
     form_urlencoded::parse(form).into_owned().collect()
 }
 
-/// A run command as encoded in a button's value.
+/// An operator's command to a run, such as retry, skip or abort. It is encoded in the value of a button on the run
+/// page.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct RunCommand {
+pub struct RunControlCommand {
     pub verb: String,
     pub step: String,
     pub host: String,
     pub guard: String,
 }
 
-impl RunCommand {
-    /// Converts a command offered by the coordinators. Returns `None` for an override whose safety check cannot be
-    /// parsed; the CLI can still send it.
+impl RunControlCommand {
+    /// Builds the button's command from one that the coordinators list as available for the run. Returns `None` for an
+    /// override if the name of its safety check cannot be parsed. The operator can still send that override with the
+    /// CLI.
     pub fn from_offered(offered: &RunCommandView, run: &RunId) -> Option<Self> {
         let is_override = offered.verb == "override";
         Some(Self {
@@ -67,8 +69,8 @@ impl RunCommand {
     }
 }
 
-/// Extracts the name of the overridden safety check from a CLI command line, which is the only place where it appears.
-/// The name is shell-quoted, between the run ID and the reason.
+/// Extracts the safety check's name from an override command line. The coordinators report the name only in that
+/// command line, where it is shell-quoted between the run ID and `--reason`.
 fn parse_override_guard(command: &str, run: &RunId) -> Option<String> {
     let (before, _) = command.split_once(" --reason ")?;
     let (_, quoted) = before.split_once(&format!(" {run} "))?;
@@ -102,14 +104,14 @@ mod tests {
         let run: RunId = "pom-17".parse().unwrap();
         let step = Some(StepId("5[a&b=c]".into()));
         let skip = RunCommandView { step, host: Some("db1".parse().unwrap()), ..offered("skip", "") };
-        let run_command = RunCommand::from_offered(&skip, &run).unwrap();
-        assert_eq!(RunCommand::decode(&run_command.encode()), run_command);
+        let run_command = RunControlCommand::from_offered(&skip, &run).unwrap();
+        assert_eq!(RunControlCommand::decode(&run_command.encode()), run_command);
         let request = run_command.build_request(&run, "page", " done by hand ");
         let actual = [&request.run, &request.verb, &request.step, &request.host, &request.reason].map(String::as_str);
         assert_eq!(actual, ["pom-17", "skip", "5[a&b=c]", "db1", "done by hand"]);
         assert!(
             run_command.is_irreversible()
-                && !RunCommand::from_offered(&offered("retry", ""), &run).unwrap().is_irreversible()
+                && !RunControlCommand::from_offered(&offered("retry", ""), &run).unwrap().is_irreversible()
         );
     }
 
@@ -117,16 +119,17 @@ mod tests {
     fn overridden_safety_check_is_parsed_from_cli_command() {
         let run = "pom-17".parse().unwrap();
         for (typed, guard) in [(" lease", "lease"), (" 'it'\\''s open'", "it's open")] {
-            assert_eq!(RunCommand::from_offered(&offered("override", typed), &run).unwrap().guard, guard);
+            assert_eq!(RunControlCommand::from_offered(&offered("override", typed), &run).unwrap().guard, guard);
         }
-        assert_eq!(RunCommand::from_offered(&offered("override", ""), &run), None);
+        assert_eq!(RunControlCommand::from_offered(&offered("override", ""), &run), None);
     }
 
     #[test]
     fn double_click_reuses_same_request_id() {
         let run = "pom-17".parse().unwrap();
-        let [retry, abort] = ["retry", "abort"].map(|verb| RunCommand { verb: verb.into(), ..RunCommand::default() });
-        let id = |run_command: &RunCommand, page: &str, reason: &str| {
+        let [retry, abort] =
+            ["retry", "abort"].map(|verb| RunControlCommand { verb: verb.into(), ..RunControlCommand::default() });
+        let id = |run_command: &RunControlCommand, page: &str, reason: &str| {
             run_command.build_request(&run, page, reason).request_id
         };
         assert_eq!(id(&retry, "a", ""), id(&retry, "a", "again"));

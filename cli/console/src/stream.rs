@@ -16,10 +16,11 @@ use crate::page::{PageBody, escape_hidden, render_html};
 /// Maximum number of events queued for a browser that is not reading.
 const QUEUE_CAPACITY: usize = 16;
 
-/// Streams page fragments until the page is closed. `render` renders the current page or returns an error message.
+/// Streams changed page fragments to the browser until the page is closed. `render` returns the current page or an
+/// error message.
 ///
-/// If rendering is slow because a coordinator is down, the next poll starts sooner, so that the page gets an event
-/// before it counts as stale.
+/// Rendering is slow when a coordinator is down. The delay before the next poll is then shortened, so that the browser
+/// gets an event before it marks the page as stale.
 pub fn live_updates<L, F>(render: L, interval: Duration, zone: TimeZone) -> ReceiverStream<Result<Event, Infallible>>
 where
     L: Fn() -> F + Send + Sync + 'static,
@@ -30,11 +31,11 @@ where
         let mut sent = BTreeMap::new();
         loop {
             let started = Instant::now();
-            let news = match render().await {
+            let events = match render().await {
                 Ok(body) => diff_events(&mut sent, body, &zone),
                 Err(message) => vec![("fault", json!(escape_hidden(&message)))],
             };
-            for (name, data) in news {
+            for (name, data) in events {
                 if sender.send(Ok(Event::default().event(name).data(data.to_string()))).await.is_err() {
                     return;
                 }
@@ -60,18 +61,18 @@ fn diff_events(
     body: PageBody,
     zone: &TimeZone,
 ) -> Vec<(&'static str, Value)> {
-    let mut news = Vec::new();
+    let mut events = Vec::new();
     for part in body.parts {
         let html = render_html(part.markup);
         let digest = Digest::of_bytes(html.as_bytes());
         if sent.get(part.id) != Some(&digest) {
             sent.insert(part.id, digest);
-            news.push(("part", json!({ "id": part.id, "html": html })));
+            events.push(("part", json!({ "id": part.id, "html": html })));
         }
     }
     let clock = display::format_time(body.now, zone);
-    news.push(("beat", json!({ "now": body.now, "clock": clock, "title": body.title })));
-    news
+    events.push(("beat", json!({ "now": body.now, "clock": clock, "title": body.title })));
+    events
 }
 
 #[cfg(test)]
@@ -113,7 +114,7 @@ mod tests {
         let mut names =
             |body| diff_events(&mut sent, body, &TimeZone::UTC).iter().map(|(name, _)| *name).collect::<Vec<_>>();
         assert_eq!(names(body(1, "a")), ["part", "part", "beat"]);
-        assert_eq!(names(body(2, "a")), ["beat"], "the script counts the clock");
+        assert_eq!(names(body(2, "a")), ["beat"], "elapsed time is updated by the browser script, not by events");
         assert_eq!(names(body(3, "b")), ["part", "beat"]);
     }
 }

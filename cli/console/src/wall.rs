@@ -1,7 +1,7 @@
-//! The wall display server: a single read-only page that needs no authentication.
+//! The wall display server: a single read-only status page for shared screens, which needs no authentication.
 //!
-//! It has no session key, so it must never accept a command or show more than [`crate::page::wall`] does. One status
-//! request serves all screens, and none is sent while no screen is connected.
+//! Because anyone can connect, the server must never accept a command or show more than [`crate::page::wall`] does. All
+//! connected screens share one status request to the coordinators. No request is sent while no screen is connected.
 
 use std::{
     io,
@@ -32,19 +32,20 @@ use crate::{
     stream,
 };
 
-/// How long a status response is cached for other screens.
+/// How long the wall display reuses a status response, so that all connected screens share one request.
 const STATUS_CACHE_TTL: Duration = Duration::from_secs(2);
-/// Poll interval of each screen. It must exceed the cache TTL, or a screen would get its previous response again.
+/// How often each screen's page is refreshed. The interval must exceed [`STATUS_CACHE_TTL`], or a screen would receive
+/// the same cached response twice.
 const POLL_INTERVAL: Duration = Duration::from_millis(2_100);
 /// Maximum number of concurrent screens. Each holds a connection open.
 const SCREENS_MAX: usize = 64;
 
-type StatusResult = Result<Arc<SystemStatusView>, Fault>;
+type SystemStatusResult = Result<Arc<SystemStatusView>, Fault>;
 
 /// The latest status request, and its response once it arrives.
 struct SharedStatusRequest {
     sent_at: Instant,
-    response: watch::Receiver<Option<StatusResult>>,
+    response: watch::Receiver<Option<SystemStatusResult>>,
 }
 
 pub struct WallDisplayServer {
@@ -79,14 +80,20 @@ impl WallDisplayServer {
     /// Renders the body of the wall display. If `counts` is set, the browser script fills in elapsed times.
     async fn render_body(&self, counts: bool) -> Result<PageBody, Fault> {
         let mut receiver = self.shared_status();
-        let closed = |_| Fault::new("BTN-0803", "the status request was not sent to any coordinator.", "");
+        let closed = |_| {
+            Fault::new(
+                "BTN-0803",
+                "cannot load the wall display: the status request was not sent to any coordinator.",
+                "",
+            )
+        };
         let result = receiver.wait_for(Option::is_some).await.map_err(closed)?.clone();
         let view = result.expect("wait_for returned a response")?;
         Ok(page::wall::render(&view, &PageRenderContext { client_side_timers: counts, ..self.context.clone() }))
     }
 
     /// Returns the in-flight or recently completed status request, or starts a new one.
-    fn shared_status(&self) -> watch::Receiver<Option<StatusResult>> {
+    fn shared_status(&self) -> watch::Receiver<Option<SystemStatusResult>> {
         let mut last_request = self.last_request.lock().unwrap_or_else(PoisonError::into_inner);
         // A status request is still in flight as long as its task holds the channel's sender.
         let is_reusable = |last_request: &&SharedStatusRequest| {
@@ -137,7 +144,7 @@ async fn live(State(wall): State<Arc<WallDisplayServer>>) -> Response {
     };
     let zone = wall.context.zone.clone();
     let render = move || {
-        // Hold the screen's permit for the lifetime of the stream.
+        // Keep the semaphore permit for as long as the stream lives, so that this screen counts towards `SCREENS_MAX`.
         let _permit = &screen;
         let wall = wall.clone();
         async move { wall.render_body(true).await.map_err(|_| String::new()) }

@@ -5,13 +5,13 @@ use baton_wire::fault::{LeaderRedirect, from_status, redirect};
 use tonic::{Code, ConnectError, Status};
 
 use crate::{
-    exit::ExitStatus,
+    exit::CliExitStatus,
     failure::{CliError, code},
 };
 
 /// What to do after a failed call.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum RetryDecision {
+pub enum CoordinatorRetryDecision {
     /// Retry on the leader, if its address is known.
     Redirect(Option<HostPort>),
     /// Retry on another coordinator.
@@ -24,23 +24,23 @@ pub enum RetryDecision {
     Final(CliError),
 }
 
-pub fn classify_status(status: &Status) -> RetryDecision {
+pub fn classify_status(status: &Status) -> CoordinatorRetryDecision {
     match redirect(status) {
-        Some(LeaderRedirect::To(leader)) => return RetryDecision::Redirect(leader.parse().ok()),
-        Some(LeaderRedirect::Unknown) => return RetryDecision::Redirect(None),
+        Some(LeaderRedirect::To(leader)) => return CoordinatorRetryDecision::Redirect(leader.parse().ok()),
+        Some(LeaderRedirect::Unknown) => return CoordinatorRetryDecision::Redirect(None),
         None => {}
     }
     if let Some(fault) = from_status(status) {
-        return RetryDecision::Final(CliError::from_status(status, fault));
+        return CoordinatorRetryDecision::Final(CliError::from_status(status, fault));
     }
     let root_cause = sources(status).last().map(ToString::to_string);
     // Only transport errors have a local source error. A status sent by a coordinator has none.
     if root_cause.is_some() || matches!(status.code(), Code::Unavailable | Code::Cancelled | Code::Aborted) {
         let why = root_cause.unwrap_or_else(|| status.message().to_owned());
-        return RetryDecision::TryAnother { reason: why, reached: !never_connected(status) };
+        return CoordinatorRetryDecision::TryAnother { reason: why, reached: !never_connected(status) };
     }
-    RetryDecision::Final(CliError::new(
-        ExitStatus::Failed,
+    CoordinatorRetryDecision::Final(CliError::new(
+        CliExitStatus::Failed,
         code::COORDINATOR_FAILED,
         format!("the coordinator returned an error: {} ({:?}).", status.message(), status.code()),
         "Check the coordinator's log.",
@@ -60,34 +60,43 @@ mod tests {
     #[test]
     fn client_follows_redirects_but_never_retries_rejected_requests() {
         let leader = "127.0.0.1:7402".parse().unwrap();
-        assert_eq!(classify_status(&not_leader(Some("127.0.0.1:7402"))), RetryDecision::Redirect(Some(leader)));
-        assert_eq!(classify_status(&not_leader(None)), RetryDecision::Redirect(None));
-        assert_eq!(classify_status(&not_leader(Some("nonsense"))), RetryDecision::Redirect(None));
-        // An unknown member or coordinator must keep the "refused" exit status, because scripts use it to distinguish
-        // these errors from an unknown group.
-        let refused = ["BTN-0102", "BTN-0124", "BTN-0132", "BTN-0150"].map(|code| (code, ExitStatus::Refused));
-        let exits =
-            [("BTN-0109", ExitStatus::NotFound), ("BTN-0111", ExitStatus::NotFound), ("BTN-0099", ExitStatus::Usage)];
+        assert_eq!(
+            classify_status(&not_leader(Some("127.0.0.1:7402"))),
+            CoordinatorRetryDecision::Redirect(Some(leader))
+        );
+        assert_eq!(classify_status(&not_leader(None)), CoordinatorRetryDecision::Redirect(None));
+        assert_eq!(classify_status(&not_leader(Some("nonsense"))), CoordinatorRetryDecision::Redirect(None));
+        // The errors for an unknown member or coordinator must exit with "refused", not "not found". Scripts rely on
+        // the exit status to tell these errors from an unknown group.
+        let refused = ["BTN-0102", "BTN-0124", "BTN-0132", "BTN-0150"].map(|code| (code, CliExitStatus::Refused));
+        let exits = [
+            ("BTN-0109", CliExitStatus::NotFound),
+            ("BTN-0111", CliExitStatus::NotFound),
+            ("BTN-0099", CliExitStatus::Usage),
+        ];
         for (code, exit) in refused.into_iter().chain(exits) {
             let fault = Fault::new(code, "a", "b");
-            assert_eq!(classify_status(&to_status(&fault)), RetryDecision::Final(CliError { exit, fault }));
+            assert_eq!(classify_status(&to_status(&fault)), CoordinatorRetryDecision::Final(CliError { exit, fault }));
         }
     }
 
     #[test]
-    fn connection_failure_is_distinguished_from_possibly_delivered_request() {
+    fn retry_decision_records_whether_request_may_have_reached_coordinator() {
         let cut_off = Status::unavailable("no quorum");
-        assert_eq!(classify_status(&cut_off), RetryDecision::TryAnother { reason: "no quorum".into(), reached: true });
+        assert_eq!(
+            classify_status(&cut_off),
+            CoordinatorRetryDecision::TryAnother { reason: "no quorum".into(), reached: true }
+        );
         let refused = std::io::Error::new(std::io::ErrorKind::ConnectionRefused, "refused");
         let refused = Status::from_error(Box::new(ConnectError(Box::new(refused))));
         assert!(
-            matches!(classify_status(&refused), RetryDecision::TryAnother { reached: false, .. }),
+            matches!(classify_status(&refused), CoordinatorRetryDecision::TryAnother { reached: false, .. }),
             "{:?}",
             classify_status(&refused)
         );
         assert!(matches!(
             classify_status(&Status::internal("bug")),
-            RetryDecision::Final(CliError { exit: ExitStatus::Failed, .. })
+            CoordinatorRetryDecision::Final(CliError { exit: CliExitStatus::Failed, .. })
         ));
     }
 }

@@ -1,11 +1,11 @@
-//! Data-loss acceptance: the operator types the group name, which applies to one run.
+//! Asks the operator to accept possible data loss by typing the group name. The acceptance is valid for one run only.
 //!
-//! Nothing else counts as acceptance: not `--yes`, an earlier run, or an approximate name.
+//! Nothing else counts as acceptance: not `--yes`, not an acceptance for an earlier run, and not a misspelled name.
 
 use baton_model::{data_loss::DataLossEstimate, view::PlanView};
 
 use crate::{
-    exit::ExitStatus,
+    exit::CliExitStatus,
     failure::{CliError, code},
     terminal,
 };
@@ -31,8 +31,10 @@ impl DataLossConsent {
     }
 }
 
-/// Obtains the operator's consent. `option` is the value of `--accept-data-loss`, empty if given without a name. `yes`
-/// is `--yes`, which skips the prompt only if the plan has no data-loss estimate.
+/// Obtains the operator's consent to possible data loss.
+///
+/// `option` is the value of `--accept-data-loss`, and is empty if the flag was given without a group name. `yes` is the
+/// `--yes` flag, which skips the prompt only if the plan has no data-loss estimate.
 pub fn obtain_consent(view: &PlanView, option: Option<&str>, yes: bool) -> Result<DataLossConsent, CliError> {
     let (group, runbook, loses) = (view.plan.group.as_str(), &view.plan.runbook, view.needs_acceptance());
     let verdict = match view.data_at_risk.first().filter(|_| !view.plan.loses_data) {
@@ -42,7 +44,7 @@ pub fn obtain_consent(view: &PlanView, option: Option<&str>, yes: bool) -> Resul
     let refused = |code: &str, message: String| {
         let read = if loses { "Review the data-loss estimate, and pass" } else { "Pass" };
         let remedy = format!("Nothing was started. {read} --accept-data-loss={group} if you accept it.");
-        Err(CliError::new(ExitStatus::Refused, code, message, remedy))
+        Err(CliError::new(CliExitStatus::Refused, code, message, remedy))
     };
     match option {
         None if loses => refused(
@@ -60,8 +62,8 @@ pub fn obtain_consent(view: &PlanView, option: Option<&str>, yes: bool) -> Resul
             check_group_name(group, terminal::prompt(question)?, DataLossConsent::Typed)
                 .or_else(|message| refused(code::WRONG_NAME, message))
         }
-        // Check the group name even if the plan has no data-loss estimate, because a step may pass the data-loss
-        // acceptance on.
+        // Validate the group name even if the plan has no data-loss estimate, because a runbook step may still use the
+        // operator's acceptance.
         Some(name) => check_group_name(group, name.to_owned(), DataLossConsent::Given)
             .or_else(|message| refused(code::WRONG_NAME, message)),
     }
@@ -78,7 +80,8 @@ fn check_group_name(
     Err(format!("data loss was not accepted: expected the group name {group:?}, got {typed:?}."))
 }
 
-/// Serializes the displayed data-loss estimate for the coordinator to compare.
+/// Serializes the data-loss estimate that the operator saw, so that the coordinator can compare it with its own
+/// estimate.
 pub fn serialize_estimate(estimate: &DataLossEstimate) -> Vec<u8> {
-    serde_json::to_vec(estimate).expect("a data-loss estimate has string keys")
+    serde_json::to_vec(estimate).expect("a data-loss estimate serializes to JSON")
 }

@@ -6,9 +6,9 @@ use clap::Args;
 use super::{
     CliSession,
     schedule::not_schedulable,
-    start::{RunStartCommandKind, StartRunArgs},
+    start::{RunStartSubcommand, StartRunArgs},
 };
-use crate::{exit::ExitStatus, failure::CliError};
+use crate::{exit::CliExitStatus, failure::CliError};
 
 /// Record a change of primary that was made outside Baton
 ///
@@ -28,10 +28,10 @@ pub struct AdoptArgs {
 }
 
 impl AdoptArgs {
-    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+    pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         if self.at.is_some() {
             return Err(not_schedulable(&self.group, ADOPT));
         }
-        self.start.perform(session, RunStartCommandKind::Run, &self.group, ADOPT).await
+        self.start.perform(session, RunStartSubcommand::Run, &self.group, ADOPT).await
     }
 }

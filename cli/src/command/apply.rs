@@ -8,7 +8,7 @@ use clap::Args;
 
 use super::{CliSession, check};
 use crate::{
-    exit::ExitStatus,
+    exit::CliExitStatus,
     failure::{CliError, code},
     files,
     output::{groups, text},
@@ -29,19 +29,27 @@ pub struct ApplyArgs {
 }
 
 impl ApplyArgs {
-    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
-        let gathered = files::load_files(&self.files)?;
-        if !gathered.diagnostics.is_empty() {
+    pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
+        let loaded_files = files::load_files(&self.files)?;
+        if !loaded_files.diagnostics.is_empty() {
             // Print the diagnostics to stdout, as `baton check` does. The returned error reports only the command's
             // overall outcome.
-            check::print_diagnostics(session, &gathered, &[])?;
-            let message = format!("{}; nothing was applied.", text::count(gathered.diagnostics.len(), "error"));
-            return Err(CliError::new(ExitStatus::Usage, code::FILES, message, "Fix the files and apply them again."));
+            check::print_diagnostics(session, &loaded_files, &[])?;
+            let message = format!(
+                "the configuration files have {}; nothing was applied.",
+                text::count(loaded_files.diagnostics.len(), "error")
+            );
+            return Err(CliError::new(
+                CliExitStatus::Usage,
+                code::FILES,
+                message,
+                "Fix the files and apply them again.",
+            ));
         }
         let mut client = session.client()?;
         let request = ApplyRequest {
             request_id: client.request_id(),
-            files: gathered.files.into_iter().map(|(path, text)| SourceFile { path, text }).collect(),
+            files: loaded_files.files.into_iter().map(|(path, text)| SourceFile { path, text }).collect(),
             reason: self.reason.clone(),
             dry_run: self.dry_run,
         };
@@ -59,6 +67,6 @@ impl ApplyArgs {
         if self.dry_run {
             session.print_message("Dry run: nothing was changed.")?;
         }
-        Ok(ExitStatus::Done)
+        Ok(CliExitStatus::Done)
     }
 }

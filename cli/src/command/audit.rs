@@ -17,9 +17,9 @@ use serde_json::json;
 
 use super::CliSession;
 use crate::{
-    exit::ExitStatus,
+    exit::CliExitStatus,
     failure::{CliError, code},
-    terminal::OutputStream,
+    terminal::StdOutputStream,
 };
 
 /// Export or verify the audit trail
@@ -58,7 +58,7 @@ enum AuditCommand {
 }
 
 impl AuditArgs {
-    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+    pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         match &self.verb {
             AuditCommand::Head => head(session).await,
             AuditCommand::Export { from } => export(session, *from).await,
@@ -67,29 +67,30 @@ impl AuditArgs {
     }
 }
 
-async fn head(session: &CliSession) -> Result<ExitStatus, CliError> {
+async fn head(session: &CliSession) -> Result<CliExitStatus, CliError> {
     let view: ClusterView = session.client()?.list("members", "").await?;
     let head = view.audit.ok_or_else(|| {
         let remedy = "The audit trail starts once all coordinators are upgraded. Run \"baton cluster members\" to \
              see which are not.";
-        CliError::new(ExitStatus::Refused, code::NO_AUDIT_TRAIL, "there is no audit trail yet.", remedy)
+        CliError::new(CliExitStatus::Refused, code::NO_AUDIT_TRAIL, "there is no audit trail yet.", remedy)
     })?;
     session.print_result(&head, || format!("{head}\n"))?;
-    Ok(ExitStatus::Done)
+    Ok(CliExitStatus::Done)
 }
 
-/// Prints all available lines, then reports whether the trail is complete.
-async fn export(session: &CliSession, from: u64) -> Result<ExitStatus, CliError> {
+/// Prints the audit trail from line `from` onwards. After printing, returns an error if lines are missing or fail the
+/// integrity check.
+async fn export(session: &CliSession, from: u64) -> Result<CliExitStatus, CliError> {
     let mut client = session.client()?;
-    let (mut next, mut check, mut broken) = (from, AuditTrailVerifier::default(), None);
+    let (mut next, mut check, mut integrity_error) = (from, AuditTrailVerifier::default(), None);
     let last = loop {
         let view: AuditExportPage = client.get("audit", &next.to_string()).await?;
         let mut text = String::new();
         for line in &view.lines {
-            broken = broken.or(check.read(line.as_bytes()).err());
+            integrity_error = integrity_error.or(check.read(line.as_bytes()).err());
             text.extend([line.as_str(), "\n"]);
         }
-        OutputStream::Stdout.write(text.as_bytes())?;
+        StdOutputStream::Stdout.write(text.as_bytes())?;
         next = view.next;
         if view.lines.is_empty() || next > view.head.lines {
             break view.head.lines;
@@ -98,10 +99,12 @@ async fn export(session: &CliSession, from: u64) -> Result<ExitStatus, CliError>
     let (source, from) = ("the leader's audit trail", from.max(1));
     let exported = check.finish().ok();
     let end = exported.as_ref().map_or(from, |(_, head)| head.lines + 1);
-    if let Some(broken) = broken.or((end <= last).then_some(AuditTrailError::Missing { first: end, last })) {
+    if let Some(integrity_error) =
+        integrity_error.or((end <= last).then_some(AuditTrailError::Missing { first: end, last }))
+    {
         let remedy = "Another coordinator may have a complete copy. Make it the leader with \"baton cluster transfer\", \
          then export again.";
-        return Err(integrity_failure(source, &broken, remedy));
+        return Err(integrity_failure(source, &integrity_error, remedy));
     }
     match exported {
         Some((first, _)) if first > from => {
@@ -114,7 +117,7 @@ async fn export(session: &CliSession, from: u64) -> Result<ExitStatus, CliError>
         Some((first, head)) => session.print_message(format!("lines {first} to {}; the head is {head}", head.lines))?,
         None => session.print_message(format!("there is no line {from} yet"))?,
     }
-    Ok(ExitStatus::Done)
+    Ok(CliExitStatus::Done)
 }
 
 fn verify(
@@ -122,20 +125,20 @@ fn verify(
     file: &Path,
     saved_head: Option<&AuditChainHead>,
     from: u64,
-) -> Result<ExitStatus, CliError> {
+) -> Result<CliExitStatus, CliError> {
     let unreadable = |error: io::Error| {
-        let message = format!("cannot read {}: {error}.", file.display());
+        let message = format!("cannot read the audit export {}: {error}.", file.display());
         CliError::new(
-            ExitStatus::Usage,
+            CliExitStatus::Usage,
             code::FILE,
             message,
             "Specify a file that contains the output of \"baton audit export\".",
         )
     };
-    let broken = |broken: AuditTrailError| {
+    let integrity_error = |integrity_error: AuditTrailError| {
         let remedy = "This copy was modified, or the audit trail was modified before the export. Compare it with \
              other copies.";
-        integrity_failure(&file.display().to_string(), &broken, remedy)
+        integrity_failure(&file.display().to_string(), &integrity_error, remedy)
     };
     let text = baton_encoding::decode(std::fs::read(file).map_err(unreadable)?).map_err(|foreign| {
         let found = format!("line {}: {}", foreign.line, foreign.message);
@@ -145,9 +148,9 @@ fn verify(
     // Strip line endings and surrounding whitespace, which editors, email and Git can change. A line's digest does not
     // include its line ending.
     for line in text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']).lines() {
-        check.read(line.as_bytes()).map_err(broken)?;
+        check.read(line.as_bytes()).map_err(integrity_error)?;
     }
-    let (first, head) = check.finish().map_err(broken)?;
+    let (first, head) = check.finish().map_err(integrity_error)?;
     if first > from.max(1) {
         let remedy = format!(
             "If it is a partial export, verify it with --from {first}. Otherwise compare it with other copies."
@@ -159,19 +162,19 @@ fn verify(
     if saved_head.is_none() {
         session.print_message("To detect lines removed from the end, pass --head with a previously saved head.")?;
     }
-    Ok(ExitStatus::Done)
+    Ok(CliExitStatus::Done)
 }
 
-fn integrity_failure(source: &str, broken: &impl Display, remedy: &str) -> CliError {
+fn integrity_failure(source: &str, integrity_error: &impl Display, remedy: &str) -> CliError {
     CliError::new(
-        ExitStatus::Failed,
+        CliExitStatus::Failed,
         code::AUDIT_TRAIL_BROKEN,
-        format!("{source} failed the integrity check: {broken}."),
+        format!("{source} failed the integrity check: {integrity_error}."),
         remedy,
     )
 }
 
 fn start_missing(source: &str, expected: u64, first: u64, remedy: &str) -> CliError {
     let message = format!("{source} starts at line {first}: lines {expected} to {} are missing.", first - 1);
-    CliError::new(ExitStatus::Failed, code::AUDIT_START_MISSING, message, remedy)
+    CliError::new(CliExitStatus::Failed, code::AUDIT_START_MISSING, message, remedy)
 }

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use serde_json::Value;
 
 use super::CliSession;
-use crate::{exit::ExitStatus, failure::CliError, output::text};
+use crate::{exit::CliExitStatus, failure::CliError, output::text};
 
 /// Pause, resume or rearm the automatic failover of a group
 #[derive(Debug, Args)]
@@ -44,8 +44,9 @@ struct AutoFailoverResumeArgs {
 }
 
 impl AutoFailoverArgs {
-    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
-        // Report the resulting state, because there may have been nothing to resume or rearm.
+    pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
+        // The output names the resulting state rather than the change, because resume and rearm may have had nothing to
+        // change.
         let (guard, group, reason, state) = match &self.word {
             AutoFailoverCommand::Pause(args) => ("pause", &args.group, &args.reason, "automatic failover is paused"),
             AutoFailoverCommand::Resume(args) => {
@@ -74,6 +75,6 @@ impl AutoFailoverArgs {
                 None => format!("{settled}{group}: {state}\n"),
             }
         })?;
-        Ok(ExitStatus::Done)
+        Ok(CliExitStatus::Done)
     }
 }

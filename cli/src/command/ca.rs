@@ -1,7 +1,8 @@
 //! `baton ca`: the installation's private certificate authority (CA).
 //!
-//! The CA key can issue any identity, so it belongs on a machine without a coordinator. The CA accepts no connections.
-//! `sign`, `serve` and `replace` need the coordinators; issuing contacts them only to look up revocations.
+//! The CA key can issue a certificate for any identity, so it belongs on a machine without a coordinator. The CA
+//! accepts no network connections. The `sign`, `serve` and `replace` subcommands need the coordinators. The subcommands
+//! that issue a certificate contact them only to look up revocations.
 
 use std::{
     path::{Path, PathBuf},
@@ -28,7 +29,7 @@ use self::{
 };
 use super::CliSession;
 use crate::{
-    exit::ExitStatus,
+    exit::CliExitStatus,
     failure::{CliError, code},
     output::time,
 };
@@ -160,12 +161,12 @@ impl OperatorRoleArg {
 }
 
 impl CaArgs {
-    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+    pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         perform(&self.verb, session).await
     }
 }
 
-async fn perform(verb: &CaCommand, session: &CliSession) -> Result<ExitStatus, CliError> {
+async fn perform(verb: &CaCommand, session: &CliSession) -> Result<CliExitStatus, CliError> {
     match verb {
         CaCommand::Init { directory, name, days } => {
             let options = CaOptions { name: name.clone(), validity: validity(*days) };
@@ -183,7 +184,7 @@ async fn perform(verb: &CaCommand, session: &CliSession) -> Result<ExitStatus, C
         CaCommand::Replace(replace) => return replace.perform(session).await,
         CaCommand::Show { directory } => show(session, directory)?,
     }
-    Ok(ExitStatus::Done)
+    Ok(CliExitStatus::Done)
 }
 
 impl IssueCertificateCommand {
@@ -207,7 +208,8 @@ impl IssueCertificateArgs {
         let ca = CertificateAuthority::open(&self.ca)?;
         let options = CertificateOptions { validity: validity(self.days) };
         let out = self.out.clone().unwrap_or_else(|| format!("{}-{}", identity.kind(), identity.name()).into());
-        // An existing certificate that cannot be read has no known owner, so replacing it is allowed.
+        // If the output directory holds a certificate that cannot be read, treat it as absent, so that it can be
+        // replaced.
         let before = TlsMaterial::read_certificate(&out).ok();
         let own = before.as_ref().filter(|(before, _)| before.subject() == identity.subject());
         let previous = own.and_then(|(_, validity)| validity.after_revocation);
@@ -217,9 +219,9 @@ impl IssueCertificateArgs {
             None => ca.issue(identity.clone(), &names, &options, &clock)?,
             Some(path) => {
                 let request = std::fs::read_to_string(path).map_err(|error| {
-                    let message = format!("cannot read {}: {error}.", path.display());
+                    let message = format!("cannot read the certificate signing request {}: {error}.", path.display());
                     CliError::new(
-                        ExitStatus::Usage,
+                        CliExitStatus::Usage,
                         code::FILE,
                         message,
                         "Specify a certificate signing request in PEM format.",

@@ -11,7 +11,9 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::CliSession;
-use crate::{exit::ExitStatus, failure::CliError, files, output::text, terminal::OutputStream, values::OutputFormat};
+use crate::{
+    exit::CliExitStatus, failure::CliError, files, output::text, terminal::StdOutputStream, values::OutputFormat,
+};
 
 /// Validate group, runbook, access and notification files
 ///
@@ -23,49 +25,49 @@ pub struct CheckConfigArgs {
 }
 
 impl CheckConfigArgs {
-    pub fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
-        let mut gathered = files::load_files(&self.files)?;
-        // Report fencing problems only as warnings. The coordinators decide whether to reject them, because only they
-        // know whether the stored group already has the same problems.
-        let mut warnings = check_fencing(&gathered.files);
-        warnings.extend(check_stop_verification(&gathered.files));
-        warnings.extend(check_warnings(&gathered.files));
-        warnings.extend(check_values(&gathered.files));
-        // Files with errors cannot be planned.
-        if gathered.diagnostics.is_empty() {
-            for finding in validate::validate_files(&gathered.files) {
+    pub fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
+        let mut loaded = files::load_files(&self.files)?;
+        // Report fencing problems only as warnings. Whether they are errors depends on whether the stored group already
+        // has the same problems, and only the coordinators know that.
+        let mut warnings = check_fencing(&loaded.files);
+        warnings.extend(check_stop_verification(&loaded.files));
+        warnings.extend(check_warnings(&loaded.files));
+        warnings.extend(check_values(&loaded.files));
+        // Validate the files further only if they loaded without errors, because a file with errors cannot be planned.
+        if loaded.diagnostics.is_empty() {
+            for finding in validate::validate_files(&loaded.files) {
                 let is_fatal = finding.is_fatal;
-                if is_fatal { &mut gathered.diagnostics } else { &mut warnings }.push(finding.diagnostic);
+                if is_fatal { &mut loaded.diagnostics } else { &mut warnings }.push(finding.diagnostic);
             }
         }
         let warnings = sort_and_limit(warnings);
-        gathered.diagnostics = sort_and_limit(gathered.diagnostics);
-        print_diagnostics(session, &gathered, &warnings)?;
-        if !gathered.diagnostics.is_empty() {
-            return Ok(ExitStatus::Usage);
+        loaded.diagnostics = sort_and_limit(loaded.diagnostics);
+        print_diagnostics(session, &loaded, &warnings)?;
+        if !loaded.diagnostics.is_empty() {
+            return Ok(CliExitStatus::Usage);
         }
         let found =
             if warnings.is_empty() { "no problems found".to_owned() } else { text::count(warnings.len(), "warning") };
-        session.print_message(format!("{} checked, {found}", text::count(gathered.files.len(), "file")))?;
-        Ok(ExitStatus::Done)
+        session.print_message(format!("{} checked, {found}", text::count(loaded.files.len(), "file")))?;
+        Ok(CliExitStatus::Done)
     }
 }
 
 /// Prints one diagnostic per line, in a format that editors can jump to. Warnings are reported separately from errors.
 pub fn print_diagnostics(
     session: &CliSession,
-    gathered: &files::LoadedConfigFiles,
+    loaded: &files::LoadedConfigFiles,
     warnings: &[ConfigDiagnostic],
 ) -> Result<(), CliError> {
     match session.format {
         OutputFormat::Table => {
-            let lines = gathered.diagnostics.iter().map(|diagnostic| text::printable(&format!("{diagnostic}\n")));
-            OutputStream::Stdout.write(lines.collect::<String>().as_bytes())?;
+            let lines = loaded.diagnostics.iter().map(|diagnostic| text::printable(&format!("{diagnostic}\n")));
+            StdOutputStream::Stdout.write(lines.collect::<String>().as_bytes())?;
             warnings.iter().try_for_each(|warning| session.print_message(format!("warning: {warning}")))
         }
         OutputFormat::Json => {
-            let files: Vec<&str> = gathered.files.iter().map(|(path, _)| path.as_str()).collect();
-            let diagnostics = diagnostics_json(&gathered.diagnostics);
+            let files: Vec<&str> = loaded.files.iter().map(|(path, _)| path.as_str()).collect();
+            let diagnostics = diagnostics_json(&loaded.diagnostics);
             session.print_json(
                 &json!({ "files": files, "diagnostics": diagnostics, "warnings": diagnostics_json(warnings) }),
             )

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::CliSession;
 use crate::{
     client::CoordinatorClient,
-    exit::ExitStatus,
+    exit::CliExitStatus,
     failure::{CliError, code},
     output::cluster,
     terminal,
@@ -22,7 +22,7 @@ mod force;
 mod primary;
 mod recover;
 
-/// The poll interval while a membership change is waiting.
+/// How often the CLI polls the leader while a membership change is blocked.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a membership change may make no progress before the command gives up.
 const STALL_TIMEOUT: Duration = Duration::from_secs(120);
@@ -109,7 +109,7 @@ struct MembershipChangeArgs {
 }
 
 impl ClusterArgs {
-    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+    pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         let view = match &self.verb {
             ClusterCommand::ForceQuorum(command) => return command.perform(session).await,
             ClusterCommand::Recover(command) => return command.perform(session).await,
@@ -135,7 +135,7 @@ impl ClusterArgs {
             }
         };
         session.print_result(&view, || cluster::members(&view, &session.style))?;
-        Ok(ExitStatus::Done)
+        Ok(CliExitStatus::Done)
     }
 }
 
@@ -163,7 +163,7 @@ impl MembershipChangeArgs {
         if session.format == OutputFormat::Table || !self.yes {
             preview.plan.iter().try_for_each(|sentence| session.print_message(sentence))?;
         }
-        // An earlier invocation already completed the change.
+        // An earlier run of this command already completed the membership change.
         if preview.done {
             return Ok(preview.cluster);
         }
@@ -185,7 +185,12 @@ impl MembershipChangeArgs {
             let Some(blocker) = &waits else { continue };
             if since.elapsed() >= STALL_TIMEOUT {
                 let remedy = "Completed steps are kept. Fix the cause, then repeat the command to resume.";
-                return Err(CliError::new(ExitStatus::Waiting, code::CHANGE_WAITS, format!("{blocker}."), remedy));
+                return Err(CliError::new(
+                    CliExitStatus::Waiting,
+                    code::CHANGE_WAITS,
+                    format!("the cluster membership change is blocked: {blocker}."),
+                    remedy,
+                ));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -216,7 +221,8 @@ async fn transfer(
 ) -> Result<ClusterView, CliError> {
     if let Some(to) = to {
         let view = members(client).await?;
-        // Transferring to the current leader would move leadership away and back, causing two elections.
+        // Do nothing if the target is already the leader. A transfer would move leadership away and back, causing two
+        // elections.
         if view.leader.as_deref() == Some(to) {
             session.print_message(format!("{to} is already the leader; nothing was changed."))?;
             return Ok(view);
@@ -225,7 +231,8 @@ async fn transfer(
     let to = to.unwrap_or_default().to_owned();
     let request = ClusterRequest { verb: "transfer".to_owned(), to, ..ClusterRequest::default() };
     let _: ClusterView = client.cluster(request).await?;
-    // Query again: the previous leader may not know its successor yet, but the new leader does.
+    // Fetch the member list again, now from the new leader. The previous leader's response may not name its successor
+    // yet.
     members(client).await
 }
 

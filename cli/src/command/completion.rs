@@ -3,7 +3,7 @@
 use clap::{Args, Command, CommandFactory as _, ValueHint};
 use clap_complete::Shell;
 
-use crate::{arguments::BatonCliArgs, exit::ExitStatus, failure::CliError, terminal::OutputStream};
+use crate::{arguments::BatonCliArgs, exit::CliExitStatus, failure::CliError, terminal::StdOutputStream};
 
 /// Print a shell completion script
 #[derive(Debug, Args)]
@@ -13,19 +13,19 @@ pub struct ShellCompletionArgs {
 }
 
 impl ShellCompletionArgs {
-    pub fn perform(&self) -> Result<ExitStatus, CliError> {
+    pub fn perform(&self) -> Result<CliExitStatus, CliError> {
         let mut script = Vec::new();
         clap_complete::generate(self.shell, &mut BatonCliArgs::command(), "baton", &mut script);
         if self.shell == Shell::Bash {
             script = add_file_completion(&String::from_utf8_lossy(&script)).into_bytes();
         }
-        OutputStream::Stdout.write(&script)?;
-        Ok(ExitStatus::Done)
+        StdOutputStream::Stdout.write(&script)?;
+        Ok(CliExitStatus::Done)
     }
 }
 
-/// Wraps clap's bash completion, which offers options for an empty word. The wrapper offers nothing where a path is
-/// expected, so bash falls back to file names.
+/// Adds file name completion to clap's bash script. That script offers options even where a path is expected. The added
+/// wrapper offers nothing there, so bash falls back to completing file names.
 fn add_file_completion(script: &str) -> String {
     let commands: Vec<String> =
         commands_with_paths(&BatonCliArgs::command(), "").iter().map(|typed| format!("*\"{typed} \"*")).collect();

@@ -1,4 +1,5 @@
-//! `baton drill`: shows the last successful role moves, and starts or postpones drills.
+//! `baton drill`: shows when each runbook last moved the primary role successfully, and starts or postpones failover
+//! drills.
 
 use baton_model::{ids::GroupName, view::SystemStatusView};
 use baton_proto::v1::ActRequest;
@@ -6,7 +7,7 @@ use clap::{Args, Subcommand};
 use serde_json::Value;
 
 use super::CliSession;
-use crate::{exit::ExitStatus, failure::CliError, output::drills, values::parse_reason};
+use crate::{exit::CliExitStatus, failure::CliError, output::drills, values::parse_reason};
 
 /// Show, start or postpone failover drills
 ///
@@ -37,7 +38,7 @@ struct FailoverDrillGroupArgs {
 }
 
 impl FailoverDrillArgs {
-    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+    pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         let mut client = session.client()?;
         let (action, FailoverDrillGroupArgs { group, reason }, message) = match &self.verb {
             Some(FailoverDrillCommand::Start(args)) => ("start", args, "the drill is starting; see \"baton runs\""),
@@ -46,7 +47,7 @@ impl FailoverDrillArgs {
                 let status: SystemStatusView = client.get("status", "").await?;
                 let rows = drills::rows(&status.groups);
                 session.print_result(&rows, || drills::table(&rows, status.cluster.now, &session.style))?;
-                return Ok(ExitStatus::Done);
+                return Ok(CliExitStatus::Done);
             }
         };
         let request = ActRequest {
@@ -59,6 +60,6 @@ impl FailoverDrillArgs {
         };
         let response: Value = client.act(request).await?;
         session.print_result(&response, || format!("{group}: {message}\n"))?;
-        Ok(ExitStatus::Done)
+        Ok(CliExitStatus::Done)
     }
 }

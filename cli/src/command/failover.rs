@@ -6,9 +6,9 @@ use clap::Args;
 use super::{
     CliSession,
     schedule::not_schedulable,
-    start::{RunStartCommandKind, StartRunArgs},
+    start::{RunStartSubcommand, StartRunArgs},
 };
-use crate::{exit::ExitStatus, failure::CliError};
+use crate::{exit::CliExitStatus, failure::CliError};
 
 /// Force a failover when the primary is lost (may lose data)
 ///
@@ -24,10 +24,10 @@ pub struct FailoverArgs {
 }
 
 impl FailoverArgs {
-    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+    pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         if self.at.is_some() {
             return Err(not_schedulable(&self.group, "failover"));
         }
-        self.start.perform(session, RunStartCommandKind::Failover, &self.group, "failover").await
+        self.start.perform(session, RunStartSubcommand::Failover, &self.group, "failover").await
     }
 }

@@ -4,16 +4,16 @@ use baton_model::view::HostView;
 use clap::Args;
 
 use super::CliSession;
-use crate::{exit::ExitStatus, failure::CliError, output::groups};
+use crate::{exit::CliExitStatus, failure::CliError, output::groups};
 
 /// List hosts and the coordinators their agents are connected to
 #[derive(Debug, Args)]
 pub struct ListHostsArgs {}
 
 impl ListHostsArgs {
-    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+    pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         let hosts: Vec<HostView> = session.client()?.list("hosts", "").await?;
         session.print_result(&hosts, || groups::hosts(&hosts, &session.style))?;
-        Ok(ExitStatus::Done)
+        Ok(CliExitStatus::Done)
     }
 }

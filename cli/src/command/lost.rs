@@ -6,7 +6,7 @@ use clap::Args;
 use serde_json::Value;
 
 use super::CliSession;
-use crate::{exit::ExitStatus, failure::CliError};
+use crate::{exit::CliExitStatus, failure::CliError};
 
 /// Declare a detached member permanently lost
 ///
@@ -24,7 +24,7 @@ pub struct DeclareMemberLostArgs {
 }
 
 impl DeclareMemberLostArgs {
-    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+    pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         let mut client = session.client()?;
         let request = ActRequest {
             request_id: client.request_id(),
@@ -37,6 +37,6 @@ impl DeclareMemberLostArgs {
         };
         let done: Value = client.act(request).await?;
         session.print_result(&done, || format!("{} of {} is declared lost\n", self.member, self.group))?;
-        Ok(ExitStatus::Done)
+        Ok(CliExitStatus::Done)
     }
 }

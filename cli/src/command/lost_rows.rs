@@ -1,7 +1,7 @@
 //! `baton lost-rows`: lists rows that the old primary committed but never replicated.
 //!
-//! Only the old primary's Slony log has them, so they are found when it rejoins, and a failover's list belongs to a
-//! later run.
+//! These rows exist only in the old primary's Slony log. They are therefore found when the old primary rejoins, in a
+//! later run than the failover itself.
 
 use baton_model::{
     ids::RunId,
@@ -14,10 +14,10 @@ use serde_json::{Value, json};
 use super::{CliSession, task_output};
 use crate::{
     client::CoordinatorClient,
-    exit::ExitStatus,
+    exit::CliExitStatus,
     failure::{CliError, code},
     output::{lost_rows, text},
-    terminal::OutputStream,
+    terminal::StdOutputStream,
     values::OutputFormat,
 };
 
@@ -48,14 +48,14 @@ enum LostRowsOutputFormat {
 }
 
 /// The task that produced a list of lost rows.
-struct LostRowsTask {
+struct LostRowsSourceTask {
     run: RunId,
     step: String,
     task: TaskView,
 }
 
 impl LostRowsArgs {
-    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+    pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         let mut client = session.client()?;
         let source = self.find(&mut client).await?;
         let databases = self.databases(&source)?;
@@ -69,10 +69,10 @@ impl LostRowsArgs {
             session.print_message(format!("{} {origin}", databases.join(", ")))?;
             for database in &databases {
                 let sql = fetch(&mut client, &source, &format!("lost-rows-{database}.sql")).await?;
-                OutputStream::Stdout.write(format!("-- database {database}, {origin}\n").as_bytes())?;
-                OutputStream::Stdout.write(sql.as_bytes())?;
+                StdOutputStream::Stdout.write(format!("-- database {database}, {origin}\n").as_bytes())?;
+                StdOutputStream::Stdout.write(sql.as_bytes())?;
             }
-            return Ok(ExitStatus::Done);
+            return Ok(CliExitStatus::Done);
         }
         let mut all = Vec::new();
         for database in &databases {
@@ -82,20 +82,20 @@ impl LostRowsArgs {
         match (session.format, self.format) {
             (OutputFormat::Json, _) => session.print_json(&json_document(&source, &all))?,
             (OutputFormat::Table, LostRowsOutputFormat::Csv) => {
-                OutputStream::Stdout.write(lost_rows::csv(&all).as_bytes())?
+                StdOutputStream::Stdout.write(lost_rows::csv(&all).as_bytes())?
             }
             (OutputFormat::Table, LostRowsOutputFormat::Table | LostRowsOutputFormat::Sql) => {
-                OutputStream::Stdout.write(lost_rows::tables(&all, &session.style).as_bytes())?;
+                StdOutputStream::Stdout.write(lost_rows::tables(&all, &session.style).as_bytes())?;
                 let rows = all.iter().map(|lost| lost.rows.len()).sum();
                 session.print_message(format!("{} in total, {origin}", text::count(rows, "row")))?;
             }
         }
-        Ok(ExitStatus::Done)
+        Ok(CliExitStatus::Done)
     }
 
     /// Finds the task with the newest list of lost rows in this run. If the run is a failover without such a list,
     /// searches the later runs up to the next failover.
-    async fn find(&self, client: &mut CoordinatorClient) -> Result<LostRowsTask, CliError> {
+    async fn find(&self, client: &mut CoordinatorClient) -> Result<LostRowsSourceTask, CliError> {
         let view: RunView = client.get("run", &self.run.to_string()).await?;
         if let Some(source) = find_in_run(&view) {
             return Ok(source);
@@ -115,24 +115,24 @@ impl LostRowsArgs {
             }
         }
         Err(CliError::new(
-            ExitStatus::NotFound,
+            CliExitStatus::NotFound,
             code::NO_LOST_ROWS,
-            format!("no list of lost rows in {}.", searched.join(", ")),
+            format!("no list of lost rows was found in these runs: {}.", searched.join(", ")),
             "Only a rejoin runbook with a slony.lost_rows step creates the list. Any other may overwrite \
              the old primary, so save its data first.",
         ))
     }
 
-    fn databases(&self, source: &LostRowsTask) -> Result<Vec<String>, CliError> {
+    fn databases(&self, source: &LostRowsSourceTask) -> Result<Vec<String>, CliError> {
         let names = source.task.attachments.iter().filter_map(|file| database_of(&file.name));
         let known: Vec<String> = names.map(str::to_owned).collect();
         match &self.database {
             None => Ok(known),
             Some(requested) if known.contains(requested) => Ok(vec![requested.clone()]),
             Some(requested) => Err(CliError::new(
-                ExitStatus::NotFound,
+                CliExitStatus::NotFound,
                 code::NO_LOST_ROWS,
-                format!("{} has no list of lost rows for database {requested}.", source.run),
+                format!("run {} has no list of lost rows for database {requested}.", source.run),
                 format!("Available: {}.", known.join(", ")),
             )),
         }
@@ -143,24 +143,24 @@ fn database_of(file: &str) -> Option<&str> {
     file.strip_prefix("lost-rows-")?.strip_suffix(".csv")
 }
 
-fn find_in_run(view: &RunView) -> Option<LostRowsTask> {
+fn find_in_run(view: &RunView) -> Option<LostRowsSourceTask> {
     let mut tasks = view.steps.iter().flat_map(|step| step.tasks.iter().map(move |task| (step, task)));
     let lists = |task: &TaskView| {
         task.action == ACTION && task.attachments.iter().any(|file| database_of(&file.name).is_some())
     };
     let (step, task) = tasks.rfind(|(_, task)| lists(task))?;
-    Some(LostRowsTask { run: view.summary.id.clone(), step: step.id.0.clone(), task: task.clone() })
+    Some(LostRowsSourceTask { run: view.summary.id.clone(), step: step.id.0.clone(), task: task.clone() })
 }
 
-async fn fetch(client: &mut CoordinatorClient, source: &LostRowsTask, name: &str) -> Result<String, CliError> {
+async fn fetch(client: &mut CoordinatorClient, source: &LostRowsSourceTask, name: &str) -> Result<String, CliError> {
     let content = task_output::fetch(client, &source.run, &source.step, &source.task, name).await?;
     String::from_utf8(content).map_err(|error| {
-        let message = format!("{name} on {} is not valid UTF-8: {error}.", source.task.host);
-        CliError::new(ExitStatus::Failed, code::DAMAGED, message, "Inspect the file on the host.")
+        let message = format!("lost-rows file {name} on host {} is not valid UTF-8: {error}.", source.task.host);
+        CliError::new(CliExitStatus::Failed, code::DAMAGED, message, "Inspect the file on the host.")
     })
 }
 
-fn json_document(source: &LostRowsTask, all: &[lost_rows::DatabaseLostRows]) -> Value {
+fn json_document(source: &LostRowsSourceTask, all: &[lost_rows::DatabaseLostRows]) -> Value {
     let database = |lost: &lost_rows::DatabaseLostRows| {
         let row = |row: &Vec<String>| -> Value {
             lost.columns

@@ -1,15 +1,16 @@
-//! `baton manual`: generates the man page for packaging. It is hidden from help, because users have `man baton`.
+//! `baton manual`: generates the man page for packaging. The command is hidden from help, because users have `man
+//! baton`.
 //!
-//! It uses the same definitions as help and completion. `clap_mangen` would generate forty pages; a single page is
-//! easier to search.
+//! The page is built from the same clap definitions as help and completion. `clap_mangen` is not used, because it would
+//! generate forty pages, and a single page is easier to search.
 
 use clap::{Arg, Args, Command, CommandFactory as _, builder::PossibleValue};
 
 use crate::{
     arguments::BatonCliArgs,
-    exit::{self, ExitStatus},
+    exit::{self, CliExitStatus},
     failure::CliError,
-    terminal::OutputStream,
+    terminal::StdOutputStream,
 };
 
 /// Print the man page that packages install
@@ -17,9 +18,9 @@ use crate::{
 pub struct ManPageCommandArgs {}
 
 impl ManPageCommandArgs {
-    pub fn perform(&self) -> Result<ExitStatus, CliError> {
-        OutputStream::Stdout.write(render_page().as_bytes())?;
-        Ok(ExitStatus::Done)
+    pub fn perform(&self) -> Result<CliExitStatus, CliError> {
+        StdOutputStream::Stdout.write(render_page().as_bytes())?;
+        Ok(CliExitStatus::Done)
     }
 }
 
@@ -74,7 +75,8 @@ fn append_argument(argument: &Arg, page: &mut String) {
     }
 }
 
-/// Escapes text for roff, so that no line is parsed as a request and options can be copied from the page.
+/// Escapes text for roff, the man page format. This keeps a line from being read as a roff directive, and keeps hyphens
+/// in options copyable.
 fn escape_roff(text: &str) -> String {
     let line = |line: &str| {
         let line = line.replace('\\', "\\e").replace('-', "\\-");

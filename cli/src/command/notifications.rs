@@ -8,7 +8,7 @@ use baton_proto::v1::ActRequest;
 use clap::{Args, Subcommand};
 
 use super::CliSession;
-use crate::{exit::ExitStatus, failure::CliError, output::notifications};
+use crate::{exit::CliExitStatus, failure::CliError, output::notifications};
 
 /// List notification channels and their last delivery
 #[derive(Debug, Args)]
@@ -26,17 +26,17 @@ enum NotificationsCommand {
 }
 
 impl NotificationsArgs {
-    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+    pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         if let Some(NotificationsCommand::Test { channel }) = &self.verb {
             return test_channel(session, channel).await;
         }
         let view: NotificationsView = session.client()?.get("notices", "").await?;
         session.print_result(&view, || notifications::channels(&view, &session.style))?;
-        Ok(ExitStatus::Done)
+        Ok(CliExitStatus::Done)
     }
 }
 
-async fn test_channel(session: &CliSession, channel: &ChannelName) -> Result<ExitStatus, CliError> {
+async fn test_channel(session: &CliSession, channel: &ChannelName) -> Result<CliExitStatus, CliError> {
     let mut client = session.client()?;
     let request = ActRequest {
         request_id: client.request_id(),
@@ -46,5 +46,5 @@ async fn test_channel(session: &CliSession, channel: &ChannelName) -> Result<Exi
     };
     let results: Vec<NotificationTestResultView> = client.act(request).await?;
     session.print_result(&results, || notifications::test_results(&results, &session.style))?;
-    Ok(if results.iter().all(|result| result.fault.is_none()) { ExitStatus::Done } else { ExitStatus::Failed })
+    Ok(if results.iter().all(|result| result.fault.is_none()) { CliExitStatus::Done } else { CliExitStatus::Failed })
 }

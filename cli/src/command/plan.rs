@@ -4,7 +4,7 @@ use baton_model::ids::{GroupName, RunbookName};
 use clap::Args;
 
 use super::{CliSession, plan_arguments::RunPlanningArgs};
-use crate::{exit::ExitStatus, failure::CliError, output::plan};
+use crate::{exit::CliExitStatus, failure::CliError, output::plan};
 
 /// Show what a runbook would do, without changing anything
 ///
@@ -18,10 +18,10 @@ pub struct PlanCommandArgs {
 }
 
 impl PlanCommandArgs {
-    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+    pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         let request = self.arguments.request(&self.group, self.runbook.as_str())?;
         let view = session.client()?.plan(request).await?;
         session.print_result(&view, || plan::render(&view, &session.style))?;
-        Ok(ExitStatus::Done)
+        Ok(CliExitStatus::Done)
     }
 }

@@ -7,7 +7,7 @@ use baton_proto::v1::PlanRequest;
 use clap::Args;
 
 use crate::{
-    exit::ExitStatus,
+    exit::CliExitStatus,
     failure::{CliError, code},
     values::KeyValueArg,
 };
@@ -46,16 +46,17 @@ impl RunPlanningArgs {
     }
 }
 
-/// Rejects an input given with two different values, because it is ambiguous whether one or both are meant.
+/// Collects the `--input` values by name. An input given twice with different values is an error, because it is unclear
+/// whether one or both are meant.
 fn unique_inputs(inputs: &[KeyValueArg]) -> Result<HashMap<String, String>, CliError> {
     let mut values = HashMap::new();
     for KeyValueArg { name, value } in inputs {
         if let Some(before) = values.insert(name.clone(), value.clone())
             && before != *value
         {
-            let message = format!("input {name} is given twice: {before:?} and {value:?}.");
+            let message = format!("runbook input {name} is given twice: {before:?} and {value:?}.");
             let remedy = "Give it once. Separate list items with commas.";
-            return Err(CliError::new(ExitStatus::Usage, code::ARGUMENT, message, remedy));
+            return Err(CliError::new(CliExitStatus::Usage, code::ARGUMENT, message, remedy));
         }
     }
     Ok(values)

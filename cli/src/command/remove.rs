@@ -6,7 +6,7 @@ use clap::Args;
 use serde_json::Value;
 
 use super::CliSession;
-use crate::{exit::ExitStatus, failure::CliError, terminal, values::parse_reason};
+use crate::{exit::CliExitStatus, failure::CliError, terminal, values::parse_reason};
 
 /// Remove a group from Baton
 ///
@@ -23,7 +23,7 @@ pub struct RemoveGroupArgs {
 }
 
 impl RemoveGroupArgs {
-    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+    pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         let mut client = session.client()?;
         let view: GroupView = client.get("group", self.group.as_str()).await?;
         if !self.yes {
@@ -43,6 +43,6 @@ impl RemoveGroupArgs {
         };
         let done: Value = client.act(request).await?;
         session.print_result(&done, || format!("{} is removed\n", self.group))?;
-        Ok(ExitStatus::Done)
+        Ok(CliExitStatus::Done)
     }
 }

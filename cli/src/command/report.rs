@@ -12,10 +12,10 @@ use clap::Args;
 
 use super::CliSession;
 use crate::{
-    exit::ExitStatus,
+    exit::CliExitStatus,
     failure::{CliError, code},
     output::quarter,
-    terminal::OutputStream,
+    terminal::StdOutputStream,
 };
 
 /// Generate an HTML report of a run, or a quarterly summary
@@ -33,7 +33,7 @@ pub struct ReportCommandArgs {
 }
 
 impl ReportCommandArgs {
-    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+    pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         if let Some(quarter) = self.quarter {
             return self.report_quarter(session, quarter).await;
         }
@@ -49,16 +49,16 @@ impl ReportCommandArgs {
         let group: GroupView = client.get("group", id.group.as_str()).await?;
         let report = page::report::render_document(&run, &group, &session.style.zone);
         match &self.to {
-            None => OutputStream::Stdout.write(report.as_bytes())?,
+            None => StdOutputStream::Stdout.write(report.as_bytes())?,
             Some(path) => std::fs::write(path, report).map_err(|error| {
                 let message = format!("cannot write {}: {error}.", path.display());
-                CliError::new(ExitStatus::Usage, code::FILE, message, "Specify a writable path.")
+                CliError::new(CliExitStatus::Usage, code::FILE, message, "Specify a writable path.")
             })?,
         }
-        Ok(ExitStatus::Done)
+        Ok(CliExitStatus::Done)
     }
 
-    async fn report_quarter(&self, session: &CliSession, quarter: CalendarQuarter) -> Result<ExitStatus, CliError> {
+    async fn report_quarter(&self, session: &CliSession, quarter: CalendarQuarter) -> Result<CliExitStatus, CliError> {
         let mut query = quarter.to_string();
         for name in &self.named {
             let group: GroupName =
@@ -67,10 +67,10 @@ impl ReportCommandArgs {
         }
         let view: QuarterlyReportView = session.client()?.get("quarter", &query).await?;
         session.print_result(&view, || quarter::lines(&view, &session.style))?;
-        Ok(ExitStatus::Done)
+        Ok(CliExitStatus::Done)
     }
 }
 
 fn usage_error(message: impl Display, remedy: &str) -> CliError {
-    CliError::new(ExitStatus::Usage, code::ARGUMENT, format!("{message}."), remedy)
+    CliError::new(CliExitStatus::Usage, code::ARGUMENT, format!("{message}."), remedy)
 }

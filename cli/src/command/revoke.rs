@@ -9,7 +9,7 @@ use clap::Args;
 use serde_json::Value;
 
 use super::CliSession;
-use crate::{exit::ExitStatus, failure::CliError, values::parse_reason};
+use crate::{exit::CliExitStatus, failure::CliError, values::parse_reason};
 
 /// Revoke all certificates of an identity
 #[derive(Debug, Args)]
@@ -29,7 +29,7 @@ pub struct RevokeCertificatesArgs {
 }
 
 impl RevokeCertificatesArgs {
-    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+    pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         let mut client = session.client()?;
         let request = ActRequest {
             request_id: client.request_id(),
@@ -65,6 +65,6 @@ impl RevokeCertificatesArgs {
                 self.whom
             ))?;
         }
-        Ok(ExitStatus::Done)
+        Ok(CliExitStatus::Done)
     }
 }

@@ -5,10 +5,10 @@ use clap::Args;
 
 use super::{
     CliSession,
-    schedule::ScheduleTime,
-    start::{RunStartCommandKind, StartRunArgs},
+    schedule::ScheduledStartTime,
+    start::{RunStartSubcommand, StartRunArgs},
 };
-use crate::{exit::ExitStatus, failure::CliError};
+use crate::{exit::CliExitStatus, failure::CliError};
 
 /// Run any runbook of a group
 #[derive(Debug, Args)]
@@ -19,16 +19,16 @@ pub struct RunRunbookArgs {
     start: StartRunArgs,
     /// Schedule the run for this local time: 02:00, "sat 02:00" or "2026-12-05 02:00"
     #[arg(long, value_name = "TIME", conflicts_with_all = ["detach", "accept_data_loss"])]
-    at: Option<ScheduleTime>,
+    at: Option<ScheduledStartTime>,
 }
 
 impl RunRunbookArgs {
-    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+    pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         match self.at {
             Some(at) => {
-                self.start.schedule(session, RunStartCommandKind::Run, &self.group, self.runbook.as_str(), at).await
+                self.start.schedule(session, RunStartSubcommand::Run, &self.group, self.runbook.as_str(), at).await
             }
-            None => self.start.perform(session, RunStartCommandKind::Run, &self.group, self.runbook.as_str()).await,
+            None => self.start.perform(session, RunStartSubcommand::Run, &self.group, self.runbook.as_str()).await,
         }
     }
 }

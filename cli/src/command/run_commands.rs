@@ -1,6 +1,7 @@
-//! Operator commands for a run: resume, retry, skip, abort, confirm, approve, override.
+//! The commands that control a run: resume, retry, skip, abort, confirm, approve and override.
 //!
-//! They differ only in the verb, so they share a file. The coordinators decide when each is allowed.
+//! They share this file because their requests differ only in the verb. The coordinators decide when each command is
+//! allowed.
 
 use baton_model::{
     ids::{HostName, RunId},
@@ -11,14 +12,14 @@ use clap::Args;
 
 use super::{CliSession, watch};
 use crate::{
-    exit::ExitStatus,
+    exit::CliExitStatus,
     failure::CliError,
     output::tree::{self, RunTreeFrame},
 };
 
 /// Arguments shared by all run commands.
 #[derive(Debug, Args)]
-pub struct RunTargetArgs {
+pub struct RunControlArgs {
     /// The run ID, such as pom-17
     run: RunId,
     /// The reason, for the audit trail
@@ -31,18 +32,18 @@ pub struct RunTargetArgs {
 
 /// Arguments of commands that target a step.
 #[derive(Debug, Args)]
-pub struct StepTargetArgs {
+pub struct StepControlArgs {
     #[command(flatten)]
-    on: RunTargetArgs,
+    on: RunControlArgs,
     /// The step ID, such as 4 or 5[edb]; optional if only one step applies
     step: Option<String>,
 }
 
 /// Arguments of commands that target a step on one or all of its hosts.
 #[derive(Debug, Args)]
-pub struct TaskTargetArgs {
+pub struct TaskControlArgs {
     #[command(flatten)]
-    on: StepTargetArgs,
+    on: StepControlArgs,
     /// Apply only to this host of the step
     #[arg(long)]
     host: Option<HostName>,
@@ -52,14 +53,14 @@ pub struct TaskTargetArgs {
 #[derive(Debug, Args)]
 pub struct ResumeRunArgs {
     #[command(flatten)]
-    on: RunTargetArgs,
+    on: RunControlArgs,
 }
 
 /// Retry the failed or unknown tasks of a halted run
 #[derive(Debug, Args)]
 pub struct RetryTasksArgs {
     #[command(flatten)]
-    on: TaskTargetArgs,
+    on: TaskControlArgs,
 }
 
 /// Skip the step that blocks a run, or a named step
@@ -68,7 +69,7 @@ pub struct RetryTasksArgs {
 #[derive(Debug, Args)]
 pub struct SkipStepArgs {
     #[command(flatten)]
-    on: TaskTargetArgs,
+    on: TaskControlArgs,
 }
 
 /// Abort a run
@@ -77,21 +78,21 @@ pub struct SkipStepArgs {
 #[derive(Debug, Args)]
 pub struct AbortRunArgs {
     #[command(flatten)]
-    on: RunTargetArgs,
+    on: RunControlArgs,
 }
 
 /// Confirm a `confirm` step so that the run continues
 #[derive(Debug, Args)]
 pub struct ConfirmStepArgs {
     #[command(flatten)]
-    on: StepTargetArgs,
+    on: StepControlArgs,
 }
 
 /// Approve an `approval` step of a run that another person started
 #[derive(Debug, Args)]
 pub struct ApproveStepArgs {
     #[command(flatten)]
-    on: StepTargetArgs,
+    on: StepControlArgs,
 }
 
 /// Override a safety check of a run in progress
@@ -100,67 +101,67 @@ pub struct ApproveStepArgs {
 #[derive(Debug, Args)]
 pub struct OverrideSafetyCheckArgs {
     #[command(flatten)]
-    on: RunTargetArgs,
+    on: RunControlArgs,
     /// The safety check to override, such as `window` (start steps outside the maintenance window)
     guard: String,
 }
 
 impl OverrideSafetyCheckArgs {
-    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+    pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         self.on.send_request(session, ActRequest { guard: self.guard.clone(), ..self.on.request("override") }).await
     }
 }
 
 impl ResumeRunArgs {
-    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+    pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         self.on.send(session, "resume", "", "").await
     }
 }
 
 impl RetryTasksArgs {
-    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+    pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         self.on.send(session, "retry").await
     }
 }
 
 impl SkipStepArgs {
-    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+    pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         self.on.send(session, "skip").await
     }
 }
 
 impl AbortRunArgs {
-    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+    pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         self.on.send(session, "abort", "", "").await
     }
 }
 
 impl ConfirmStepArgs {
-    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+    pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         self.on.send(session, "confirm", "").await
     }
 }
 
 impl ApproveStepArgs {
-    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+    pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         self.on.send(session, "approve", "").await
     }
 }
 
-impl TaskTargetArgs {
-    async fn send(&self, session: &CliSession, verb: &str) -> Result<ExitStatus, CliError> {
+impl TaskControlArgs {
+    async fn send(&self, session: &CliSession, verb: &str) -> Result<CliExitStatus, CliError> {
         self.on.send(session, verb, self.host.as_ref().map(HostName::as_str).unwrap_or_default()).await
     }
 }
 
-impl StepTargetArgs {
-    async fn send(&self, session: &CliSession, verb: &str, host: &str) -> Result<ExitStatus, CliError> {
+impl StepControlArgs {
+    async fn send(&self, session: &CliSession, verb: &str, host: &str) -> Result<CliExitStatus, CliError> {
         self.on.send(session, verb, self.step.as_deref().unwrap_or_default(), host).await
     }
 }
 
-impl RunTargetArgs {
-    async fn send(&self, session: &CliSession, verb: &str, step: &str, host: &str) -> Result<ExitStatus, CliError> {
+impl RunControlArgs {
+    async fn send(&self, session: &CliSession, verb: &str, step: &str, host: &str) -> Result<CliExitStatus, CliError> {
         let request = ActRequest { step: step.to_owned(), host: host.to_owned(), ..self.request(verb) };
         self.send_request(session, request).await
     }
@@ -174,7 +175,7 @@ impl RunTargetArgs {
         }
     }
 
-    async fn send_request(&self, session: &CliSession, request: ActRequest) -> Result<ExitStatus, CliError> {
+    async fn send_request(&self, session: &CliSession, request: ActRequest) -> Result<CliExitStatus, CliError> {
         let mut client = session.client()?;
         let request = ActRequest { request_id: client.request_id(), ..request };
         let view: RunView = client.act(request).await?;
@@ -186,6 +187,6 @@ impl RunTargetArgs {
         if !view.summary.over {
             session.print_message(format!("Watch it with \"baton watch {}\".", self.run))?;
         }
-        Ok(ExitStatus::Done)
+        Ok(CliExitStatus::Done)
     }
 }

@@ -4,7 +4,7 @@ use baton_model::{ids::GroupName, view::RunSummary};
 use clap::Args;
 
 use super::CliSession;
-use crate::{exit::ExitStatus, failure::CliError, output::run};
+use crate::{exit::CliExitStatus, failure::CliError, output::run};
 
 /// List runs, newest first
 #[derive(Debug, Args)]
@@ -18,11 +18,11 @@ pub fn sort_newest_first(runs: &mut [RunSummary]) {
 }
 
 impl ListRunsArgs {
-    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+    pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         let group = self.group.as_ref().map(GroupName::as_str).unwrap_or_default();
         let mut runs: Vec<RunSummary> = session.client()?.list("runs", group).await?;
         sort_newest_first(&mut runs);
         session.print_result(&runs, || run::list(&runs, &session.style))?;
-        Ok(ExitStatus::Done)
+        Ok(CliExitStatus::Done)
     }
 }

@@ -16,9 +16,9 @@ use serde_json::Value;
 
 use super::CliSession;
 use crate::{
-    exit::ExitStatus,
+    exit::CliExitStatus,
     failure::{CliError, code},
-    output::bookings,
+    output::scheduled_runs,
 };
 
 const DAYS: [(&str, Weekday); 7] = [
@@ -33,14 +33,14 @@ const DAYS: [(&str, Weekday); 7] = [
 
 /// The value of `--at`, in the operator's local time zone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ScheduleTime {
+pub enum ScheduledStartTime {
     /// An explicit date and time, such as `2026-12-05 02:00`.
     Day(DateTime),
     /// `02:00` or `sat 02:00`: the next occurrence of that time.
     Next(Option<Weekday>, Time),
 }
 
-impl std::str::FromStr for ScheduleTime {
+impl std::str::FromStr for ScheduledStartTime {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -49,28 +49,28 @@ impl std::str::FromStr for ScheduleTime {
         let (day, time) = text.trim().rsplit_once([' ', 'T']).unwrap_or(("", text.trim()));
         let time = Time::strptime("%H:%M", time).map_err(|_| invalid())?;
         if day.is_empty() {
-            return Ok(ScheduleTime::Next(None, time));
+            return Ok(ScheduledStartTime::Next(None, time));
         }
         let named = DAYS.iter().find(|(name, _)| day.eq_ignore_ascii_case(name)).map(|(_, day)| *day);
         match (named, day.parse::<jiff::civil::Date>()) {
-            (Some(day), _) => Ok(ScheduleTime::Next(Some(day), time)),
-            (None, Ok(date)) => Ok(ScheduleTime::Day(date.to_datetime(time))),
+            (Some(day), _) => Ok(ScheduledStartTime::Next(Some(day), time)),
+            (None, Ok(date)) => Ok(ScheduledStartTime::Day(date.to_datetime(time))),
             (None, Err(_)) => Err(invalid()),
         }
     }
 }
 
-impl ScheduleTime {
-    /// Resolves to a timestamp. A time skipped by a DST change moves forward by the gap. A time that occurs twice
-    /// resolves to the first occurrence still in the future.
+impl ScheduledStartTime {
+    /// Converts this local time to a timestamp. If a daylight saving change skips the time, it moves forward by the
+    /// length of the gap. If the time occurs twice, the first occurrence that is still in the future is used.
     pub fn timestamp(self, now: Timestamp, zone: &TimeZone) -> Moment {
         let zoned = |at: DateTime| {
             let first = zone.to_ambiguous_zoned(at).compatible().ok();
             first.filter(|first| first.timestamp() > now).or_else(|| zone.to_ambiguous_zoned(at).later().ok())
         };
         let found = match self {
-            ScheduleTime::Day(at) => zoned(at),
-            ScheduleTime::Next(day, time) => {
+            ScheduledStartTime::Day(at) => zoned(at),
+            ScheduledStartTime::Next(day, time) => {
                 let today = Zoned::new(now, zone.clone()).date();
                 let days = (0..=7).filter_map(|ahead| today.checked_add(SignedDuration::from_hours(24 * ahead)).ok());
                 let days = days.filter(|date| day.is_none_or(|day| date.weekday() == day));
@@ -85,7 +85,7 @@ impl ScheduleTime {
 /// Returns the same error that the coordinators give for a runbook that cannot be scheduled.
 pub fn not_schedulable(group: &GroupName, runbook: &str) -> CliError {
     let message = format!("cannot schedule {runbook} of {group}: an operator must be present when it starts.");
-    CliError::new(ExitStatus::Refused, code::NOT_SCHEDULABLE, message, "Start it when it is needed, without --at.")
+    CliError::new(CliExitStatus::Refused, code::NOT_SCHEDULABLE, message, "Start it when it is needed, without --at.")
 }
 
 /// List or cancel scheduled runs
@@ -104,7 +104,7 @@ enum ScheduleSubcommand {
 }
 
 impl ScheduleCommandArgs {
-    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+    pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         match &self.action {
             ScheduleSubcommand::List(command) => command.perform(session).await,
             ScheduleSubcommand::Cancel(command) => command.perform(session).await,
@@ -117,13 +117,13 @@ impl ScheduleCommandArgs {
 pub struct ListScheduledRunsArgs {}
 
 impl ListScheduledRunsArgs {
-    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+    pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         let status: SystemStatusView = session.client()?.get("status", "").await?;
         let mut scheduled: Vec<ScheduledRunView> =
             status.groups.into_iter().filter_map(|group| group.booking).collect();
         scheduled.sort_by_key(|booking| booking.at);
-        session.print_result(&scheduled, || bookings::list(&scheduled, &session.style))?;
-        Ok(ExitStatus::Done)
+        session.print_result(&scheduled, || scheduled_runs::list(&scheduled, &session.style))?;
+        Ok(CliExitStatus::Done)
     }
 }
 
@@ -137,7 +137,7 @@ pub struct CancelScheduledRunArgs {
 }
 
 impl CancelScheduledRunArgs {
-    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+    pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         let mut client = session.client()?;
         let request = ActRequest {
             request_id: client.request_id(),
@@ -148,7 +148,7 @@ impl CancelScheduledRunArgs {
         };
         let response: Value = client.act(request).await?;
         session.print_result(&response, || format!("{}: no run is scheduled\n", self.group))?;
-        Ok(ExitStatus::Done)
+        Ok(CliExitStatus::Done)
     }
 }
 
@@ -161,7 +161,7 @@ mod tests {
         let zone = TimeZone::fixed(jiff::tz::offset(1));
         // The current time in this test is Saturday, 04:00 local time.
         let now: Timestamp = "2026-11-21T03:00:00Z".parse().unwrap();
-        let resolve = |text: &str| text.parse::<ScheduleTime>().map(|at| at.timestamp(now, &zone).utc());
+        let resolve = |text: &str| text.parse::<ScheduledStartTime>().map(|at| at.timestamp(now, &zone).utc());
         for (text, expected) in [
             ("05:00", "2026-11-21 04:00 UTC"),
             ("02:00", "2026-11-22 01:00 UTC"),
@@ -179,10 +179,10 @@ mod tests {
     }
 
     #[test]
-    fn schedule_time_across_dst_change_is_in_future() {
+    fn scheduled_time_resolves_to_future_across_daylight_saving_change() {
         let berlin = TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap();
         let resolve = |now: &str, text: &str| {
-            text.parse::<ScheduleTime>().unwrap().timestamp(now.parse().unwrap(), &berlin).utc()
+            text.parse::<ScheduledStartTime>().unwrap().timestamp(now.parse().unwrap(), &berlin).utc()
         };
         for (now, text, expected) in [
             ("2026-03-28T12:00:00Z", "02:30", "2026-03-29 01:30 UTC"),

@@ -4,7 +4,7 @@ use baton_model::schema;
 use clap::{Args, ValueEnum};
 
 use super::CliSession;
-use crate::{exit::ExitStatus, failure::CliError};
+use crate::{exit::CliExitStatus, failure::CliError};
 
 /// Print the JSON Schema of a configuration file type
 ///
@@ -25,13 +25,13 @@ enum ConfigSchemaKind {
 }
 
 impl PrintJsonSchemaArgs {
-    pub fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+    pub fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         session.print_json(&match self.kind {
             ConfigSchemaKind::Group => schema::group_schema(),
             ConfigSchemaKind::Runbook => schema::runbook_schema(),
             ConfigSchemaKind::Access => schema::access_schema(),
             ConfigSchemaKind::Notices => schema::notices_schema(),
         })?;
-        Ok(ExitStatus::Done)
+        Ok(CliExitStatus::Done)
     }
 }

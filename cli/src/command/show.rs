@@ -4,7 +4,7 @@ use baton_model::{ids::RunId, view::RunView};
 use clap::Args;
 
 use super::CliSession;
-use crate::{exit::ExitStatus, failure::CliError, output::run};
+use crate::{exit::CliExitStatus, failure::CliError, output::run};
 
 /// Show a run's steps, tasks, output, errors and history
 #[derive(Debug, Args)]
@@ -14,9 +14,9 @@ pub struct ShowRunArgs {
 }
 
 impl ShowRunArgs {
-    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+    pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         let view: RunView = session.client()?.get("run", &self.run.to_string()).await?;
         session.print_result(&view, || run::show(&view, &session.style))?;
-        Ok(ExitStatus::Done)
+        Ok(CliExitStatus::Done)
     }
 }

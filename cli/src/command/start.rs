@@ -16,14 +16,14 @@ use super::{
     CliSession,
     acceptance::{self, DataLossConsent},
     plan_arguments::RunPlanningArgs,
-    schedule::ScheduleTime,
+    schedule::ScheduledStartTime,
     watch,
 };
 use crate::{
     client::{CoordinatorClient, StartedRun},
-    exit::ExitStatus,
+    exit::CliExitStatus,
     failure::{CliError, code},
-    output::{bookings, plan},
+    output::{plan, scheduled_runs},
     terminal,
     values::OutputFormat,
 };
@@ -50,7 +50,7 @@ pub struct StartRunArgs {
 
 /// The CLI command that starts a run. It restricts which runbook kinds are allowed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RunStartCommandKind {
+pub enum RunStartSubcommand {
     Switchover,
     Failover,
     Run,
@@ -60,10 +60,10 @@ impl StartRunArgs {
     pub async fn perform(
         &self,
         session: &CliSession,
-        command: RunStartCommandKind,
+        command: RunStartSubcommand,
         group: &GroupName,
         runbook: &str,
-    ) -> Result<ExitStatus, CliError> {
+    ) -> Result<CliExitStatus, CliError> {
         let mut request = self.arguments.request(group, runbook)?;
         let mut client = session.client()?;
         request.accept_data_loss = self.accept_data_loss.is_some();
@@ -75,8 +75,7 @@ impl StartRunArgs {
                 session.print_rendered(&plan::render(&view, &session.stderr_style))?;
             }
             let consent = acceptance::obtain_consent(&view, self.accept_data_loss.as_deref(), self.yes)?;
-            // Skip the confirmation prompt if the operator typed the group's name to accept data loss, which also
-            // confirms the start.
+            // Typing the group name to accept data loss also confirms the start, so do not prompt a second time.
             if !self.yes && !matches!(consent, DataLossConsent::Typed(_)) {
                 confirm(&view, "Type yes to start it: ")?;
             }
@@ -84,7 +83,8 @@ impl StartRunArgs {
                 check_run_can_complete(&view)?;
             }
             match start(&mut client, request.clone(), &view, consent.accepted_name()).await {
-                // The data-loss estimate has grown. Show the new one and prompt again.
+                // The data-loss estimate has grown since the operator accepted it. Show the new estimate and prompt
+                // again.
                 Err(failure)
                     if failure.fault.code == code::DATA_LOSS_INCREASED
                         && matches!(consent, DataLossConsent::Typed(_)) =>
@@ -97,7 +97,7 @@ impl StartRunArgs {
         if self.detach {
             session.print_result(&json!({"run": run}), || format!("{run}\n"))?;
             session.print_message(format!("{run} started. Watch it with \"baton watch {run}\"."))?;
-            return Ok(ExitStatus::Done);
+            return Ok(CliExitStatus::Done);
         }
         watch::follow(session, &mut client, &run).await
     }
@@ -106,11 +106,11 @@ impl StartRunArgs {
     pub async fn schedule(
         &self,
         session: &CliSession,
-        command: RunStartCommandKind,
+        command: RunStartSubcommand,
         group: &GroupName,
         runbook: &str,
-        at: ScheduleTime,
-    ) -> Result<ExitStatus, CliError> {
+        at: ScheduledStartTime,
+    ) -> Result<CliExitStatus, CliError> {
         let mut request = self.arguments.request(group, runbook)?;
         request.at_unix_ms = at.timestamp(Timestamp::now(), &session.style.zone).0;
         let mut client = session.client()?;
@@ -124,8 +124,8 @@ impl StartRunArgs {
         } else if !self.anyway {
             check_run_can_complete(&view)?;
         }
-        // The scheduled run may halt after the primary role has moved only if the displayed plan predicted that, or
-        // `--anyway` was given.
+        // Allow the scheduled run to start despite a predicted halt after the primary role moves only if the displayed
+        // plan already showed that halt, or `--anyway` was given.
         let may_halt = self.anyway || !view.fails_after_move.is_empty();
         let request = ActRequest {
             request_id: client.request_id(),
@@ -135,8 +135,8 @@ impl StartRunArgs {
             ..ActRequest::default()
         };
         let scheduled: ScheduledRunView = client.act(request).await?;
-        session.print_result(&scheduled, || bookings::format_scheduled(&scheduled, &session.style))?;
-        Ok(ExitStatus::Done)
+        session.print_result(&scheduled, || scheduled_runs::format_scheduled(&scheduled, &session.style))?;
+        Ok(CliExitStatus::Done)
     }
 
     /// Prints the data-loss estimate that the run started with, because the displayed one may be minutes old.
@@ -172,51 +172,54 @@ fn start_request(request: PlanRequest, view: &PlanView) -> StartRequest {
     StartRequest {
         plan: Some(PlanRequest { observe: false, ..request }),
         digest: view.digest.0.clone(),
-        shown: serde_json::to_vec(&view.plan).expect("a plan has string keys").into(),
+        shown: serde_json::to_vec(&view.plan).expect("a plan serializes to JSON").into(),
         ..StartRequest::default()
     }
 }
 
 /// Checks the runbook's kind: `switchover` rejects forced runbooks, and `failover` rejects planned ones.
-fn check_runbook_kind(command: RunStartCommandKind, view: &PlanView) -> Result<(), CliError> {
+fn check_runbook_kind(command: RunStartSubcommand, view: &PlanView) -> Result<(), CliError> {
     let (group, runbook, kind) = (&view.plan.group, &view.plan.runbook, view.plan.kind);
     let refused = |message: String, remedy: String| {
-        Err(CliError::new(ExitStatus::Refused, code::WRONG_RUNBOOK_KIND, message, remedy))
+        Err(CliError::new(CliExitStatus::Refused, code::WRONG_RUNBOOK_KIND, message, remedy))
     };
     match (command, kind) {
-        (RunStartCommandKind::Switchover, RunbookKind::Forced) => refused(
-            format!("runbook {runbook} of {group} is forced and may lose data, so it cannot run as a switchover."),
+        (RunStartSubcommand::Switchover, RunbookKind::Forced) => refused(
+            format!(
+                "runbook {runbook} of group {group} is forced and may lose data, so it cannot run as a switchover."
+            ),
             format!("If the old primary is lost, use \"baton failover {group}\"."),
         ),
-        (RunStartCommandKind::Failover, RunbookKind::Planned | RunbookKind::Maintenance) => refused(
-            format!("runbook {runbook} of {group} is not forced: it requires the old primary to be available."),
+        (RunStartSubcommand::Failover, RunbookKind::Planned | RunbookKind::Maintenance) => refused(
+            format!("runbook {runbook} of group {group} is not forced: it requires the old primary to be available."),
             format!("Use \"baton switchover {group}\", or set \"kind: forced\" in the failover runbook."),
         ),
-        (RunStartCommandKind::Switchover, RunbookKind::Planned | RunbookKind::Maintenance)
-        | (RunStartCommandKind::Failover, RunbookKind::Forced)
-        | (RunStartCommandKind::Run, _) => Ok(()),
+        (RunStartSubcommand::Switchover, RunbookKind::Planned | RunbookKind::Maintenance)
+        | (RunStartSubcommand::Failover, RunbookKind::Forced)
+        | (RunStartSubcommand::Run, _) => Ok(()),
     }
 }
 
-/// Rejects a run that is predicted to halt after the primary role has moved, because with `--yes` no operator reviews
-/// the plan. Forced runs are exempt, since a partial failover is better than none.
+/// Rejects a run that is predicted to halt after the primary role has moved. This check applies with `--yes`, because
+/// no operator then reviews the plan. Forced failovers are exempt, since a partial failover is better than none.
 fn check_run_can_complete(view: &PlanView) -> Result<(), CliError> {
     let (group, runbook) = (&view.plan.group, &view.plan.runbook);
     let Some(first) = view.fails_after_move.first().filter(|_| view.plan.kind != RunbookKind::Forced) else {
         return Ok(());
     };
-    let message = format!("{runbook} of {group} would halt after the role has moved: {first}");
+    let message = format!("runbook {runbook} of group {group} would halt after the role has moved: {first}");
     let remedy = "Nothing was started. Fix the cause first, or pass --anyway.";
-    Err(CliError::new(ExitStatus::Refused, code::HALTS_AFTER_MOVE, message, remedy))
+    Err(CliError::new(CliExitStatus::Refused, code::HALTS_AFTER_MOVE, message, remedy))
 }
 
-/// Prompts for confirmation directly below the plan, whose last line states the consequence.
+/// Asks the operator to confirm the run. The prompt does not repeat the run's consequence, because the plan printed
+/// just above ends with it.
 fn confirm(view: &PlanView, prompt: &str) -> Result<(), CliError> {
     if !terminal::is_interactive() {
         let message =
             format!("confirmation is required to start this run, but there is no terminal: {}", view.consequence);
         let remedy = "Nothing was started. Pass --yes in non-interactive use.";
-        return Err(CliError::new(ExitStatus::Refused, code::NOT_CONFIRMED, message, remedy));
+        return Err(CliError::new(CliExitStatus::Refused, code::NOT_CONFIRMED, message, remedy));
     }
     let answer = terminal::prompt(prompt)?;
     if answer == "yes" { Ok(()) } else { Err(terminal::not_confirmed(&answer, "started")) }

@@ -8,7 +8,7 @@ use baton_model::{
 use clap::Args;
 
 use super::CliSession;
-use crate::{exit::ExitStatus, failure::CliError, output::groups};
+use crate::{exit::CliExitStatus, failure::CliError, output::groups};
 
 /// Show alerts and each group's primary, or the details of one group
 #[derive(Debug, Args)]
@@ -18,7 +18,7 @@ pub struct StatusArgs {
 }
 
 impl StatusArgs {
-    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+    pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         let mut client = session.client()?;
         match &self.group {
             None => {
@@ -33,6 +33,6 @@ impl StatusArgs {
                 session.print_result(&view, || groups::group(&view, &session.style))?;
             }
         }
-        Ok(ExitStatus::Done)
+        Ok(CliExitStatus::Done)
     }
 }

@@ -11,9 +11,9 @@ use clap::Args;
 use super::CliSession;
 use crate::{
     client::CoordinatorClient,
-    exit::ExitStatus,
+    exit::CliExitStatus,
     failure::{CliError, code},
-    terminal::OutputStream,
+    terminal::StdOutputStream,
 };
 
 /// The name of the file that holds a task's full output.
@@ -35,7 +35,7 @@ pub struct TaskOutputArgs {
 }
 
 impl TaskOutputArgs {
-    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+    pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         let mut client = session.client()?;
         let view = client.run_with_output(&self.run, &self.step, &self.host).await?;
         let task = self.find_task(&view)?;
@@ -43,18 +43,18 @@ impl TaskOutputArgs {
         match &self.file {
             Some(name) if !has(name) => Err(self.no_such_file(task, name)),
             None if !has(OUTPUT_FILE) && task.output.omitted_bytes == 0 => {
-                // Print the output stored in the Raft log, which is complete if it is short. For an old run the log
-                // keeps only the tail, and the full file is on the host.
-                OutputStream::Stdout.write(task.output.head.as_bytes())?;
-                OutputStream::Stdout.write(task.output.tail.as_bytes())?;
-                Ok(ExitStatus::Done)
+                // Nothing was omitted, so the output stored in the Raft log is complete and is printed directly. For an
+                // old run the Raft log keeps only the tail, and the next branch fetches the full file from the host.
+                StdOutputStream::Stdout.write(task.output.head.as_bytes())?;
+                StdOutputStream::Stdout.write(task.output.tail.as_bytes())?;
+                Ok(CliExitStatus::Done)
             }
             name => {
                 let name = name.as_deref().unwrap_or(OUTPUT_FILE);
                 match fetch(&mut client, &self.run, &self.step, task, name).await {
                     Ok(content) => {
-                        OutputStream::Stdout.write(&content)?;
-                        Ok(ExitStatus::Done)
+                        StdOutputStream::Stdout.write(&content)?;
+                        Ok(CliExitStatus::Done)
                     }
                     Err(failure) if self.file.is_none() => Err(print_excerpt(&task.output, failure)?),
                     Err(failure) => Err(failure),
@@ -66,34 +66,35 @@ impl TaskOutputArgs {
     fn find_task<'a>(&self, view: &'a RunView) -> Result<&'a TaskView, CliError> {
         let absent = |message: String, known: Vec<&str>| {
             let remedy = format!("Available: {}.", if known.is_empty() { "none".to_owned() } else { known.join(", ") });
-            CliError::new(ExitStatus::NotFound, code::NO_SUCH_TASK, message, remedy)
+            CliError::new(CliExitStatus::NotFound, code::NO_SUCH_TASK, message, remedy)
         };
         let step = view.steps.iter().find(|step| step.id.0 == self.step).ok_or_else(|| {
             let known = view.steps.iter().map(|step| step.id.0.as_str()).collect();
-            absent(format!("{} has no step {}.", self.run, self.step), known)
+            absent(format!("run {} has no step {}.", self.run, self.step), known)
         })?;
         step.tasks.iter().find(|task| task.host == self.host).ok_or_else(|| {
             let known = step.tasks.iter().map(|task| task.host.as_str()).collect();
-            absent(format!("step {} of {} has no task on {}.", self.step, self.run, self.host), known)
+            absent(format!("step {} of run {} has no task on host {}.", self.step, self.run, self.host), known)
         })
     }
 
     fn no_such_file(&self, task: &TaskView, name: &str) -> CliError {
         let known: Vec<&str> = task.attachments.iter().map(|file| file.name.as_str()).collect();
         let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
-        let message = format!("step {} of {} on {} has no file {name}.", self.step, self.run, self.host);
-        CliError::new(ExitStatus::NotFound, code::NO_SUCH_TASK, message, format!("Available: {known}."))
+        let message = format!("step {} of run {} on host {} has no file {name}.", self.step, self.run, self.host);
+        CliError::new(CliExitStatus::NotFound, code::NO_SUCH_TASK, message, format!("Available: {known}."))
     }
 }
 
-/// Fallback when the host's file is unavailable: prints the coordinators' excerpt and returns an error that says so.
+/// Prints the output excerpt that the coordinators store, for when the full file cannot be fetched from the host.
+/// Returns `failure` with a note that only the excerpt was printed.
 fn print_excerpt(output: &TaskOutput, mut failure: CliError) -> Result<CliError, CliError> {
     if output.is_empty() || failure.fault.code == code::DAMAGED {
         return Ok(failure);
     }
     let gap = format!("\n[{} bytes omitted]\n", output.omitted_bytes);
     for part in [&output.head, &gap, &output.tail] {
-        OutputStream::Stdout.write(part.as_bytes())?;
+        StdOutputStream::Stdout.write(part.as_bytes())?;
     }
     let message = failure.fault.message.trim_end_matches('.');
     failure.fault.message = format!("{message}. Only the excerpt stored by the coordinators was printed.");
@@ -145,10 +146,10 @@ pub async fn fetch(
     let digest = baton_model::digest::Digest::of_bytes(&content);
     match recorded {
         Some(file) if file.sha256 != digest.0 => Err(CliError::new(
-            ExitStatus::Failed,
+            CliExitStatus::Failed,
             code::DAMAGED,
             format!(
-                "checksum mismatch for {name} on {}: got {} bytes with SHA-256 {}, expected {} bytes with {}.",
+                "checksum mismatch for file {name} on host {}: got {} bytes with SHA-256 {}, expected {} bytes with {}.",
                 task.host,
                 content.len(),
                 digest.short(),

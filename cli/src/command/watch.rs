@@ -17,13 +17,13 @@ use tonic::Status;
 use super::CliSession;
 use crate::{
     client::{CoordinatorClient, parse_document},
-    exit::ExitStatus,
+    exit::CliExitStatus,
     failure::{CliError, code},
     output::{
         changes,
         tree::{self, RunTreeFrame},
     },
-    terminal::OutputStream,
+    terminal::StdOutputStream,
     values::OutputFormat,
 };
 
@@ -42,13 +42,17 @@ pub struct WatchRunArgs {
 }
 
 impl WatchRunArgs {
-    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+    pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         follow(session, &mut session.client()?, &self.run).await
     }
 }
 
 /// Displays the run until it finishes, waits for an operator, or Ctrl-C is pressed. The exit code says which.
-pub async fn follow(session: &CliSession, client: &mut CoordinatorClient, run: &RunId) -> Result<ExitStatus, CliError> {
+pub async fn follow(
+    session: &CliSession,
+    client: &mut CoordinatorClient,
+    run: &RunId,
+) -> Result<CliExitStatus, CliError> {
     let mut display = RunWatchDisplay::new(session);
     let mut interrupted = std::pin::pin!(tokio::signal::ctrl_c());
     let mut redraw = tokio::time::interval(REDRAW_INTERVAL);
@@ -76,8 +80,9 @@ pub async fn follow(session: &CliSession, client: &mut CoordinatorClient, run: &
                         display.show(view)?;
                         if let Some(exit) = exit {
                             display.finish()?;
-                            // On a terminal, the live view already ends with the available commands.
-                            if exit == ExitStatus::Waiting && !display.live {
+                            // Print this hint only without the live view, because the live view already lists the
+                            // available commands.
+                            if exit == CliExitStatus::Waiting && !display.live {
                                 session.print_message(format!("{run} is waiting for an operator. Run \"baton show {run}\" to see the \
                                  available commands."))?;
                             }
@@ -98,21 +103,21 @@ pub async fn follow(session: &CliSession, client: &mut CoordinatorClient, run: &
 }
 
 /// Returns the exit code if watching should stop: the run has finished, or cannot progress without an operator.
-fn exit_of(view: &RunView) -> Option<ExitStatus> {
+fn exit_of(view: &RunView) -> Option<CliExitStatus> {
     let summary = &view.summary;
     if summary.over {
-        return Some(if summary.phase == "succeeded" { ExitStatus::Done } else { ExitStatus::Failed });
+        return Some(if summary.phase == "succeeded" { CliExitStatus::Done } else { CliExitStatus::Failed });
     }
     let is_active =
         |state| matches!(state, TaskDisplayState::Dispatched | TaskDisplayState::Running | TaskDisplayState::Fencing);
     let any_active = view.steps.iter().flat_map(|step| &step.tasks).any(|task| is_active(task.state));
-    (summary.waiting && !any_active).then_some(ExitStatus::Waiting)
+    (summary.waiting && !any_active).then_some(CliExitStatus::Waiting)
 }
 
-fn detached(session: &CliSession, mut display: RunWatchDisplay<'_>, run: &RunId) -> Result<ExitStatus, CliError> {
+fn detached(session: &CliSession, mut display: RunWatchDisplay<'_>, run: &RunId) -> Result<CliExitStatus, CliError> {
     display.finish()?;
     session.print_message(format!("Stopped watching; {run} continues. Watch it again with \"baton watch {run}\"."))?;
-    Ok(ExitStatus::Detached)
+    Ok(CliExitStatus::Detached)
 }
 
 /// The watch output: a live view on a terminal, or log lines otherwise.
@@ -127,7 +132,7 @@ struct RunWatchDisplay<'a> {
 
 impl<'a> RunWatchDisplay<'a> {
     fn new(session: &'a CliSession) -> Self {
-        let live = session.format == OutputFormat::Table && OutputStream::Stdout.supports_escapes();
+        let live = session.format == OutputFormat::Table && StdOutputStream::Stdout.supports_escapes();
         Self { session, live, last: None, lines_drawn: 0, notice: None }
     }
 
@@ -141,7 +146,7 @@ impl<'a> RunWatchDisplay<'a> {
             OutputFormat::Table => {
                 let lines = changes::between(before.as_ref().map(|(view, _)| view), view, &self.session.style);
                 let text: String = lines.into_iter().map(|line| line + "\n").collect();
-                OutputStream::Stdout.write(text.as_bytes())
+                StdOutputStream::Stdout.write(text.as_bytes())
             }
         }
     }
@@ -161,12 +166,13 @@ impl<'a> RunWatchDisplay<'a> {
         self.redraw()
     }
 
-    /// Redraws over the previous frame.
+    /// Draws the run's step tree over the previous frame. If `fit` is set, the tree is shortened to the terminal's
+    /// height.
     fn draw(&mut self, fit: bool) -> Result<(), CliError> {
         let Some((view, received)) = &self.last else { return Ok(()) };
         let mut style = self.session.style.clone();
-        style.width = OutputStream::Stdout.width();
-        let height = OutputStream::Stdout.size().map(|(_, height)| height).filter(|_| fit);
+        style.width = StdOutputStream::Stdout.width();
+        let height = StdOutputStream::Stdout.size().map(|(_, height)| height).filter(|_| fit);
         let passed = if view.summary.over { 0 } else { received.elapsed().as_millis() as u64 };
         let notice = self.notice.as_ref().map(|(message, since)| {
             let elapsed = crate::output::time::format_duration(TimeSpan(since.elapsed().as_millis() as u64));
@@ -177,7 +183,7 @@ impl<'a> RunWatchDisplay<'a> {
         // Move to the first line of the previous frame and clear from there, in a single write to avoid flicker.
         let up = if self.lines_drawn > 0 { format!("\x1b[{}A", self.lines_drawn) } else { String::new() };
         self.lines_drawn = text.lines().count();
-        OutputStream::Stdout.write(format!("{up}\r\x1b[J{text}").as_bytes())
+        StdOutputStream::Stdout.write(format!("{up}\r\x1b[J{text}").as_bytes())
     }
 
     /// Leaves the complete tree on the screen.
@@ -185,15 +191,15 @@ impl<'a> RunWatchDisplay<'a> {
         if self.live { self.draw(false) } else { Ok(()) }
     }
 
-    /// Handles the loss of all coordinators. If the run was already displayed, the error stresses that the run
-    /// continues.
+    /// Builds the error for a watch stream that cannot be opened. If the run was already displayed and no coordinator
+    /// is reachable, the error tells the operator that the run continues.
     fn watch_failure(&mut self, failure: CliError, run: &RunId) -> Result<CliError, CliError> {
         self.finish()?;
-        if self.last.is_none() || failure.exit != ExitStatus::Unreachable {
+        if self.last.is_none() || failure.exit != CliExitStatus::Unreachable {
             return Ok(failure);
         }
         Ok(CliError::new(
-            ExitStatus::Unreachable,
+            CliExitStatus::Unreachable,
             code::WATCH_LOST,
             format!("cannot watch {run} any longer: {} The run continues.", failure.fault.message),
             format!("Watch it again with \"baton watch {run}\"."),

@@ -1,7 +1,7 @@
 //! `baton web`: serves the web console to a browser on this machine.
 //!
-//! `baton-console` renders the pages. It uses the same certificate, coordinators and API calls as other commands, so
-//! coordinators need no extra listener and button presses are audited like CLI commands.
+//! The `baton-console` crate renders the pages. The console uses the same certificate and API calls as other CLI
+//! commands. The coordinators therefore need no extra listener, and button presses are audited like CLI commands.
 
 use std::{
     net::Ipv4Addr,
@@ -35,13 +35,14 @@ use tokio_util::sync::CancellationToken;
 use super::{CliSession, task_output};
 use crate::{
     client::CoordinatorClient,
-    exit::ExitStatus,
+    exit::CliExitStatus,
     failure::{CliError, code},
     output::text,
-    terminal::OutputStream,
+    terminal::StdOutputStream,
 };
 
-/// Timeout for page data. A page is marked stale after five seconds, so the next coordinator must be tried before then.
+/// Timeout for fetching a page's data from a coordinator. The browser marks a page as stale after five seconds, so the
+/// next coordinator must be tried before then.
 const READ_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Open the web console in a browser on this machine
@@ -65,7 +66,7 @@ pub struct WebConsoleArgs {
 }
 
 impl WebConsoleArgs {
-    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+    pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         let client = session.client()?;
         let stop = CancellationToken::new();
         let _stops = stop.clone().drop_guard();
@@ -83,7 +84,7 @@ impl WebConsoleArgs {
                 ended = WallDisplayServer::new(backend, context, at.host()).serve(listener) => ended.map_err(|error| self.listen_error(&at, &error))?,
                 _ = tokio::signal::ctrl_c() => {}
             }
-            return Ok(ExitStatus::Done);
+            return Ok(CliExitStatus::Done);
         }
         let console = WebConsole::new(backend, RandomSource::from_system(), context);
         let address = format!("http://{at}{}", console.login_path());
@@ -99,7 +100,7 @@ impl WebConsoleArgs {
             }
             _ = tokio::signal::ctrl_c() => {}
         }
-        Ok(ExitStatus::Done)
+        Ok(CliExitStatus::Done)
     }
 
     /// Binds the listener and returns its address, including the port that the system chose if none was given.
@@ -111,7 +112,7 @@ impl WebConsoleArgs {
         let refused = |error: std::io::Error| self.listen_error(format_args!("{host}:{port}"), &error);
         let listener = TcpListener::bind((host.as_str(), port)).await.map_err(refused)?;
         let given = listener.local_addr().map_err(refused)?.port();
-        Ok((listener, HostPort::new(&host, given).expect("a listener has a port")))
+        Ok((listener, HostPort::new(&host, given).expect("a bound listener has a valid port")))
     }
 
     fn listen_error(&self, at: impl std::fmt::Display, error: &std::io::Error) -> CliError {
@@ -119,7 +120,7 @@ impl WebConsoleArgs {
             Some(_) => "Pass --listen a local address with a free port.",
             None => "Pass another --port, or omit it to use any free port.",
         };
-        CliError::new(ExitStatus::Usage, code::NO_PORT, format!("cannot listen on {at}: {error}."), remedy)
+        CliError::new(CliExitStatus::Usage, code::NO_PORT, format!("cannot listen on {at}: {error}."), remedy)
     }
 
     fn announce_url(&self, address: &str, hint: &str, session: &CliSession) -> Result<(), CliError> {
@@ -135,7 +136,7 @@ impl WebConsoleArgs {
             user: identity.name().to_string(),
             role: match identity {
                 Identity::Operator { role, .. } => *role,
-                // Reject non-operator identities here, because the coordinators would reject all their requests anyway.
+                // Show a non-operator identity as a viewer. The coordinators reject all of its requests anyway.
                 Identity::Coordinator { .. } | Identity::Agent { .. } | Identity::Invited { .. } => {
                     OperatorRole::Viewer
                 }
@@ -149,7 +150,7 @@ impl WebConsoleArgs {
 
 /// Whether a local display is available. Over SSH the URL is only printed, for use through a tunnel.
 fn has_display() -> bool {
-    OutputStream::Stderr.is_terminal() && os::has_display()
+    StdOutputStream::Stderr.is_terminal() && os::has_display()
 }
 
 fn open_browser(address: &str, session: &CliSession) -> Result<(), CliError> {
@@ -182,7 +183,7 @@ impl CoordinatorConsoleBackend {
 
     /// Remembers the coordinator that responded for the next request, or moves on to another if none did.
     fn finish_request<T>(&self, mut client: CoordinatorClient, result: Result<T, CliError>) -> Result<T, Fault> {
-        if result.as_ref().is_err_and(|failure| failure.exit == ExitStatus::Unreachable) {
+        if result.as_ref().is_err_and(|failure| failure.exit == CliExitStatus::Unreachable) {
             client.try_next_coordinator();
         }
         self.client.lock().unwrap_or_else(PoisonError::into_inner).adopt_connections(client);
@@ -259,6 +260,6 @@ impl ConsoleBackend for CoordinatorConsoleBackend {
 
     fn print_line(&self, message: &str) {
         // Ignore the error: if stderr is closed, there is nowhere to report it.
-        let _ = OutputStream::Stderr.write(format!("{}\n", text::printable(message)).as_bytes());
+        let _ = StdOutputStream::Stderr.write(format!("{}\n", text::printable(message)).as_bytes());
     }
 }

@@ -17,7 +17,7 @@ const INDENT: usize = 3;
 /// Maximum number of groups named in the summary of remaining alerts.
 const NAMED_MAX: usize = 4;
 
-/// Renders the most severe alerts, and names the groups that have more.
+/// Renders the most severe alerts, followed by one line that counts the remaining alerts and names their groups.
 pub fn render_top(alerts: &[Alert], style: &OutputStyle) -> String {
     let (first, others) = alerts.split_at(alerts.len().min(TOP_ALERTS_MAX));
     let mut lines: Vec<StyledLine> = first.iter().flat_map(|alert| alert_lines(alert, true, style)).collect();
@@ -47,8 +47,8 @@ pub fn count<'a>(alerts: impl Iterator<Item = &'a Alert>) -> (TextColor, String)
     let severities: Vec<AlertSeverity> = alerts.map(|alert| alert.grade).collect();
     match severities.iter().min() {
         Some(worst) => {
-            let (paint, sign) = severity_marker(*worst);
-            (paint, format!("{sign} {}", severities.len()))
+            let (color, marker) = severity_marker(*worst);
+            (color, format!("{marker} {}", severities.len()))
         }
         None => (TextColor::Dim, "-".to_owned()),
     }
@@ -63,10 +63,10 @@ fn severity_marker(severity: AlertSeverity) -> (TextColor, &'static str) {
 
 /// Renders one alert. If `named` is set, it is prefixed with the group name.
 fn alert_lines(alert: &Alert, named: bool, style: &OutputStyle) -> Vec<StyledLine> {
-    let (paint, sign) = severity_marker(alert.grade);
+    let (color, marker) = severity_marker(alert.grade);
     let about = alert.group.as_ref().filter(|_| named).map_or_else(String::new, |group| format!("{group}: "));
-    let message = format!("{sign:<2} {about}{}", text::one_line(&alert.says));
-    let mut lines = StyledLine::new(0).with(paint, message).wrap(3, style);
+    let message = format!("{marker:<2} {about}{}", text::one_line(&alert.says));
+    let mut lines = StyledLine::new(0).with(color, message).wrap(3, style);
     // Do not suggest the command that the user has just run.
     let known = alert.group.as_ref().filter(|_| !named).map(|group| format!("baton status {group}"));
     let command = alert.command.as_ref().filter(|command| Some(*command) != known.as_ref());

@@ -1,12 +1,14 @@
-//! Renders the changes between two views of a run as log lines, which `watch` prints when stdout is not a terminal.
+//! Renders the changes between two views of a run as log lines. `baton watch` prints them when stdout is not a
+//! terminal.
 //!
-//! Pure, so that the log of a whole failover can be tested.
+//! The module performs no I/O, so that the log of a whole failover can be tested.
 
 use baton_model::view::{LeaseHolderView, RunView, StepDisplayState, StepView, TaskDisplayState, TaskView};
 
 use super::{style::OutputStyle, text, time, tree};
 
-/// Returns one line per change. Without `before`, everything counts as new.
+/// Returns one log line for each change in the run from `before` to `after`. If `before` is `None`, the whole state of
+/// the run is reported.
 pub fn between(before: Option<&RunView>, after: &RunView, style: &OutputStyle) -> Vec<String> {
     let at = time::format_time(after.now, &style.zone);
     let mut lines = Vec::new();
@@ -40,7 +42,8 @@ pub fn between(before: Option<&RunView>, after: &RunView, style: &OutputStyle) -
         let new = after.new.as_ref().map_or("the target", |new| new.as_str());
         log(format!("{id}: {new} is primary now"));
     }
-    // When the run is waiting at a prompt, the prompt is logged with its step.
+    // If the run is waiting for an operator's answer, the question is already logged with its step, so the run's line
+    // omits it.
     let is_prompting = after.summary.waiting && after.summary.phase == "running";
     let changed = |view: &RunView| {
         view.summary.phase != after.summary.phase || (view.summary.why != after.summary.why && !is_prompting)
@@ -68,7 +71,7 @@ fn describe_task_change(before: Option<&StepView>, step: &StepView, task: &TaskV
     let note = |task: &TaskView| task.progress.as_ref().map(|progress| progress.note.clone());
     let has_new_progress =
         task.state == TaskDisplayState::Running && note(task).is_some() && old.and_then(note) != note(task);
-    // A task that is pending a retry has a summary and is still logged.
+    // Do not log a task that is merely queued. A pending task with a summary is waiting for a retry, and is logged.
     let is_queued = task.state == TaskDisplayState::Pending && task.summary.is_empty();
     if previous == (task.state, task.attempt) && !has_new_progress && !has_disconnected || is_queued {
         return None;

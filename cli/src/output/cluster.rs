@@ -58,8 +58,10 @@ pub fn members(view: &ClusterView, style: &OutputStyle) -> String {
     format!("{}{facts}{}{}", table.draw(style), format_upgrade_blockers(view), format_revocations(view, style))
 }
 
-/// Formats the list of certificate revocations. A revocation with an ID covers the identity's certificates that lack
-/// that ID. One without an ID covers the certificates issued before it.
+/// Formats the list of certificate revocations.
+///
+/// A revocation that has an ID applies to every certificate of the identity that does not carry that ID. A revocation
+/// without an ID applies to the certificates issued before its time.
 fn format_revocations(view: &ClusterView, style: &OutputStyle) -> String {
     let format_line = |(subject, since): (&String, &Moment)| {
         let time = time::format_datetime(*since, &style.zone);
@@ -71,7 +73,8 @@ fn format_revocations(view: &ClusterView, style: &OutputStyle) -> String {
     view.revoked.iter().map(format_line).collect()
 }
 
-/// Lists the coordinators that hold back the cluster's feature level. Empty if there are none.
+/// Lists the coordinators that must be upgraded before the cluster can move to a newer feature level. Returns an empty
+/// string if there are none.
 fn format_upgrade_blockers(view: &ClusterView) -> String {
     let behind = view.members.iter().filter_map(|member| Some(format!("{} {}", member.name, member.behind?.as_str())));
     let behind: Vec<String> = behind.collect();

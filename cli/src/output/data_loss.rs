@@ -70,8 +70,8 @@ fn side_row(
     ]
 }
 
-/// Formats one figure of the data-loss estimate. The figure's age is added if it differs from the age of the member's
-/// report.
+/// Formats one value of the data-loss estimate, such as a log position, as a table cell. The value's age is appended if
+/// it was observed at a different time than the member's latest report (`side`).
 fn figure_cell<T>(
     figure: &ObservedOrUnknown<T>,
     side: Option<Moment>,

@@ -1,5 +1,5 @@
-//! Lists every runbook that moves the primary role, with its last successful run. Runbooks that have never succeeded
-//! come first, then the oldest.
+//! Renders the table of `baton drill`: every runbook that moves the primary role, with its last successful run.
+//! Runbooks that have never succeeded come first, followed by those whose last success is oldest.
 
 use baton_model::{
     ids::{GroupName, RunbookName},

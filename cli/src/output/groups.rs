@@ -18,7 +18,7 @@ use super::{
     text, time, tree,
 };
 
-/// Maximum number of groups named per host in `baton hosts`; the rest are counted.
+/// Maximum number of group names shown for a host in `baton hosts`. Any further groups appear only as a count.
 const GROUPS_MAX: usize = 5;
 
 const GIB: f64 = (1u64 << 30) as f64;
@@ -91,7 +91,7 @@ pub fn group(view: &GroupView, style: &OutputStyle) -> String {
     let mut output = draw_all(&lines, style);
     output.push_str(&alerts::render_for_group(&view.matters, style));
     output.push_str(&health::lines(view, style));
-    // A blocked run is already listed among the alerts.
+    // Print the group's run only if it is making progress. A blocked run is already listed among the alerts.
     let active_run = view.open_run.as_ref().filter(|run| !run.waiting && run.why.is_empty());
     if let Some(run) = active_run {
         let message = format!("{} ({}) is {}", run.id, run.runbook, run.phase);
@@ -127,7 +127,8 @@ pub fn group(view: &GroupView, style: &OutputStyle) -> String {
     output
 }
 
-/// Builds the row for a host that belongs to no member. Its host role fills the status column.
+/// Builds the table row for a host that belongs to no group member, such as a proxy. The STATUS column shows the host's
+/// role.
 fn role_row(role: &HostRole, host: &HostView) -> [(TextColor, String); 7] {
     let (reach_paint, reach) = connectivity_cell(host);
     [

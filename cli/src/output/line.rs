@@ -1,8 +1,8 @@
-//! One line of terminal output: styled segments on the left and an optional right-aligned one, never wider than the
-//! terminal.
+//! One line of terminal output: styled segments on the left and an optional right-aligned segment. The line is never
+//! wider than the terminal.
 //!
-//! The live view is redrawn by counting lines, so a line that the terminal wraps would leave artifacts. A long line is
-//! therefore truncated, or [wrapped](Line::flow) if all of it must be readable.
+//! The live view of `baton watch` counts lines in order to redraw itself, so a line wrapped by the terminal would leave
+//! artifacts. A long line is therefore truncated, or [wrapped](StyledLine::wrap) if all of it must be readable.
 
 use super::{
     style::{OutputStyle, TextColor},

@@ -118,7 +118,7 @@ mod tests {
         assert_eq!(csv(&[lost, other]), document);
     }
 
-    /// Regression test for a fuzzer finding.
+    /// Fuzzing found that control characters in CSV column names reached the terminal unescaped.
     #[test]
     fn control_characters_in_column_names_are_escaped() {
         let read = DatabaseLostRows::read("fdb", "id\u{7},\u{1b}[2J\n1,2\n");

@@ -42,7 +42,7 @@ pub fn channels(view: &NotificationsView, style: &OutputStyle) -> String {
     format!("{head}\n{}{}", table.draw(style), failing.collect::<String>())
 }
 
-/// Renders the status of heartbeats to the dead man's switch.
+/// Renders the status of the heartbeats that Baton sends to an external monitor (a dead man's switch).
 fn format_heartbeat(alive: &MonitorHeartbeatView, style: &OutputStyle) -> String {
     let at = alive.at.map_or_else(|| "none yet".to_owned(), |at| time::format_datetime(at, &style.zone));
     let why = alive.why.as_ref().map_or_else(String::new, |why| format!(": {}", text::one_line(why)));

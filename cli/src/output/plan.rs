@@ -33,7 +33,7 @@ pub fn render(view: &PlanView, style: &OutputStyle) -> String {
         .map(|observed_task| ((&observed_task.step, &observed_task.host), observed_task))
         .collect();
     let overwriting = plan.overwritten_data().into_iter().map(|overwritten| &overwritten.step.id).collect();
-    let renderer = PlanRenderer { plan, observed, overwriting, id_width, indent: id_width + 3, look: style };
+    let renderer = PlanRenderer { plan, observed, overwriting, id_width, indent: id_width + 3, style };
     let mut section = "";
     for stage in &plan.stages {
         let title = if stage.precheck { "prechecks" } else { "steps" };
@@ -109,8 +109,8 @@ fn heading(view: &PlanView, style: &OutputStyle) -> Vec<StyledLine> {
     lines
 }
 
-/// Warns about steps that would halt the run after the role has moved, when rollback is no longer possible. Shown above
-/// all steps.
+/// Warns about steps that would halt the run after the primary role has moved, when rollback is no longer possible. The
+/// warning appears above the list of steps.
 fn post_transfer_failures(view: &PlanView, style: &OutputStyle) -> Vec<StyledLine> {
     if view.fails_after_move.is_empty() {
         return Vec::new();
@@ -130,17 +130,17 @@ fn post_transfer_failures(view: &PlanView, style: &OutputStyle) -> Vec<StyledLin
 struct PlanRenderer<'a> {
     plan: &'a ExecutionPlan,
     observed: HashMap<(&'a StepId, &'a HostName), &'a TaskDryRunResult>,
-    /// The steps that overwrite a member's data.
+    /// The IDs of the steps that overwrite the data of a group member. The plan marks them with "OVERWRITES DATA".
     overwriting: HashSet<&'a StepId>,
     id_width: usize,
     /// The column at which step names start.
     indent: usize,
-    look: &'a OutputStyle,
+    style: &'a OutputStyle,
 }
 
 impl PlanRenderer<'_> {
     fn step(&self, step: &PlanStep, precheck: bool, is_parallel: bool) -> Vec<StyledLine> {
-        let (style, indent, id_width) = (self.look, self.indent, self.id_width);
+        let (style, indent, id_width) = (self.style, self.indent, self.id_width);
         let mut line = StyledLine::new(1)
             .with(TextColor::Dim, format!("{:<id_width$}  ", step.id.0))
             .with(TextColor::Bold, &step.name);
@@ -152,9 +152,9 @@ impl PlanRenderer<'_> {
         match &step.condition {
             StepCondition::Always => {}
             StepCondition::Never(reason) => {
-                let (paint, sign) = style.glyph(StatusGlyph::Skipped, 0);
+                let (paint, glyph) = style.glyph(StatusGlyph::Skipped, 0);
                 let message = format!(" skipped: {reason} is false");
-                let line = StyledLine::new(indent).with(paint, sign.to_string()).with(TextColor::Dim, message);
+                let line = StyledLine::new(indent).with(paint, glyph.to_string()).with(TextColor::Dim, message);
                 lines.extend(line.wrap(indent + 2, style));
                 return lines;
             }
@@ -240,18 +240,18 @@ impl PlanRenderer<'_> {
         if self.overwriting.contains(&step.id) {
             remarks.push("OVERWRITES DATA".to_owned());
         }
-        let dot = self.look.dot();
+        let dot = self.style.dot();
         if remarks.is_empty() { String::new() } else { format!("{dot}{}", remarks.join(dot)) }
     }
 
     /// Renders each host's dry-run result. An identical change on several hosts is shown once.
     fn tasks(&self, step: &PlanStep, tasks: &[PlannedTask], precheck: bool) -> Vec<StyledLine> {
-        let (style, below) = (self.look, self.indent + 2);
+        let (style, below) = (self.style, self.indent + 2);
         let mut lines = Vec::new();
         let mut shown: HashMap<&str, &HostName> = HashMap::new();
         for task in tasks {
-            let mut emit = |sign: StatusGlyph, paint: TextColor, message: &str| {
-                lines.extend(self.task(task, sign, paint, message))
+            let mut emit = |glyph: StatusGlyph, paint: TextColor, message: &str| {
+                lines.extend(self.task(task, glyph, paint, message))
             };
             if task.deferred {
                 emit(StatusGlyph::Pending, TextColor::Dim, "depends on the results of earlier steps");
@@ -279,18 +279,19 @@ impl PlanRenderer<'_> {
                 }
                 Some(DryRunObservation::Differs { change }) => {
                     let change = change.trim_end();
-                    // A precheck changes nothing: it waits or halts the run.
-                    let (sign, paint, verb) = match (precheck, is_read_only(&task.action)) {
+                    // A precheck never changes the host, so a difference found by the dry run means that the check
+                    // would fail now.
+                    let (glyph, paint, verb) = match (precheck, is_read_only(&task.action)) {
                         (true, _) => (StatusGlyph::Failed, TextColor::Warn, "check fails now"),
                         // A read-only step's condition is not met yet, but earlier steps may still satisfy it.
                         (false, true) => (StatusGlyph::Pending, TextColor::Plain, unmet_condition_text(step)),
                         (false, false) => (StatusGlyph::Running, TextColor::Plain, "would change"),
                     };
                     match shown.get(change) {
-                        _ if !change.contains('\n') => emit(sign, paint, &format!("{verb}: {change}")),
-                        Some(host) => emit(sign, paint, &format!("{verb}: the same as on {host}")),
+                        _ if !change.contains('\n') => emit(glyph, paint, &format!("{verb}: {change}")),
+                        Some(host) => emit(glyph, paint, &format!("{verb}: the same as on {host}")),
                         None => {
-                            emit(sign, paint, &format!("{verb}:"));
+                            emit(glyph, paint, &format!("{verb}:"));
                             lines.extend(change_lines(change, below, style));
                             shown.insert(change, &task.host);
                         }
@@ -301,17 +302,18 @@ impl PlanRenderer<'_> {
         lines
     }
 
-    fn task(&self, task: &PlannedTask, sign: StatusGlyph, paint: TextColor, message: &str) -> Vec<StyledLine> {
-        // No step is running in a plan, so a planned change gets a static glyph instead of the spinner.
-        let (sign_paint, sign) = match sign {
-            StatusGlyph::Running => (TextColor::Active, if self.look.unicode { '±' } else { '~' }),
-            other => self.look.glyph(other, 0),
+    fn task(&self, task: &PlannedTask, glyph: StatusGlyph, paint: TextColor, message: &str) -> Vec<StyledLine> {
+        // A planned change uses the `Running` glyph, but nothing is running yet. Draw a static symbol instead of the
+        // spinner.
+        let (glyph_color, glyph) = match glyph {
+            StatusGlyph::Running => (TextColor::Active, if self.style.unicode { '±' } else { '~' }),
+            other => self.style.glyph(other, 0),
         };
         let line = StyledLine::new(self.indent)
-            .with(sign_paint, sign.to_string())
+            .with(glyph_color, glyph.to_string())
             .with(TextColor::Plain, format!(" {}  ", task.host))
             .with(paint, message);
-        line.wrap(self.indent + 4, self.look)
+        line.wrap(self.indent + 4, self.style)
     }
 }
 
@@ -324,7 +326,7 @@ fn unmet_condition_text(step: &PlanStep) -> &'static str {
     }
 }
 
-/// Describes a member that the run detaches.
+/// Formats the plan line that says that the run detaches `member` from the group, and why.
 fn format_detach(member: &str, because: Option<&PlanDisplayText>) -> String {
     let reason = match because {
         Some(because) if because.deferred => " (reason depends on earlier steps)".to_owned(),

@@ -12,7 +12,7 @@ use super::{
     text, time,
 };
 
-/// Maximum number of unready groups named in the summary.
+/// Maximum number of groups that the summary line lists by name as not ready.
 const NAMED_MAX: usize = 4;
 
 /// Returns the runbooks that have been checked for readiness to run, with their results.

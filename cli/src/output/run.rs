@@ -33,7 +33,7 @@ pub fn show(view: &RunView, style: &OutputStyle) -> String {
     lines.push(StyledLine::new(0));
     let id_width = view.steps.iter().map(|step| text::width(&step.id.0)).max().unwrap_or(1);
     let indent = id_width + 4;
-    let mut section = tree::RunTreeSection::First;
+    let mut section = tree::StepTreeSection::First;
     for step in &view.steps {
         lines.extend(section.heading(step));
         lines.extend(tree::step_line(step, view.now, id_width, &step.note, style).wrap(indent, style));

@@ -1,4 +1,5 @@
-//! Renders the standard input of a step's commands in full, because it may contain destructive statements.
+//! Renders the text that a step passes to its commands on standard input. The text is never truncated, because it may
+//! contain destructive statements.
 
 use baton_model::{ids::HostName, plan::PlannedCommandStdin};
 

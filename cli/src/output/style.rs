@@ -60,10 +60,10 @@ impl OutputStyle {
     pub fn glyph(&self, sign: StatusGlyph, tick: u64) -> (TextColor, char) {
         const SPINNER: [char; 10] = ['⠋', '⠙', '⠹', '⠸', '⠼', '⠴', '⠦', '⠧', '⠇', '⠏'];
         const SPINNER_ASCII: [char; 4] = ['|', '/', '-', '\\'];
-        let turned = |frames: &[char]| frames[(tick % frames.len() as u64) as usize];
+        let spinner_frame = |frames: &[char]| frames[(tick % frames.len() as u64) as usize];
         let (paint, unicode, ascii) = match sign {
             StatusGlyph::Pending => (TextColor::Dim, '·', '.'),
-            StatusGlyph::Running => (TextColor::Active, turned(&SPINNER), turned(&SPINNER_ASCII)),
+            StatusGlyph::Running => (TextColor::Active, spinner_frame(&SPINNER), spinner_frame(&SPINNER_ASCII)),
             StatusGlyph::Waiting => (TextColor::Warn, '◆', '!'),
             StatusGlyph::Done => (TextColor::Good, '✔', '+'),
             StatusGlyph::Skipped => (TextColor::Dim, '↷', '-'),

@@ -16,14 +16,14 @@ use super::{
 
 mod footer;
 
-/// Maximum number of tasks shown for a running step; the rest are counted.
+/// Maximum number of tasks shown for a running step. Any further tasks appear only as a count.
 const TASKS_MAX: usize = 12;
 
 /// The input for rendering one frame of the run tree.
 #[derive(Debug, Clone, Copy)]
 pub struct RunTreeFrame<'a> {
     pub view: &'a RunView,
-    /// The best local estimate of the coordinator's time.
+    /// The coordinator's current time, as estimated by the CLI.
     pub now: Moment,
     /// The screen height that the frame must fit, or `None` for no limit.
     pub height: Option<usize>,
@@ -41,7 +41,7 @@ pub fn render(frame: &RunTreeFrame<'_>, style: &OutputStyle) -> String {
         tail.push(StyledLine::new(0).with(TextColor::Warn, notice));
     }
     let id_width = view.steps.iter().map(|step| text::width(&step.id.0)).max().unwrap_or(1);
-    let mut section = RunTreeSection::First;
+    let mut section = StepTreeSection::First;
     let blocks: Vec<RenderedStepLines> = view
         .steps
         .iter()
@@ -99,24 +99,25 @@ struct RenderedStepLines {
     state: StepDisplayState,
 }
 
-/// Tracks the current section, so that prechecks, steps and undo steps get headings when there is more than one kind.
+/// The section of the run's step tree that is being rendered: prechecks, steps or undo steps. A heading is printed
+/// whenever the section changes, unless the run has only ordinary steps.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum RunTreeSection {
+pub(super) enum StepTreeSection {
     First,
     Prechecks,
     Steps,
     Undo,
 }
 
-impl RunTreeSection {
+impl StepTreeSection {
     pub(super) fn heading(&mut self, step: &StepView) -> Vec<StyledLine> {
         let (section, title) = match (step.undo, step.precheck) {
-            (true, _) => (RunTreeSection::Undo, "undo"),
-            (false, true) => (RunTreeSection::Prechecks, "prechecks"),
-            (false, false) => (RunTreeSection::Steps, "steps"),
+            (true, _) => (StepTreeSection::Undo, "undo"),
+            (false, true) => (StepTreeSection::Prechecks, "prechecks"),
+            (false, false) => (StepTreeSection::Steps, "steps"),
         };
         let before = std::mem::replace(self, section);
-        if before == section || (before == RunTreeSection::First && section == RunTreeSection::Steps) {
+        if before == section || (before == StepTreeSection::First && section == StepTreeSection::Steps) {
             return Vec::new();
         }
         vec![StyledLine::new(0).with(TextColor::Dim, title)]
@@ -276,7 +277,8 @@ pub(super) fn fault_lines(task: &TaskView, indent: usize, style: &OutputStyle) -
 }
 
 fn task_lines(step: &StepView, frame: &RunTreeFrame<'_>, indent: usize, style: &OutputStyle) -> Vec<StyledLine> {
-    // Tasks that need attention come first, finished ones last. Within each kind, hosts keep their order.
+    // If the task list must be truncated, show failed and running tasks first and finished tasks last. The sort is
+    // stable, so tasks in the same state stay in host order.
     let mut tasks: Vec<&TaskView> = step.tasks.iter().collect();
     if tasks.len() > TASKS_MAX {
         tasks.sort_by_key(|task| match task_glyph(task.state) {
@@ -301,7 +303,8 @@ fn task_lines(step: &StepView, frame: &RunTreeFrame<'_>, indent: usize, style: &
     lines
 }
 
-/// Hides steps until the rest fits: finished steps first, then pending ones, and never active ones.
+/// Hides steps until the tree fits in `available` lines. Finished steps are hidden first, then pending steps. Active
+/// steps are never hidden.
 fn fit(blocks: Vec<RenderedStepLines>, available: Option<usize>, style: &OutputStyle) -> Vec<StyledLine> {
     let total = |blocks: &[RenderedStepLines]| blocks.iter().map(|block| block.lines.len()).sum::<usize>();
     let Some(available) = available.filter(|available| total(&blocks) > *available) else {

@@ -7,7 +7,7 @@ use crate::{
     coordinator::{CliTestEnv, MockCoordinator, MockCoordinatorState},
 };
 
-/// Builds the first lines of an audit trail, and the head after each line.
+/// Builds an audit trail with `lines` lines. Returns the text of each line, and the hash chain's head after each line.
 fn audit_trail(lines: u64) -> (Vec<String>, Vec<String>) {
     let mut before = Digest::of_bytes(b"");
     let line = |number| {
@@ -57,7 +57,7 @@ fn audit_verify_command_detects_tampering_in_exported_trail() {
     assert!(verify(&changed, &[]).expect(1).stderr.contains("hash mismatch at line 4"));
     verify(&lines, &["--head", "5"]).expect(2);
 
-    leader.script.lock().unwrap().audit = changed;
+    leader.state.lock().unwrap().audit = changed;
     let tampered = env.run(&[&leader], &["audit", "export"]).expect(1);
     assert_eq!(tampered.stdout.lines().count(), 5, "all lines are still printed for inspection");
     assert!(tampered.stderr.starts_with("BTN-0221 "), "{}", tampered.stderr);

@@ -14,7 +14,7 @@ use crate::{
     coordinator::{CliTestEnv, MockCoordinator, MockCoordinatorState},
 };
 
-fn about() -> BackupManifest {
+fn backup_manifest() -> BackupManifest {
     BackupManifest {
         cluster: "baton".into(),
         made: Moment(1_795_309_200_000),
@@ -32,8 +32,10 @@ fn about() -> BackupManifest {
 fn check_backup_command_warns_of_incomplete_audit_trail() {
     let env = CliTestEnv::new();
     let check = |lines: usize| {
-        let about =
-            BackupManifest { audit: Some(AuditChainHead { lines: 3, digest: Digest::of_bytes(b"") }), ..about() };
+        let about = BackupManifest {
+            audit: Some(AuditChainHead { lines: 3, digest: Digest::of_bytes(b"") }),
+            ..backup_manifest()
+        };
         fs::write(env.path().join("b.baton"), write(about, b"{}", vec!["a line".to_owned(); lines])).unwrap();
         run(env.path(), &["cluster", "check-backup", "b.baton"]).expect(0).stderr
     };
@@ -42,9 +44,9 @@ fn check_backup_command_warns_of_incomplete_audit_trail() {
 }
 
 #[test]
-fn backup_command_writes_private_file_that_verifies_offline() {
+fn backup_is_written_with_mode_0600_and_passes_offline_check() {
     let env = CliTestEnv::new();
-    let content = write(about(), b"{\"state\": {}}", Vec::new());
+    let content = write(backup_manifest(), b"{\"state\": {}}", Vec::new());
     let leader = MockCoordinator::start(
         &env,
         MockCoordinatorState { backup: content.clone(), ..MockCoordinatorState::default() },
@@ -58,7 +60,7 @@ fn backup_command_writes_private_file_that_verifies_offline() {
     assert_eq!(checked, written);
 
     // A damaged backup does not replace a good one.
-    leader.script.lock().unwrap().backup.pop();
+    leader.state.lock().unwrap().backup.pop();
     let refused = env.run(&[&leader], &["cluster", "backup", "b.baton"]).expect(1).stderr;
     assert!(
         refused.starts_with(

@@ -15,7 +15,6 @@ use baton_model::{
 
 use crate::documents;
 
-/// One day, in seconds.
 const DAY: u64 = 86_400;
 
 pub fn cluster_view() -> ClusterView {

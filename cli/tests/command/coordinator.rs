@@ -36,25 +36,26 @@ use tokio_stream::{Stream, StreamExt as _};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
-/// The mock's canned responses and the requests it has received.
+/// The scripted responses of the mock coordinator, and the requests that it has received.
 #[derive(Default)]
 pub struct MockCoordinatorState {
     /// If set, the mock is a follower. The inner value is the leader's address, if known.
     pub redirect_to: Option<Option<String>>,
     /// If set, every request fails with this error.
     pub rejection: Option<Fault>,
-    /// The number of start requests to record and then fail as unavailable.
+    /// How many of the next start requests the mock records and then fails with `Unavailable`, which leaves their
+    /// outcome unknown.
     pub starts_unanswered: usize,
     pub plan: Option<PlanView>,
     /// The data-loss estimate returned when a run starts.
     pub bill: Option<DataLossEstimate>,
     /// If set, start requests fail with this error.
     pub start_rejection: Option<Fault>,
-    /// The views sent on a watch stream, which then stays open.
+    /// The run states that the mock sends on a watch stream. The stream stays open after the last one.
     pub views: Vec<RunView>,
     pub runs: Vec<RunView>,
     pub files: BTreeMap<(String, String), Vec<u8>>,
-    /// The get and list requests received: kind, then name or group.
+    /// The get and list requests that the mock has received, each as "KIND NAME" or "KIND GROUP".
     pub queries: Vec<String>,
     pub plans: Vec<PlanRequest>,
     pub starts: Vec<StartRequest>,
@@ -68,7 +69,8 @@ pub struct MockCoordinatorState {
     pub restarts: bool,
     /// The warnings returned when a group is applied.
     pub warnings: Vec<String>,
-    /// The response to group commands.
+    /// The scripted response to operator commands such as `auto` or `lost`. If it is `None`, the mock responds with the
+    /// first of `runs`.
     pub act_response: Option<serde_json::Value>,
     /// Pending certificate requests, and the responses delivered for them.
     pub requests: Vec<CertificateRequest>,
@@ -80,7 +82,7 @@ pub struct MockCoordinatorState {
     pub revoked: BTreeMap<String, Moment>,
     /// The audit trail, served two lines at a time.
     pub audit: Vec<String>,
-    /// The coordinator lacks this many lines at the start of `audit`.
+    /// The number of lines that the mock omits from the start of `audit`, to simulate lost audit lines.
     pub audit_lines_lost: usize,
     /// The bytes sent as a backup, which need not be valid.
     pub backup: Vec<u8>,
@@ -88,7 +90,7 @@ pub struct MockCoordinatorState {
 
 pub struct MockCoordinator {
     pub address: String,
-    pub script: Arc<Mutex<MockCoordinatorState>>,
+    pub state: Arc<Mutex<MockCoordinatorState>>,
     pub tls: Arc<ReloadableTlsIdentity>,
     runtime: Option<tokio::runtime::Runtime>,
 }
@@ -98,19 +100,19 @@ impl MockCoordinator {
         let tls = ReloadableTlsIdentity::load(env.identity("baton://coordinator/c1", &["127.0.0.1"])).unwrap();
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let script = Arc::new(Mutex::new(script));
-        let (api, server_tls) = (MockOperatorApi { script: script.clone() }, tls.clone());
+        let (api, server_tls) = (MockOperatorApi { state: script.clone() }, tls.clone());
         let address = runtime.block_on(async {
             let listener = TcpConnectionListener::bind(SocketAddr::from(([127, 0, 0, 1], 0))).await.unwrap();
             let address = listener.local_addr().unwrap().to_string();
             let options = TlsAcceptOptions::default();
             let incoming =
                 IncomingTlsConnections::start(listener, server_tls, options.clone(), CancellationToken::new());
-            let certificates = CertificatesServer::new(MockOperatorApi { script: api.script.clone() });
+            let certificates = CertificatesServer::new(MockOperatorApi { state: api.state.clone() });
             let server = options.server().add_service(OperatorServer::new(api)).add_service(certificates);
             tokio::spawn(server.serve_with_incoming(incoming));
             address
         });
-        Self { address, script, tls, runtime: Some(runtime) }
+        Self { address, state: script, tls, runtime: Some(runtime) }
     }
 
     /// Stops the mock and drops all its connections, as SIGKILL would.
@@ -182,7 +184,7 @@ impl CliTestEnv {
 }
 
 struct MockOperatorApi {
-    script: Arc<Mutex<MockCoordinatorState>>,
+    state: Arc<Mutex<MockCoordinatorState>>,
 }
 
 type GrpcResult<T> = Result<Response<T>, Status>;
@@ -198,7 +200,7 @@ fn no_run() -> Status {
 
 impl MockOperatorApi {
     fn with<T>(&self, answer: impl FnOnce(&mut MockCoordinatorState) -> Result<T, Status>) -> GrpcResult<T> {
-        let mut script = self.script.lock().unwrap();
+        let mut script = self.state.lock().unwrap();
         if let Some(leader) = &script.redirect_to {
             return Err(not_leader(leader.as_deref()));
         }

@@ -1,4 +1,4 @@
-//! Tests the display of data-loss estimates, and that a run cannot lose data without explicit acceptance.
+//! Tests how data-loss estimates are displayed, and that a run that can lose data starts only with explicit acceptance.
 
 use baton_cli::output::{data_loss, groups, plan, run, style::OutputStyle};
 use baton_model::{
@@ -51,13 +51,14 @@ fn before(seconds: u64) -> Moment {
     Moment(documents::START.0 - TimeSpan::from_secs(seconds).0)
 }
 
-/// Returns a data-loss estimate with one database in each possible state.
+/// Returns a data-loss estimate for five databases whose target replicas are in different states: suspended, ready for
+/// failover, position unknown, reverting, and caught up but not ready.
 fn mixed() -> DataLossEstimate {
     let ready = |mut row: Value| {
         row["is_failover_ready"] = json!(true);
         row
     };
-    let blind = |mut row: Value| {
+    let without_position = |mut row: Value| {
         row["last_commit_time"] = Value::Null;
         row["last_hardened_lsn"] = Value::Null;
         row
@@ -86,7 +87,7 @@ fn mixed() -> DataLossEstimate {
                 vec![
                     paused(row("orders", "SQL2", true, "97999999999900001", old)),
                     ready(row("stock", "SQL2", true, log, new)),
-                    blind(row("audit", "SQL2", true, log, new)),
+                    without_position(row("audit", "SQL2", true, log, new)),
                     broken(row("prices", "SQL2", true, log, new)),
                     row("users", "SQL2", true, log, new),
                 ],
@@ -103,7 +104,7 @@ pub fn plan_view() -> PlanView {
 }
 
 #[test]
-fn data_loss_estimate_renders_in_plans_and_runs() {
+fn data_loss_estimate_is_shown_in_plan_and_run_output() {
     insta::assert_snapshot!("bill_mixed", data_loss::render(&mixed(), &style()));
     let alone = sample("SQL2", "RESOLVING", before(1), vec![row("orders", "SQL2", true, "97", "2026-11-21T02:58:31")]);
     insta::assert_snapshot!("bill_never_seen", data_loss::render(&estimate_from(vec![("pomdb2", alone)]), &style()));
@@ -161,18 +162,18 @@ fn yes_flag_does_not_accept_data_loss_without_group_name() {
     refused(&["--accept-data-loss"], &["BTN-0170", "because there is no terminal", "--accept-data-loss=pom"]);
     refused(&["--accept-data-loss=pum"], &["BTN-0171", "expected the group name \"pom\", got \"pum\""]);
     refused(&["--accept-data-loss=POM"], &["BTN-0171", "got \"POM\""]);
-    assert!(leader.script.lock().unwrap().starts.is_empty(), "nothing was started");
-    // Accepting data loss does not confirm the start.
+    assert!(leader.state.lock().unwrap().starts.is_empty(), "nothing was started");
+    // `--accept-data-loss=pom` does not replace the start confirmation, so the command fails without `--yes`.
     let unconfirmed = env.run(&[&leader], &["failover", "pom", "--accept-data-loss=pom"]).expect(5);
     assert!(unconfirmed.stderr.contains("BTN-0807"), "{}", unconfirmed.stderr);
-    assert!(leader.script.lock().unwrap().starts.is_empty());
+    assert!(leader.state.lock().unwrap().starts.is_empty());
 }
 
 #[test]
 fn start_request_includes_accepted_data_loss_estimate() {
     let env = CliTestEnv::new();
     let leader = leader(&env);
-    leader.script.lock().unwrap().bill = Some(mixed());
+    leader.state.lock().unwrap().bill = Some(mixed());
     let run = ["run", "pom", "failover", "--yes", "--accept-data-loss=pom"];
     let done = env.run(&[&leader], &run).expect(0);
     assert!(
@@ -180,7 +181,7 @@ fn start_request_includes_accepted_data_loss_estimate() {
         "{}",
         done.stderr
     );
-    let script = leader.script.lock().unwrap();
+    let script = leader.state.lock().unwrap();
     let start = &script.starts[0];
     assert_eq!(start.accepted_data_loss, "pom");
     assert_eq!(serde_json::from_slice::<DataLossEstimate>(&start.shown_bill).unwrap(), mixed());
@@ -192,15 +193,15 @@ fn start_request_includes_accepted_data_loss_estimate() {
 fn scripted_start_is_rejected_when_data_loss_estimate_increases() {
     let env = CliTestEnv::new();
     let leader = leader(&env);
-    leader.script.lock().unwrap().start_rejection =
+    leader.state.lock().unwrap().start_rejection =
         Some(baton_model::outcome::Fault::new("BTN-0172", "worse.", "Read."));
     let refused = env.run(&[&leader], &["failover", "pom", "--yes", "--accept-data-loss=pom"]).expect(5);
     assert!(refused.stderr.contains("BTN-0172"), "{}", refused.stderr);
-    assert_eq!(leader.script.lock().unwrap().starts.len(), 1);
+    assert_eq!(leader.state.lock().unwrap().starts.len(), 1);
 }
 
 #[test]
-fn wrong_group_name_is_rejected_even_without_data_loss() {
+fn accept_data_loss_flag_rejects_wrong_group_even_for_lossless_plan() {
     let env = CliTestEnv::new();
     let script = MockCoordinatorState {
         plan: Some(documents::plan(RunbookKind::Forced)),
@@ -214,11 +215,11 @@ fn wrong_group_name_is_rejected_even_without_data_loss() {
         refused.contains("BTN-0171") && refused.contains("expected the group name \"pom\", got \"whatever\""),
         "{refused}"
     );
-    assert!(leader.script.lock().unwrap().starts.is_empty());
+    assert!(leader.state.lock().unwrap().starts.is_empty());
     failover("--accept-data-loss=pom").expect(0);
     // Scripts may pass `--accept-data-loss` without a group name when no data can be lost.
     failover("--accept-data-loss").expect(0);
-    let script = leader.script.lock().unwrap();
+    let script = leader.state.lock().unwrap();
     let accepted: Vec<_> =
         script.starts.iter().map(|start| (start.accepted_data_loss.as_str(), start.shown_bill.len())).collect();
     assert_eq!(accepted, [("pom", 0), ("", 0)]);

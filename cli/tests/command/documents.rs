@@ -20,7 +20,7 @@ use baton_model::{
 };
 use serde_json::{Value, json};
 
-/// 2026-11-21 03:00:00 UTC.
+/// The time at which all fixtures start: 2026-11-21 03:00:00 UTC.
 pub const START: Moment = Moment(1_795_230_000_000);
 
 pub fn at(seconds: u64) -> Moment {
@@ -129,7 +129,7 @@ pub fn offered_command(verb: &str, rest: &str, says: &str) -> RunCommandView {
     }
 }
 
-/// Inserts commands before the final `abort` command.
+/// Adds `words` to the commands that the run offers to the operator, ahead of the existing `abort` command.
 pub fn offer(view: &mut RunView, words: impl IntoIterator<Item = RunCommandView>) {
     let after = std::mem::take(&mut view.words);
     view.words = words.into_iter().chain(after).collect();
@@ -214,7 +214,7 @@ pub fn waiting_for_window() -> RunView {
     view
 }
 
-/// Returns a run whose role transfer is waiting for two hosts of the old primary.
+/// Returns a run that cannot move the primary role yet, because two hosts of the old primary are not confirmed stopped.
 pub fn transfer_blocked() -> RunView {
     let holder = |host: &str, why: &str, until| LeaseHolderView { host: host.parse().unwrap(), why: why.into(), until };
     let mut moves = step("3", "The role moves", StepDisplayState::Running, vec![]);
@@ -347,7 +347,8 @@ fn planned(id: &str, name: &str, work: StepOperation) -> PlanStep {
     }
 }
 
-/// Returns a plan with coordinator-side steps, a maintenance window and a member that ends up detached.
+/// Returns a plan that has steps performed by the coordinators, a step with a maintenance window, and a step that
+/// detaches a member.
 pub fn plan_with_window() -> PlanView {
     let mut view = plan(RunbookKind::Planned);
     let endpoints = vec!["10.0.0.1:5041".to_owned(), "10.0.0.2:5041".to_owned()];

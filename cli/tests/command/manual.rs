@@ -1,8 +1,8 @@
-//! Every documented command, flag, parameter and key must have a test that sets a non-default value and checks the
-//! documented behavior. `option-coverage.txt` lists these tests.
+//! Checks that every documented command, flag, parameter and configuration key has a test. The test must set a
+//! non-default value and check the documented behavior. `option-coverage.txt` lists these tests.
 //!
-//! This prevents options that are parsed but ignored: a new option fails here until it has a test, and a removed one
-//! until its line is deleted.
+//! This check catches options that are parsed but ignored. It fails for a new option until that option has a test, and
+//! for a removed option until its line is deleted from the list.
 
 mod options;
 mod page;
@@ -17,7 +17,7 @@ use std::{
 
 use page::UserManualSection;
 use sources::TestSourceCache;
-use table::TestCoverage;
+use table::OptionTestCoverage;
 
 /// Reads a file relative to the repository root.
 fn read(path: &str) -> String {
@@ -25,13 +25,14 @@ fn read(path: &str) -> String {
     fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// Returns the keyword to search for in a test: the flag itself, or the last component of any other option.
+/// Returns the word that a test must contain to count as covering `option`. For a flag, this is the flag itself. For
+/// any other option, it is the last part of the name.
 fn search_term(option: &str) -> &str {
     let (before, last) = option.rsplit_once(' ').unwrap_or(("", option));
     if last.starts_with("--") {
         return last;
     }
-    // A positional argument is identified by its command.
+    // For a positional argument such as `[STEP]`, search for the name of its command instead.
     let last = if last.starts_with('[') { before } else { last };
     last.rsplit([' ', '.']).next().unwrap_or(last)
 }
@@ -39,51 +40,51 @@ fn search_term(option: &str) -> &str {
 /// Whether `text` contains `word` as a whole word.
 fn contains_word(text: &str, word: &str) -> bool {
     let is_part = |sign: char| sign.is_alphanumeric() || sign == '_';
-    let stands =
+    let is_whole_word =
         |(at, _): (usize, &str)| !text[..at].ends_with(is_part) && !text[at + word.len()..].starts_with(is_part);
-    text.match_indices(word).any(stands)
+    text.match_indices(word).any(is_whole_word)
 }
 
 #[test]
 fn every_documented_option_has_a_listed_test() {
     let (options, sections) = (options::all(), table::sections(include_str!("option-coverage.txt")));
-    let (mut sources, mut tried) = (TestSourceCache::default(), BTreeSet::new());
-    let (mut faults, mut untried, mut met) = (Vec::new(), Vec::new(), BTreeMap::<&str, usize>::new());
+    let (mut sources, mut listed) = (TestSourceCache::default(), BTreeSet::new());
+    let (mut faults, mut untested, mut counts_by_mock) = (Vec::new(), Vec::new(), BTreeMap::<&str, usize>::new());
     for section in &sections {
         let page = UserManualSection::load(&section.page, &section.heading);
         for row in &section.rows {
             let fault = match &row.coverage {
                 _ if !options.contains(&row.option) => Some("is no longer an option: remove it".to_owned()),
-                _ if !tried.insert(&row.option) => Some("is listed twice".to_owned()),
+                _ if !listed.insert(&row.option) => Some("is listed twice".to_owned()),
                 _ if !page.mentions(&row.option) => {
                     Some(format!("is not documented in {}: {}", section.page, section.heading))
                 }
-                TestCoverage::None(why) => {
-                    untried.push(format!("{}: {why}", row.option));
+                OptionTestCoverage::None(why) => {
+                    untested.push(format!("{}: {why}", row.option));
                     None
                 }
-                TestCoverage::Tests { tests, with } => {
-                    *met.entry(&row.stand_in).or_default() += 1;
+                OptionTestCoverage::Tests { tests, with } => {
+                    *counts_by_mock.entry(&row.stand_in).or_default() += 1;
                     sources.check_coverage(search_term(&row.option), tests, with)
                 }
             };
             faults.extend(fault.map(|fault| format!("option-coverage.txt:{}: {} {fault}", row.line, row.option)));
         }
     }
-    let missing = options.iter().filter(|option| !tried.contains(option));
+    let missing = options.iter().filter(|option| !listed.contains(option));
     faults.extend(missing.map(|option| format!("{option} has no test: list one in option-coverage.txt")));
-    for (stand_in, number) in &met {
+    for (stand_in, number) in &counts_by_mock {
         match *stand_in {
             "" => println!("{number} are tested against the real system"),
             what => println!("{number} are tested with a mock of {what}"),
         }
     }
-    println!("{} have no test:\n{}", untried.len(), untried.join("\n"));
+    println!("{} have no test:\n{}", untested.len(), untested.join("\n"));
     assert!(faults.is_empty(), "{}", faults.join("\n"));
 }
 
 #[test]
-fn option_search_matches_whole_words_only() {
+fn option_coverage_search_matches_option_names_as_whole_words() {
     let words =
         ["baton plan --to", "baton retry [STEP]", "baton cluster members", "agent.toml log.file", "Step.role.transfer"];
     assert_eq!(words.map(search_term), ["--to", "retry", "members", "file", "transfer"]);

@@ -10,8 +10,8 @@ use clap::Parser as _;
 
 /// The directories that contain user-facing messages.
 const SOURCES: [&str; 6] = ["shared", "coordinator", "agent", "cli/src", "cli/console/src", "deploy"];
-/// Strings that are not suggestions: commands that are only mentioned, prefixes used for matching, and text covered by
-/// signatures.
+/// Strings that start with `baton` but are not complete command lines, so they are not parsed. They are command names
+/// mentioned in prose, prefixes used for matching, and text that is cryptographically signed.
 const MENTIONED: [&str; 13] = [
     "baton cluster replace",
     "baton apply",
@@ -35,10 +35,10 @@ fn read_files(of: &str, ending: &str) -> Vec<(PathBuf, String)> {
         if path.is_dir() {
             if name != "tests" && name != "target" {
                 let entries = fs::read_dir(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-                entries.for_each(|entry| walk(entry.expect("an entry").path(), ending, found));
+                entries.for_each(|entry| walk(entry.expect("the directory entry is readable").path(), ending, found));
             }
         } else if name.ends_with(ending) && name != "tests.rs" {
-            let text = fs::read_to_string(&path).expect("it is text");
+            let text = fs::read_to_string(&path).expect("the file is valid UTF-8");
             found.push((path, text));
         }
     }
@@ -70,12 +70,13 @@ fn extract_commands(text: &str) -> Vec<String> {
     commands.map(str::to_owned).collect()
 }
 
-/// Replaces each placeholder with a sample value of the right kind, since a group name is not a valid run ID.
+/// Replaces each `{placeholder}` in a suggested command with a sample value. The value depends on the placeholder's
+/// name, because a group name, for example, would not parse as a run ID.
 fn fill_placeholders(command: &str) -> String {
     let mut typed = String::new();
     let mut rest = command;
     while let Some((before, after)) = rest.split_once('{') {
-        let (placeholder, after) = after.split_once('}').expect("a placeholder ends");
+        let (placeholder, after) = after.split_once('}').expect("the placeholder has a closing brace");
         typed.push_str(before.trim_end_matches('$'));
         typed.push_str(match placeholder {
             "group" | "name" | "group.name" => "pom",
@@ -96,7 +97,7 @@ fn shell_split(line: &str) -> Vec<String> {
         match letter {
             '"' => quoted = !quoted,
             blank if blank.is_whitespace() && !quoted => words.push(String::new()),
-            other => words.last_mut().expect("there is one").push(other),
+            other => words.last_mut().expect("the word list is never empty").push(other),
         }
     }
     let mut typed = Vec::new();
@@ -159,7 +160,7 @@ fn every_command_shown_in_manual_parses() {
 }
 
 #[test]
-fn command_checker_detects_invalid_suggestions() {
+fn suggested_command_check_detects_unparsable_baton_command() {
     let source =
         "// \"baton nothing\"\nFault::new(\"a\", \"See \\\"baton show GROUP\\\", \\\n    or (baton show {run}).\")\n";
     assert_eq!(extract_commands(source), ["baton show GROUP", "baton show {run}"]);

@@ -29,7 +29,7 @@ fn check_command_reports_error_locations_in_referenced_runbooks() {
     let json = run(directory.path(), &["check", "pom.yaml", "-o", "json"]).expect(2);
     let json: serde_json::Value = serde_json::from_str(&json.stdout).unwrap();
     assert_eq!(json["diagnostics"][0]["file"], "books/switchover.yaml");
-    // `apply` prints diagnostics like `check`, and also a normal error.
+    // `baton apply` prints the same diagnostics to stdout as `baton check`, and also prints an error to stderr.
     let refused = run(directory.path(), &["apply", "pom.yaml", "-o", "json"]).expect(2);
     let found: serde_json::Value = serde_json::from_str(&refused.stdout).unwrap();
     assert_eq!(found["diagnostics"], json["diagnostics"]);
@@ -162,7 +162,7 @@ OR7YNikS8LpMbIc=
 ";
 
 #[test]
-fn ca_issue_command_honors_directory_validity_and_csr_flags() {
+fn certificate_commands_apply_ca_out_days_and_request_flags() {
     let directory = tempfile::tempdir().unwrap();
     let baton = |args: &[&str]| run(directory.path(), args);
     std::fs::write(directory.path().join("key.csr"), REQUEST).unwrap();
@@ -213,7 +213,7 @@ fn argument_errors_are_reported_as_text_or_json() {
     let directory = tempfile::tempdir().unwrap();
     for arguments in [["-o", "json", "status", "--wrong"], ["status", "--wrong", "--output", "json"]] {
         let output = run(directory.path(), &arguments).expect(2);
-        let error: serde_json::Value = serde_json::from_str(&output.stderr).expect("one document");
+        let error: serde_json::Value = serde_json::from_str(&output.stderr).expect("stderr holds one JSON document");
         assert_eq!((&error["error"]["code"], output.stdout.as_str()), (&"BTN-0817".into(), ""));
         assert!(
             error["error"]["message"].as_str().unwrap().starts_with("unexpected argument '--wrong' found"),
@@ -285,10 +285,11 @@ fn bash_completion_offers_files_for_path_arguments() {
              _baton_or_files baton \"${{COMP_WORDS[COMP_CWORD]}}\" \"${{COMP_WORDS[COMP_CWORD - 1]}}\"\n\
              echo \"${{COMPREPLY[*]}}\""
         );
-        // The script is longer than one argument may be.
+        // Pass the script to bash as a file, because it exceeds the length limit for a command-line argument.
         let file = tempfile::NamedTempFile::new().expect("a temporary file");
-        std::fs::write(&file, ask).expect("written");
-        let output = std::process::Command::new("bash").arg("--norc").arg(file.path()).output().expect("bash is there");
+        std::fs::write(&file, ask).expect("the script is written");
+        let output =
+            std::process::Command::new("bash").arg("--norc").arg(file.path()).output().expect("bash is installed");
         String::from_utf8(output.stdout).unwrap()
     };
     assert_eq!(["baton check ''", "baton apply a.yaml ''", "baton ca show ''"].map(offered), ["\n"; 3]);
@@ -298,7 +299,7 @@ fn bash_completion_offers_files_for_path_arguments() {
 }
 
 #[test]
-fn offline_informational_commands_print_output() {
+fn schema_completion_version_and_manual_commands_work_offline() {
     let directory = tempfile::tempdir().unwrap();
     for kind in ["group", "runbook", "access", "notices"] {
         let schema = run(directory.path(), &["schema", kind]).expect(0).stdout;

@@ -26,7 +26,7 @@ fn plan_options_are_forwarded_by_all_start_commands() {
             MockCoordinatorState { plan: Some(documents::plan(kind)), ..MockCoordinatorState::default() },
         );
         let ended = env.run(&[&leader], &[args, &PLAN_OPTIONS].concat()).expect(0);
-        let script = leader.script.lock().unwrap();
+        let script = leader.state.lock().unwrap();
         let plan = &script.plans[0];
         assert_eq!((plan.to.as_str(), plan.reason.as_str()), ("db2", "patching"), "{args:?}");
         assert_eq!((plan.inputs["mode"].as_str(), plan.overrides["window"].as_str()), ("fast", "tonight"), "{args:?}");
@@ -41,19 +41,19 @@ fn plan_options_are_forwarded_by_all_start_commands() {
 }
 
 #[test]
-fn run_predicted_to_halt_after_role_transfer_requires_anyway_flag() {
+fn run_predicted_to_halt_after_promotion_requires_anyway_flag() {
     let env = CliTestEnv::new();
     let leader = MockCoordinator::start(
         &env,
         MockCoordinatorState { plan: Some(documents::plan(RunbookKind::Planned)), ..MockCoordinatorState::default() },
     );
-    leader.script.lock().unwrap().plan.as_mut().unwrap().fails_after_move = vec!["step 7: no".into()];
+    leader.state.lock().unwrap().plan.as_mut().unwrap().fails_after_move = vec!["step 7: no".into()];
     for args in [&["run", "pom", "switchover"][..], &["adopt", "pom", "--reason", "by hand"]] {
         let run = [args, &["--yes", "--detach"]].concat();
         assert!(env.run(&[&leader], &run).expect(5).stderr.contains("BTN-0818"));
         env.run(&[&leader], &[&run[..], &["--anyway"]].concat()).expect(0);
     }
-    assert_eq!(leader.script.lock().unwrap().starts.len(), 2);
+    assert_eq!(leader.state.lock().unwrap().starts.len(), 2);
 }
 
 #[test]
@@ -67,7 +67,7 @@ fn adopt_command_requires_a_reason() {
     let silent = env.run(&[&leader], &adopt[..4]).expect(2);
     assert!(silent.stderr.contains("--reason <REASON>"), "{}", silent.stderr);
     env.run(&[&leader], &adopt).expect(0);
-    let runbooks: Vec<_> = leader.script.lock().unwrap().plans.iter().map(|plan| plan.runbook.clone()).collect();
+    let runbooks: Vec<_> = leader.state.lock().unwrap().plans.iter().map(|plan| plan.runbook.clone()).collect();
     assert_eq!(runbooks, ["adopt"]);
 }
 
@@ -76,7 +76,8 @@ fn run_control_commands_send_step_host_and_reason_to_coordinator() {
     let env = CliTestEnv::new();
     let (runs, views) = (vec![documents::halted()], vec![documents::skipped()]);
     let leader = MockCoordinator::start(&env, MockCoordinatorState { runs, views, ..MockCoordinatorState::default() });
-    // Each command, with the step, host and override that the coordinator must receive.
+    // Each entry holds a run command, its extra arguments, and the step, host and safety check that the coordinator
+    // must receive.
     let verbs: [(&str, &[&str], [&str; 3]); 7] = [
         ("resume", &[], ["", "", ""]),
         ("abort", &[], ["", "", ""]),
@@ -90,14 +91,14 @@ fn run_control_commands_send_step_host_and_reason_to_coordinator() {
         let args = [&[verb, "pom-17"][..], rest, &["--reason", "seen", "--watch"]].concat();
         let ended = env.run(&[&leader], &args).expect(0);
         assert!(ended.stdout.contains("pom-17 has succeeded"), "{verb} is watched: {}", ended.stdout);
-        let act = leader.script.lock().unwrap().acts.pop().expect("the command was sent");
+        let act = leader.state.lock().unwrap().acts.pop().expect("the command was sent");
         let actual = [&act.verb, &act.run, &act.reason, &act.step, &act.host, &act.guard].map(String::as_str);
         assert_eq!(actual, [verb, "pom-17", "seen", expected[0], expected[1], expected[2]]);
     }
 }
 
 #[test]
-fn group_commands_send_member_and_reason() {
+fn group_commands_send_member_and_reason_to_coordinator() {
     let env = CliTestEnv::new();
     let response = Some(serde_json::json!({ "done": true }));
     let leader = MockCoordinator::start(
@@ -115,7 +116,7 @@ fn group_commands_send_member_and_reason() {
     ];
     for (args, expected) in commands {
         env.run(&[&leader], &[args, &["--reason", "seen"]].concat()).expect(0);
-        let act = leader.script.lock().unwrap().acts.pop().expect("the command was sent");
+        let act = leader.state.lock().unwrap().acts.pop().expect("the command was sent");
         assert_eq!((act.group.as_str(), act.reason.as_str()), ("pom", "seen"), "{args:?}");
         assert_eq!([&act.verb, &act.guard, &act.member].map(String::as_str), expected);
     }
@@ -131,11 +132,11 @@ fn revoke_command_sends_identity_and_reason() {
     );
     let output = env.run(&[&leader], &["revoke", "agent/db1", "--reason", "stolen"]).expect(0).stderr;
     assert_eq!(output, "");
-    let act = leader.script.lock().unwrap().acts.pop().expect("the command was sent");
+    let act = leader.state.lock().unwrap().acts.pop().expect("the command was sent");
     assert_eq!([&act.verb, &act.member, &act.reason].map(String::as_str), ["revoke", "agent/db1", "stolen"]);
     env.run(&[&leader], &["revoke", "db1", "--reason", "stolen"]).expect(2);
-    assert!(leader.script.lock().unwrap().acts.is_empty());
-    leader.script.lock().unwrap().act_response = Some(json!({ "done": true, "unknown": true }));
+    assert!(leader.state.lock().unwrap().acts.is_empty());
+    leader.state.lock().unwrap().act_response = Some(json!({ "done": true, "unknown": true }));
     let output = env.run(&[&leader], &["revoke", "agent/bd1", "--reason", "stolen"]).expect(0).stderr;
     assert!(output.starts_with("The coordinators do not know the identity agent/bd1."), "{output}");
 }
@@ -151,9 +152,9 @@ fn notifications_test_command_reports_result_per_coordinator() {
     );
     let tried = env.run(&[&leader], &["notices", "test", "pager"]).expect(1).stdout;
     assert!(tried.contains("c1           delivered\nc2           BTN-0244 this coordinator"), "{tried}");
-    leader.script.lock().unwrap().act_response = Some(serde_json::json!([{ "coordinator": "c1" }]));
+    leader.state.lock().unwrap().act_response = Some(serde_json::json!([{ "coordinator": "c1" }]));
     env.run(&[&leader], &["notices", "test", "pager"]).expect(0);
-    let act = leader.script.lock().unwrap().acts.pop().expect("the command was sent");
+    let act = leader.state.lock().unwrap().acts.pop().expect("the command was sent");
     assert_eq!([&act.verb, &act.guard].map(String::as_str), ["notify", "pager"]);
 }
 
@@ -172,7 +173,7 @@ fn read_only_commands_request_expected_documents_from_coordinator() {
     ];
     for (args, asked, shown) in commands {
         let ended = env.run(&[&leader], args).expect(0);
-        assert_eq!(leader.script.lock().unwrap().queries.pop().as_deref(), Some(asked));
+        assert_eq!(leader.state.lock().unwrap().queries.pop().as_deref(), Some(asked));
         assert!(ended.stdout.contains(shown), "{}", ended.stdout);
     }
 }
@@ -190,8 +191,8 @@ fn apply_command_sends_reason_and_dry_run_flag() {
     std::fs::write(env.path().join("access.yaml"), "access: { ana: { role: admin } }\nothers: viewer\n").unwrap();
     env.run(&[&leader], &["check", "access.yaml"]).expect(0);
     env.run(&[&leader], &["apply", "access.yaml"]).expect(0);
-    assert_eq!(leader.script.lock().unwrap().applied.pop().unwrap().files[0].path, "access.yaml");
-    let script = leader.script.lock().unwrap();
+    assert_eq!(leader.state.lock().unwrap().applied.pop().unwrap().files[0].path, "access.yaml");
+    let script = leader.state.lock().unwrap();
     let applied: Vec<_> = script.applied.iter().map(|request| (request.reason.as_str(), request.dry_run)).collect();
     assert_eq!(applied, [("first", false), ("", true)]);
 }
@@ -207,15 +208,15 @@ fn remove_command_requires_confirmation() {
     let remove = ["remove", "pom", "--reason", "it is switched off"];
     let asked = env.run(&[&leader], &remove).expect(5);
     assert!(asked.stderr.contains("db2 remains the primary of pom."), "{}", asked.stderr);
-    assert!(leader.script.lock().unwrap().acts.is_empty());
+    assert!(leader.state.lock().unwrap().acts.is_empty());
     env.run(&[&leader], &[&remove[..], &["--yes"]].concat()).expect(0);
-    let script = leader.script.lock().unwrap();
+    let script = leader.state.lock().unwrap();
     let act = &script.acts[0];
     assert_eq!((&*act.verb, &*act.group, &*act.reason), ("remove", "pom", "it is switched off"));
 }
 
 #[test]
-fn membership_change_shows_plan_before_applying() {
+fn cluster_membership_change_shows_plan_before_it_is_applied() {
     let env = CliTestEnv::new();
     let changes: [(&[&str], &[&str], u32); 4] = [
         (&["add", "c4", "c5"], &["c4", "c5"], 0),
@@ -228,11 +229,11 @@ fn membership_change_shows_plan_before_applying() {
         let change = [&["cluster"][..], args, &["--reason", "moved"]].concat();
         let asked = env.run(&[&leader], &change).expect(5);
         assert!(asked.stderr.contains("c4 joins.") && asked.stderr.contains("BTN-0807"), "{}", asked.stderr);
-        assert!(leader.script.lock().unwrap().changes.iter().all(|request| request.dry_run), "{args:?}");
+        assert!(leader.state.lock().unwrap().changes.iter().all(|request| request.dry_run), "{args:?}");
         env.run(&[&leader], &[&change[..], &["--yes"]].concat()).expect(0);
-        // The change is complete, so there is no prompt.
+        // The membership change is already complete, so repeating the command succeeds without a prompt.
         env.run(&[&leader], &change).expect(0);
-        let script = leader.script.lock().unwrap();
+        let script = leader.state.lock().unwrap();
         let dry: Vec<bool> = script.changes.iter().map(|request| request.dry_run).collect();
         assert_eq!(dry, [true, true, false, false, true], "{args:?}");
         for request in &script.changes {
@@ -251,7 +252,7 @@ fn force_quorum_command_sends_surviving_and_lost_coordinators() {
     let asked = env.run(&[&last], &force).expect(5);
     assert!(asked.stderr.contains("c4 joins.") && asked.stderr.contains("BTN-0807"), "{}", asked.stderr);
     env.run(&[&last], &[&force[..], &["--cluster", "shop"]].concat()).expect(0);
-    let script = last.script.lock().unwrap();
+    let script = last.state.lock().unwrap();
     let dry: Vec<bool> = script.changes.iter().map(|request| request.dry_run).collect();
     assert_eq!(dry, [true, true, false]);
     let done = &script.changes[2];
@@ -268,7 +269,7 @@ fn recover_command_sends_reason_and_cluster_name() {
     let unconfirmed = env.run(&[&leader], &recover).expect(5);
     assert!(unconfirmed.stderr.contains("BTN-0807"), "{}", unconfirmed.stderr);
     env.run(&[&leader], &[&recover[..], &["--cluster", "shop"]].concat()).expect(0);
-    let script = leader.script.lock().unwrap();
+    let script = leader.state.lock().unwrap();
     assert_eq!(script.changes.iter().map(|request| request.dry_run).collect::<Vec<_>>(), [true, true, false]);
     let sent = &script.changes[2];
     assert_eq!([&sent.verb, &sent.reason, &sent.typed].map(String::as_str), ["recover", "snapshots", "shop"]);
@@ -276,7 +277,7 @@ fn recover_command_sends_reason_and_cluster_name() {
 }
 
 #[test]
-fn force_quorum_timeout_reports_pending_restart() {
+fn force_quorum_timeout_says_that_coordinator_is_restarting() {
     let env = CliTestEnv::new();
     let last = MockCoordinator::start(&env, MockCoordinatorState { restarts: true, ..MockCoordinatorState::default() });
     let force = ["cluster", "force-quorum", "c3", "--gone", "c1,c2", "--reason", "it has burnt", "--cluster", "shop"];
@@ -308,11 +309,11 @@ fn connection_settings_come_from_options_or_config_file() {
         // Run with an empty environment.
         crate::baton::run(env.path(), &[options, &["cluster", "members"]].concat()).expect(0);
     }
-    assert_eq!(leader.script.lock().unwrap().queries.len(), 3);
+    assert_eq!(leader.state.lock().unwrap().queries.len(), 3);
 }
 
 #[test]
-fn scheduled_run_sends_displayed_plan_and_start_time() {
+fn scheduling_a_run_sends_displayed_plan_and_start_time() {
     let env = CliTestEnv::new();
     let by = json!({ "who": { "kind": "operator", "name": "ana" }, "when": 1 });
     let booked = json!({ "group": "pom", "runbook": "switchover", "to": "db2", "at": 1_796_436_000_000_u64, "by": by });
@@ -328,7 +329,7 @@ fn scheduled_run_sends_displayed_plan_and_start_time() {
     let output = env.run(&[&leader], &["schedule", "cancel", "pom", "--reason", "not now"]).expect(0).stdout;
     assert_eq!(output, "pom: no run is scheduled\n");
     assert_eq!(env.run(&[&leader], &["schedule", "list"]).expect(0).stdout, "no runs are scheduled\n");
-    let script = leader.script.lock().unwrap();
+    let script = leader.state.lock().unwrap();
     assert!(script.starts.is_empty() && script.plans.iter().all(|request| request.at_unix_ms == 1_796_436_000_000));
     let verbs: Vec<&str> = script.acts.iter().map(|act| act.verb.as_str()).collect();
     assert_eq!((verbs, script.acts[2].reason.as_str()), (vec!["book", "book", "unbook"], "not now"));
@@ -349,10 +350,10 @@ fn scheduling_run_predicted_to_halt_requires_anyway_flag() {
     );
     let book = ["switchover", "pom", "--at", "2026-12-05 02:00", "--yes", "--anyway"];
     env.run(&[&leader], &book[..5]).expect(0);
-    leader.script.lock().unwrap().plan.as_mut().unwrap().fails_after_move = vec!["step 7: no".into()];
+    leader.state.lock().unwrap().plan.as_mut().unwrap().fails_after_move = vec!["step 7: no".into()];
     assert!(env.run(&[&leader], &book[..5]).expect(5).stderr.contains("BTN-0818"));
     env.run(&[&leader], &book).expect(0);
-    let script = leader.script.lock().unwrap();
+    let script = leader.state.lock().unwrap();
     let guards: Vec<&str> = script.acts.iter().map(|act| act.guard.as_str()).collect();
     assert_eq!(guards, ["end", ""]);
 }
@@ -368,7 +369,7 @@ fn drill_command_lists_starts_and_postpones_drills() {
     assert!(listed.contains("\npom    switchover  none recorded"), "{listed}");
     for (command, verb) in [("start", "start"), ("postpone", "put-off")] {
         env.run(&[&leader], &["drill", command, "pom", "--reason", "audit"]).expect(0);
-        let script = leader.script.lock().unwrap();
+        let script = leader.state.lock().unwrap();
         let act = script.acts.last().unwrap();
         let actual = (act.verb.as_str(), act.guard.as_str(), act.group.as_str(), act.reason.as_str());
         assert_eq!(actual, ("drill", verb, "pom", "audit"));

@@ -3,12 +3,13 @@
 
 use std::{fs, path::Path};
 
-use crate::packages::{PackageFixture, ROOT, rpm};
+use crate::packages::{PackageBuildFixture, ROOT, rpm};
 
 const AGENT: &str = "baton-agent";
 const COORDINATOR: &str = "baton-coordinator";
 
-/// Invocations that concern other packages or must change nothing (Debian Policy, chapter 6).
+/// Ways in which dpkg calls the maintainer scripts that must not affect the services, such as an aborted upgrade or a
+/// change to another package (Debian Policy, chapter 6).
 const NOTHING_TO_DO: [(&str, &[&str]); 12] = [
     ("postinst", &["abort-upgrade", "0.2.0-1"]),
     ("postinst", &["abort-remove"]),
@@ -24,13 +25,13 @@ const NOTHING_TO_DO: [(&str, &[&str]); 12] = [
     ("postrm", &["disappear", "other", "1.0"]),
 ];
 
-/// A simulated host on which both services are running.
-struct SimulatedHost(PackageFixture);
+/// A simulated host with a mock `systemctl`, which reports both the agent and the coordinator as running.
+struct PackageInstallHost(PackageBuildFixture);
 
-impl SimulatedHost {
+impl PackageInstallHost {
     fn new() -> Self {
-        let fixture = PackageFixture::new();
-        fs::create_dir_all(fixture.path("host/run/systemd/system")).expect("made");
+        let fixture = PackageBuildFixture::new();
+        fs::create_dir_all(fixture.path("host/run/systemd/system")).expect("the directory is created");
         let answer = "exit \"$(cat \"$DPKG_ROOT/answer-$1\" 2>/dev/null || echo 0)\"";
         fixture.script("manager/systemctl", &format!("echo \"$@\" >>\"$DPKG_ROOT/said\"; {answer}"));
         for service in [AGENT, COORDINATOR] {
@@ -46,7 +47,8 @@ impl SimulatedHost {
 
     /// Runs a maintainer script. Returns whether it succeeded, its output, and the calls it made.
     fn call(&self, package: &str, script: &str, arguments: &[&str]) -> (bool, String, Vec<String>) {
-        let text = fs::read_to_string(format!("{ROOT}/deploy/package/scripts/{script}")).expect("a script");
+        let text = fs::read_to_string(format!("{ROOT}/deploy/package/scripts/{script}"))
+            .expect("the maintainer script is readable");
         let path = self.0.write(&format!("scripts/{script}"), &text.replace("@service@", package));
         let args = [&[path.to_str().expect("text")][..], arguments].concat();
         let (succeeded, output) = self.0.run(Path::new("sh"), &args);
@@ -56,7 +58,7 @@ impl SimulatedHost {
 
 #[test]
 fn unrelated_dpkg_invocations_do_not_touch_services() {
-    let host = SimulatedHost::new();
+    let host = PackageInstallHost::new();
     for (script, arguments) in NOTHING_TO_DO {
         for package in [AGENT, COORDINATOR] {
             let called = host.call(package, script, arguments);
@@ -67,13 +69,13 @@ fn unrelated_dpkg_invocations_do_not_touch_services() {
 
 #[test]
 fn systemctl_failure_does_not_break_install_or_removal() {
-    let host = SimulatedHost::new();
+    let host = PackageInstallHost::new();
     host.fail_verb("daemon-reload", 1);
     for (script, argument) in [("postinst", "configure"), ("postrm", "remove"), ("postrm", "purge")] {
         let (succeeded, output, _) = host.call(AGENT, script, &[argument]);
         assert!(succeeded && output.contains("systemctl daemon-reload"), "{script} {argument}: {output}");
     }
-    // Exit code 5: the unit does not exist.
+    // `systemctl stop` exits with 5 if the systemd unit does not exist. That must not fail the package removal.
     host.fail_verb("stop", 5);
     assert!(host.call(AGENT, "prerm", &["remove"]).0);
     host.fail_verb("stop", 1);
@@ -82,7 +84,7 @@ fn systemctl_failure_does_not_break_install_or_removal() {
 
 #[test]
 fn package_upgrade_skips_restart_when_policy_rc_d_forbids_it() {
-    let host = SimulatedHost::new();
+    let host = PackageInstallHost::new();
     host.0.script("host/usr/sbin/policy-rc.d", "[ \"$*\" != 'baton-agent restart' ] || exit 101");
     let (succeeded, output, recorded_calls) = host.call(AGENT, "postinst", &["configure", "0.1.0-1"]);
     assert!(succeeded && output.contains("policy-rc.d forbids it"), "{output}");
@@ -94,7 +96,7 @@ fn package_upgrade_skips_restart_when_policy_rc_d_forbids_it() {
 
 #[test]
 fn agent_removal_and_reinstall_print_next_steps() {
-    let host = SimulatedHost::new();
+    let host = PackageInstallHost::new();
     host.fail_verb("status", 3);
     let (_, output, _) = host.call(AGENT, "postinst", &["configure"]);
     assert_eq!(output, "", "the agent is not configured yet");
@@ -107,8 +109,8 @@ fn agent_removal_and_reinstall_print_next_steps() {
 }
 
 #[test]
-fn coordinator_postinst_creates_group_before_user() {
-    let host = SimulatedHost::new();
+fn coordinator_postinst_creates_unix_group_before_user() {
+    let host = PackageInstallHost::new();
     for program in ["getent", "groupadd", "useradd", "chown"] {
         // `getent` fails: the user and group do not exist yet.
         let text = format!("echo {program} \"$@\" >>\"$DPKG_ROOT/said\"; [ {program} != getent ]");
@@ -124,8 +126,8 @@ fn coordinator_postinst_creates_group_before_user() {
 }
 
 #[test]
-fn package_purge_suggests_deleting_only_its_own_keys() {
-    let host = SimulatedHost::new();
+fn package_purge_suggests_deleting_only_that_packages_private_keys() {
+    let host = PackageInstallHost::new();
     host.0.write("host/etc/baton/agent.toml", "identity = \"/etc/baton/agent-identity\"\n");
     host.0.write("host/etc/baton/coordinator.toml", "identity = \"/etc/baton/identity\"\n");
     for directory in ["identity", "agent-identity"] {
@@ -143,7 +145,7 @@ fn package_purge_suggests_deleting_only_its_own_keys() {
 /// installed.
 #[test]
 fn rpm_scripts_restart_on_upgrade_and_stop_on_removal() {
-    let host = SimulatedHost::new();
+    let host = PackageInstallHost::new();
     let packages = host.0.build("packages");
     let run = |calls: &[(&str, &str)]| {
         for (script, versions) in calls {

@@ -1,5 +1,5 @@
-//! Tests `deploy/package/build` with stub binaries: the contents of each package, and when its scripts leave a service
-//! running. tests/long installs the packages on real systems.
+//! Tests `deploy/package/build` with stub binaries. The tests check the contents of each package, and the cases in
+//! which its scripts must leave a service running. The tests in `tests/long` install the packages on real systems.
 
 use std::{
     fs,
@@ -10,7 +10,8 @@ use std::{
 
 pub const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
-/// The files in both service packages.
+/// The files that both the agent package and the coordinator package install. `SERVICE` and `PART` are placeholders,
+/// such as `baton-agent` and `agent`.
 const SERVICE_PACKAGE_FILES: [&str; 5] = [
     "-rw-r--r-- /etc/needrestart/conf.d/SERVICE.conf",
     "-rwxr-xr-x /usr/bin/SERVICE",
@@ -34,13 +35,13 @@ const CLI_PACKAGE_FILES: [&str; 12] = [
 ];
 
 /// A temporary directory with stub binaries and a simulated root file system under `host`.
-pub struct PackageFixture(tempfile::TempDir);
+pub struct PackageBuildFixture(tempfile::TempDir);
 
-impl PackageFixture {
-    /// Creates stubs that record their arguments and fail if the file `refuses` exists. `baton` is the real binary,
-    /// because its output is packaged.
+impl PackageBuildFixture {
+    /// Creates stub binaries that record their arguments, and that fail if a file named `refuses` exists. The `baton`
+    /// stub calls the real CLI, because the packages include its generated output.
     pub fn new() -> Self {
-        let fixture = Self(tempfile::tempdir().expect("a folder"));
+        let fixture = Self(tempfile::tempdir().expect("a temporary directory is created"));
         fixture.script("programs/baton", &format!("exec {} \"$@\"", env!("CARGO_BIN_EXE_baton")));
         for program in ["baton-agent", "baton-coordinator", "baton-lab", "baton-pwsh"] {
             let text = format!("echo {program} \"$@\" >>\"$DPKG_ROOT/said\"; [ ! -e \"$DPKG_ROOT/refuses\" ]");
@@ -55,14 +56,14 @@ impl PackageFixture {
 
     pub fn write(&self, name: &str, text: &str) -> PathBuf {
         let path = self.path(name);
-        fs::create_dir_all(path.parent().expect("a folder")).expect("made");
-        fs::write(&path, text).expect("written");
+        fs::create_dir_all(path.parent().expect("the path has a parent directory")).expect("the directory is created");
+        fs::write(&path, text).expect("the file is written");
         path
     }
 
     pub fn script(&self, name: &str, text: &str) {
         let path = self.write(name, &format!("#!/bin/sh\n{text}\n"));
-        fs::set_permissions(path, fs::Permissions::from_mode(0o755)).expect("set");
+        fs::set_permissions(path, fs::Permissions::from_mode(0o755)).expect("the script is made executable");
     }
 
     /// Builds the packages into the directory `to`.
@@ -86,7 +87,7 @@ impl PackageFixture {
         let path = format!("{}:/usr/sbin:/usr/bin:/sbin:/bin", self.path("manager").display());
         let output =
             Command::new(program).args(arguments).env("PATH", path).env("DPKG_ROOT", self.path("host")).output();
-        let output = output.expect("it starts");
+        let output = output.expect("the program starts");
         (output.status.success(), String::from_utf8([output.stdout, output.stderr].concat()).expect("text"))
     }
 
@@ -106,8 +107,9 @@ pub fn rpm(directory: &Path, package: &str, form: &str) -> String {
         let version = name.strip_prefix(package).and_then(|rest| rest.strip_prefix('-')).unwrap_or_default();
         name.ends_with(".rpm") && version.starts_with(|letter: char| letter.is_ascii_digit())
     };
-    let mut files = fs::read_dir(directory).expect("a folder").map(|entry| entry.expect("an entry").path());
-    let file = files.find(is_package).expect("tests/run installs rpm, which makes this package");
+    let mut files =
+        fs::read_dir(directory).expect("the directory is readable").map(|entry| entry.expect("an entry").path());
+    let file = files.find(is_package).expect("the RPM package was built; this needs rpm, which tests/run installs");
     // rpm creates a database in the caller's home directory.
     stdout_of(
         Command::new("rpm").args(["--query", "--package", "--queryformat", form]).arg(file).env("HOME", directory),
@@ -115,7 +117,7 @@ pub fn rpm(directory: &Path, package: &str, form: &str) -> String {
 }
 
 fn stdout_of(command: &mut Command) -> String {
-    let output = command.output().expect("it starts");
+    let output = command.output().expect("the command starts");
     assert!(output.status.success(), "{output:?}");
     String::from_utf8(output.stdout).expect("text")
 }
@@ -135,7 +137,7 @@ fn deb_contents(package: &Path) -> Vec<String> {
 
 /// Lists the files under a repository directory as they would be installed.
 fn list_installed(directory: &Path, at: &str, found: &mut Vec<String>) {
-    for entry in fs::read_dir(directory).expect("a folder").map(|entry| entry.expect("an entry")) {
+    for entry in fs::read_dir(directory).expect("the directory is readable").map(|entry| entry.expect("an entry")) {
         let (path, target) = (entry.path(), format!("{at}/{}", entry.file_name().display()));
         if path.is_dir() {
             list_installed(&path, &target, found);
@@ -148,10 +150,10 @@ fn list_installed(directory: &Path, at: &str, found: &mut Vec<String>) {
 
 #[test]
 fn packages_are_reproducible_and_contain_expected_files() {
-    let fixture = PackageFixture::new();
+    let fixture = PackageBuildFixture::new();
     let (first, second) = (fixture.build("first"), fixture.build("second"));
     let mut names = Vec::new();
-    for entry in fs::read_dir(&first).expect("a folder").map(|entry| entry.expect("an entry")) {
+    for entry in fs::read_dir(&first).expect("the directory is readable").map(|entry| entry.expect("an entry")) {
         let other = second.join(entry.file_name());
         assert!(fs::read(entry.path()).expect("read") == fs::read(other).expect("read"), "{entry:?}");
         names.push(entry.file_name().into_string().expect("text"));
@@ -215,13 +217,14 @@ fn packages_are_reproducible_and_contain_expected_files() {
 
 #[test]
 fn archive_install_on_full_disk_keeps_previous_version() {
-    let fixture = PackageFixture::new();
+    let fixture = PackageBuildFixture::new();
     let installer = fixture.unpack();
-    // A killed installation left its temporary file next to the administrator's own.
+    // Simulate an interrupted installation: it left a temporary file next to a configuration file that the
+    // administrator wrote.
     let own = fixture.write("host/etc/needrestart/conf.d/baton-agent.conf", "# own\n");
     fixture.write("host/etc/needrestart/conf.d/baton-agent.conf.baton-new", "# left\n");
     assert!(fixture.run(&installer, &["agent"]).0);
-    assert_eq!(fs::read_to_string(own).expect("it is there"), "# own\n");
+    assert_eq!(fs::read_to_string(own).expect("the administrator's file still exists"), "# own\n");
     let sums = "find . -type f -exec sha256sum {} + | sort";
     let files = || stdout_of(Command::new("sh").arg("-c").arg(sums).current_dir(fixture.path("host")));
     let before = files();
@@ -233,8 +236,8 @@ fn archive_install_on_full_disk_keeps_previous_version() {
 }
 
 #[test]
-fn installer_does_not_stop_service_that_is_still_needed() {
-    let fixture = PackageFixture::new();
+fn installer_leaves_agent_running_when_may_restart_check_fails() {
+    let fixture = PackageBuildFixture::new();
     let installer = fixture.unpack();
     fs::create_dir_all(fixture.path("host/run/systemd/system")).expect("made");
     // The mock reports the service as running if the file `runs` exists.
@@ -249,7 +252,7 @@ fn installer_does_not_stop_service_that_is_still_needed() {
         ["daemon-reload", "status baton-agent"],
         "the service is not started automatically"
     );
-    let secrets = fs::metadata(fixture.path("host/etc/baton/secrets")).expect("a folder");
+    let secrets = fs::metadata(fixture.path("host/etc/baton/secrets")).expect("the secrets directory exists");
     assert_eq!(secrets.permissions().mode() & 0o777, 0o700);
 
     let (key, journal) = ("host/etc/baton/identity/key.pem", "host/srv/baton/journal.redb");

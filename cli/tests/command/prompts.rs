@@ -59,15 +59,15 @@ fn leader(env: &CliTestEnv) -> MockCoordinator {
 const FAILOVER: [&str; 3] = ["failover", "pom", "--accept-data-loss"];
 
 #[test]
-fn typed_group_name_accepts_data_loss_and_confirms_start() {
+fn typing_group_name_accepts_data_loss_and_starts_run() {
     let env = CliTestEnv::new();
     let leader = leader(&env);
     let (code, output) = run_on_terminal(&env, &leader, &FAILOVER, &["pom"]);
     assert_eq!(code, 0, "{output}");
-    let (before, _) = output.split_once("Type the group name").expect("asked");
+    let (before, _) = output.split_once("Type the group name").expect("the command prompted for the group name");
     assert!(before.contains("SQL1 had") && before.contains("Worst case: prices"), "the estimate comes first\n{output}");
     assert!(before.contains("\x1b[1m"), "the plan keeps its colours\n{output}");
-    assert_eq!(leader.script.lock().unwrap().starts[0].accepted_data_loss, "pom");
+    assert_eq!(leader.state.lock().unwrap().starts[0].accepted_data_loss, "pom");
     let (_, plain) = run_on_terminal(&env, &leader, &["failover", "pom", "--accept-data-loss", "--no-color"], &["pom"]);
     assert!(plain.contains("Worst case: prices") && !plain.contains("\x1b["), "{plain}");
 }
@@ -86,7 +86,7 @@ fn wrong_answer_at_prompt_starts_no_run() {
     // Passing the name accepts the data loss, but the start still needs confirmation.
     let (code, output) = run_on_terminal(&env, &leader, &["failover", "pom", "--accept-data-loss=pom"], &["no"]);
     assert!(code == 5 && output.contains("BTN-0807 not confirmed: expected \"yes\", got \"no\"."), "{code}\n{output}");
-    assert!(leader.script.lock().unwrap().starts.is_empty());
+    assert!(leader.state.lock().unwrap().starts.is_empty());
 }
 
 #[test]
@@ -106,7 +106,7 @@ fn group_name_prompt_appears_even_without_data_loss_estimate() {
     // prompt.
     let (code, output) = run_on_terminal(&env, &leader, &["failover", "pom"], &["yes"]);
     assert_eq!((code, output.matches("db2 becomes primary of pom").count()), (0, 1), "{output}");
-    let script = leader.script.lock().unwrap();
+    let script = leader.state.lock().unwrap();
     let accepted: Vec<&str> = script.starts.iter().map(|start| start.accepted_data_loss.as_str()).collect();
     assert_eq!(accepted, ["pom", ""]);
 }
@@ -116,10 +116,10 @@ fn operator_is_prompted_again_when_data_loss_estimate_increases() {
     let env = CliTestEnv::new();
     let leader = leader(&env);
     let worse = Fault::new("BTN-0172", "the data-loss bill got worse since it was shown: stock was not in it.", "");
-    leader.script.lock().unwrap().start_rejection = Some(worse);
+    leader.state.lock().unwrap().start_rejection = Some(worse);
     let (code, output) = run_on_terminal(&env, &leader, &FAILOVER, &["pom", "leave it"]);
     assert!(code == 5 && output.contains("BTN-0172") && output.contains("BTN-0171"), "{code}\n{output}");
     assert_eq!(output.matches("Worst case: prices").count(), 2, "shown twice\n{output}");
-    let script = leader.script.lock().unwrap();
+    let script = leader.state.lock().unwrap();
     assert_eq!((script.plans.len(), script.starts.len()), (2, 1));
 }

@@ -85,7 +85,7 @@ fn elapsed_time_advances_between_run_updates() {
 }
 
 #[test]
-fn blocked_role_transfer_shows_which_hosts_it_waits_for() {
+fn blocked_promotion_shows_which_old_primary_hosts_it_awaits() {
     let view = documents::transfer_blocked();
     let expected = "\nstep 3 waits until the old primary is confirmed stopped; the run halts in 13:47
   db1: its agent does not see pom (failed: connection refused) stopped
@@ -94,7 +94,7 @@ fn blocked_role_transfer_shows_which_hosts_it_waits_for() {
     let output = tree_of(&view);
     assert!(output.ends_with(expected), "{output}");
     assert!(run::show(&view, &style()).contains(expected));
-    // Commands are rendered as the coordinator sends them.
+    // The suggested commands are printed exactly as the coordinator sends them.
     let mut view = view;
     let description = "if you know that those out of reach serve no more";
     documents::offer(&mut view, [documents::offered_command("override", " lease", description)]);
@@ -134,13 +134,14 @@ fn retried_task_marks_its_error_as_from_previous_attempt() {
     let before = documents::halted();
     let mut view = before.clone();
     let failed = view.steps.iter().position(|step| step.tasks.iter().any(|task| task.fault.is_some()));
-    let failed = failed.expect("it failed");
+    let failed = failed.expect("the halted run has a failed task");
     (view.steps[failed].tasks[0].state, view.steps[failed].tasks[0].attempt) = (TaskDisplayState::Dispatched, 3);
     let logged = changes::between(Some(&before), &view, &style()).join("\n");
     for expected in [logged, tree_of(&view)] {
         assert!(expected.contains("previous attempt: BTN-0731 "), "{expected}");
     }
-    // The retry is queued, or waiting for a decision on the other tasks.
+    // A task is pending again while its retry is queued, or while the run waits for a decision on other tasks. It still
+    // shows the previous attempt's error.
     (view.steps[failed].tasks[0].state, view.steps[failed].tasks[0].attempt) = (TaskDisplayState::Pending, 2);
     assert!(tree_of(&view).contains("previous attempt: BTN-0731 "), "{}", tree_of(&view));
 }
@@ -185,7 +186,8 @@ fn run_details_and_run_list_match_snapshots() {
     insta::assert_snapshot!("runs", run::list(&runs, &style()));
 }
 
-/// The end of a run must not be attributed to the agent that reported last.
+/// In a run's history, the event that ends or halts the run names the run as its actor, not the agent that happened to
+/// report last.
 #[test]
 fn run_end_event_is_not_attributed_to_last_reporting_agent() {
     for event in ["the run is over: succeeded", "succeeded", "halted: step 2 failed on db2"] {
@@ -209,9 +211,10 @@ fn rendered_plans_match_snapshots() {
     insta::assert_snapshot!("plan_forced", plan::render(&documents::plan(RunbookKind::Forced), &style()));
 }
 
-/// Covers a runbook that takes `--to` but does not move the primary role.
+/// A maintenance runbook can take a target (`--to`) without moving the primary role. Its plan must say that the primary
+/// stays the same.
 #[test]
-fn plan_without_role_transfer_shows_primary_unchanged() {
+fn plan_without_promotion_says_that_primary_stays_unchanged() {
     let mut view = documents::plan(RunbookKind::Maintenance);
     view.plan
         .stages
@@ -221,9 +224,11 @@ fn plan_without_role_transfer_shows_primary_unchanged() {
 }
 
 #[test]
-fn read_only_step_is_not_shown_as_change() {
+fn plan_shows_read_only_step_as_unmet_condition_not_change() {
     let mut view = documents::plan(RunbookKind::Planned);
-    let StepOperation::Act { tasks } = &mut view.plan.stages[2].steps[1].work else { panic!("it acts") };
+    let StepOperation::Act { tasks } = &mut view.plan.stages[2].steps[1].work else {
+        panic!("the step runs an action")
+    };
     tasks[0].action = "service.stopped".into();
     view.observations[3].observation = Some(DryRunObservation::Differs { change: "POM is active".into() });
     let output_style = OutputStyle { width: OutputStyle::UNLIMITED_WIDTH, ..style() };
@@ -239,7 +244,9 @@ fn read_only_step_is_not_shown_as_change() {
 #[test]
 fn command_stdin_is_shown_in_plan_and_run() {
     let mut view = documents::plan(RunbookKind::Planned);
-    let StepOperation::Act { tasks } = &mut view.plan.stages[5].steps[0].work else { panic!("it acts") };
+    let StepOperation::Act { tasks } = &mut view.plan.stages[5].steps[0].work else {
+        panic!("the step runs an action")
+    };
     tasks[0].params = serde_json::json!({ "argv": ["/usr/bin/mariadb"], "stdin": "STOP SLAVE;\nDROP DATABASE old;\n" });
     let given = PlannedCommandStdin::of(tasks);
     let expected = "      standard input:\n        | STOP SLAVE;\n        | DROP DATABASE old;\n";
@@ -381,7 +388,7 @@ fn group_status_lists_configuration_drift_per_host() {
 }
 
 #[test]
-fn runbook_readiness_shows_state_time_and_reason() {
+fn status_shows_each_runbooks_readiness_with_time_and_reason() {
     let ready = |readiness: RunbookReadiness, left_out: &[&str]| {
         let left_out = left_out.iter().map(|name| (*name).to_owned()).collect();
         Some(RunbookReadinessView { readiness, since: documents::at(30), left_out })

@@ -14,9 +14,11 @@ fn cli_follows_redirect_from_follower_to_leader() {
         &env,
         MockCoordinatorState { runs: vec![documents::halted()], ..MockCoordinatorState::default() },
     );
-    let follows = Some(Some(leader.address.clone()));
-    let follower =
-        MockCoordinator::start(&env, MockCoordinatorState { redirect_to: follows, ..MockCoordinatorState::default() });
+    let redirect_to_leader = Some(Some(leader.address.clone()));
+    let follower = MockCoordinator::start(
+        &env,
+        MockCoordinatorState { redirect_to: redirect_to_leader, ..MockCoordinatorState::default() },
+    );
     let output = env.run(&[&follower], &["show", "pom-17"]).expect(0).stdout;
     assert!(output.starts_with("pom-17  switchover of pom"), "{output}");
     let runs = env.run(&[&follower], &["runs", "-o", "json"]).expect(0).stdout;
@@ -30,11 +32,11 @@ fn unreachable_cluster_and_missing_leader_have_distinct_errors() {
     dead.kill();
     let gone = env.run(&[&dead], &["runs", "--timeout", "1s"]).expect(6);
     assert!(gone.stderr.starts_with("BTN-0803 no coordinator can be reached (127.0.0.1:"), "{}", gone.stderr);
-    let headless = MockCoordinator::start(
+    let leaderless = MockCoordinator::start(
         &env,
         MockCoordinatorState { redirect_to: Some(None), ..MockCoordinatorState::default() },
     );
-    let no_leader = env.run(&[&headless, &dead], &["runs", "--timeout", "10s"]).expect(6);
+    let no_leader = env.run(&[&leaderless, &dead], &["runs", "--timeout", "10s"]).expect(6);
     assert!(
         no_leader.stderr.starts_with("BTN-0804 the coordinators are reachable but had no leader"),
         "{}",
@@ -44,7 +46,7 @@ fn unreachable_cluster_and_missing_leader_have_distinct_errors() {
 }
 
 #[test]
-fn rejected_request_sets_exit_code_and_honors_json_output() {
+fn rejected_request_sets_exit_code_and_prints_text_or_json_error() {
     let env = CliTestEnv::new();
     let fault =
         Fault::new("BTN-0101", "group pom is busy: run pom-16 is open.", "Watch it with \"baton watch pom-16\".");
@@ -84,7 +86,7 @@ fn skip_command_sends_step_host_and_reason() {
     let arguments = ["skip", "pom-17", "2", "--host", "db2", "--reason", "done by hand"];
     let output = env.run(&[&leader], &arguments).expect(0);
     assert!(output.stdout.contains("halted: step 2 failed on db2"), "{}", output.stdout);
-    let script = leader.script.lock().unwrap();
+    let script = leader.state.lock().unwrap();
     let act = &script.acts[0];
     let actual = [&act.verb, &act.run, &act.step, &act.host, &act.reason].map(String::as_str);
     assert_eq!(actual, ["skip", "pom-17", "2", "db2", "done by hand"]);
@@ -99,7 +101,7 @@ fn leadership_transfer_to_current_leader_is_noop() {
     assert_eq!(same.stderr, "c1 is already the leader; nothing was changed.\n");
     assert!(same.stdout.contains("c1           c1.example.org:7400  leader"), "{}", same.stdout);
     env.run(&[&leader], &["cluster", "transfer", "--to", "c2"]).expect(0);
-    assert_eq!(leader.script.lock().unwrap().transfers, ["c2"]);
+    assert_eq!(leader.state.lock().unwrap().transfers, ["c2"]);
 }
 
 #[test]
@@ -114,19 +116,19 @@ fn automatic_failover_commands_report_resulting_state() {
     let output = env.run(&[&leader], &rearm).expect(0).stdout;
     let expected = "pom: automatic failover cannot act: it fails over to db2, which is primary\n";
     assert_eq!(output, expected);
-    // The response of an older coordinator, or of one that had nothing to do.
-    leader.script.lock().unwrap().act_response = Some(serde_json::json!({ "done": true }));
+    // Simulate a response without details, as sent by an older coordinator or by one that had nothing to change.
+    leader.state.lock().unwrap().act_response = Some(serde_json::json!({ "done": true }));
     assert_eq!(env.run(&[&leader], &rearm).expect(0).stdout, "pom: automatic failover is armed\n");
-    leader.script.lock().unwrap().act_response = Some(serde_json::json!({ "done": true, "settled": "pom-17" }));
+    leader.state.lock().unwrap().act_response = Some(serde_json::json!({ "done": true, "settled": "pom-17" }));
     let expected = "pom: aborted run pom-17 is marked as resolved\npom: automatic failover is armed\n";
     assert_eq!(env.run(&[&leader], &rearm).expect(0).stdout, expected);
-    leader.script.lock().unwrap().act_response = Some(serde_json::json!({ "done": true }));
+    leader.state.lock().unwrap().act_response = Some(serde_json::json!({ "done": true }));
     let resumed = env.run(&[&leader], &["auto", "resume", "pom"]).expect(0).stdout;
     assert_eq!(resumed, "pom: automatic failover is not paused\n");
 }
 
 #[test]
-fn missing_fencing_is_only_a_warning_in_cli() {
+fn group_without_fencing_passes_check_and_apply_with_warning() {
     let env = CliTestEnv::new();
     let group = "group: pom\nmembers:\n  db1: { hosts: { database: db1 } }\n  db2: { hosts: { database: db2 } }\nprimary: db1\n\
                  hosts: { db1: { address: 127.0.0.1 }, db2: { address: 127.0.0.2 } }\n\
@@ -149,5 +151,5 @@ fn missing_fencing_is_only_a_warning_in_cli() {
     assert_eq!(codes, (&serde_json::json!([]), &"BTN-0012".into()));
     let applied = env.run(&[&leader], &["apply", "pom.yaml"]).expect(0);
     assert_eq!(applied.stderr, "pom: BTN-0012 nothing stops an old primary; add a lease.\n");
-    assert_eq!(leader.script.lock().unwrap().applied.len(), 1);
+    assert_eq!(leader.state.lock().unwrap().applied.len(), 1);
 }

@@ -17,21 +17,21 @@ use baton_proto::v1::Trust;
 
 use crate::coordinator::{CliTestEnv, MockCoordinator, MockCoordinatorState};
 
-/// Creates a certificate request for this host's agent.
+/// Creates a certificate signing request for the agent on `host`.
 fn certificate_request(env: &CliTestEnv, host: &str) -> KeyAwaitingCertificate {
     let present = PemCredentials::read(&env.identity(&format!("baton://agent/{host}"), &[])).unwrap();
     KeyAwaitingCertificate::new(&present, &env.path().join(format!("next-{host}"))).unwrap()
 }
 
-/// Whether a certificate was delivered for the request.
+/// Returns whether the mock coordinator has received a certificate for the pending signing request.
 fn is_signed(coordinator: &MockCoordinator, pending: &KeyAwaitingCertificate) -> bool {
-    let script = coordinator.script.lock().unwrap();
+    let script = coordinator.state.lock().unwrap();
     script.answers.iter().any(|answer| answer.request == pending.request().request && !answer.certificate.is_empty())
 }
 
-/// Returns the validity, in days, of the certificate delivered for the request.
+/// Returns how many days the certificate issued for `pending` is valid, or `None` if the CA has not responded yet.
 fn validity_days(env: &CliTestEnv, coordinator: &MockCoordinator, pending: &KeyAwaitingCertificate) -> Option<i64> {
-    let script = coordinator.script.lock().unwrap();
+    let script = coordinator.state.lock().unwrap();
     let answer = script.answers.iter().find(|answer| answer.request == pending.request().request)?;
     let directory = tempfile::tempdir_in(env.path()).unwrap();
     pending.accept_certificate(&answer.certificate, SystemTime::now()).unwrap().replace(directory.path()).unwrap();
@@ -55,7 +55,7 @@ fn ca_signs_pending_requests_with_requested_validity() {
     assert_eq!(env.run(&[&coordinator], &sign).expect(0).stderr, "No certificate requests are pending.\n");
 
     let mut serving = env.command(&[&coordinator], &["ca", "serve", "--ca", "own", "--days", "3"]).spawn().unwrap();
-    coordinator.script.lock().unwrap().requests.push(db2.request().clone());
+    coordinator.state.lock().unwrap().requests.push(db2.request().clone());
     let started = Instant::now();
     let signed = loop {
         let signed = validity_days(&env, &coordinator, &db2);
@@ -100,16 +100,17 @@ fn ca_serve_command_reports_errors_as_json() {
 }
 
 #[test]
-fn revoked_key_is_not_renewed_through_stale_coordinator() {
+fn ca_refuses_revoked_identity_even_if_one_coordinator_missed_revocation() {
     let env = CliTestEnv::new();
     let [stolen, good] = ["db1", "db2"].map(|host| certificate_request(&env, host));
     let requests = vec![stolen.request().clone(), good.request().clone()];
-    let lags = MockCoordinator::start(&env, MockCoordinatorState { requests, ..MockCoordinatorState::default() });
+    let lagging_coordinator =
+        MockCoordinator::start(&env, MockCoordinatorState { requests, ..MockCoordinatorState::default() });
     let since = Moment(SystemClock::new().now_unix_ms() + 1_000);
-    let knows =
+    let current_coordinator =
         MockCoordinatorState { revoked: [("agent/db1".to_owned(), since)].into(), ..MockCoordinatorState::default() };
-    let knows = MockCoordinator::start(&env, knows);
-    let output = env.run(&[&lags, &knows], &["ca", "sign"]).expect(0).stdout;
+    let current_coordinator = MockCoordinator::start(&env, current_coordinator);
+    let output = env.run(&[&lagging_coordinator, &current_coordinator], &["ca", "sign"]).expect(0).stdout;
     assert!(
         output.starts_with("refused: BTN-0335 the client certificate of baton://agent/db1 was revoked"),
         "{output}"
@@ -118,31 +119,31 @@ fn revoked_key_is_not_renewed_through_stale_coordinator() {
 }
 
 #[test]
-fn rejecting_coordinator_does_not_block_other_signing_requests() {
+fn ca_signs_requests_from_healthy_coordinator_when_another_rejects_it() {
     let env = CliTestEnv::new();
     let pending = certificate_request(&env, "db1");
-    let refuses = MockCoordinatorState {
+    let rejecting_coordinator = MockCoordinatorState {
         rejection: Some(Fault::new("BTN-0305", "not you.", "")),
         ..MockCoordinatorState::default()
     };
-    let refuses = MockCoordinator::start(&env, refuses);
+    let rejecting_coordinator = MockCoordinator::start(&env, rejecting_coordinator);
     let healthy = MockCoordinator::start(
         &env,
         MockCoordinatorState { requests: vec![pending.request().clone()], ..MockCoordinatorState::default() },
     );
-    let signed = env.run(&[&refuses, &healthy], &["ca", "sign"]).expect(0);
+    let signed = env.run(&[&rejecting_coordinator, &healthy], &["ca", "sign"]).expect(0);
     assert_eq!(signed.stdout, "signed baton://agent/db1\n");
-    assert!(env.run(&[&refuses], &["ca", "sign"]).expect(5).stderr.contains("BTN-0305"));
+    assert!(env.run(&[&rejecting_coordinator], &["ca", "sign"]).expect(5).stderr.contains("BTN-0305"));
 }
 
-/// Builds a coordinator's trust reports for identities that all trust the same CAs.
+/// Builds one trust report per identity in `names`. Each report says that the identity trusts the CAs in `authorities`.
 fn trust(names: &[&str], authorities: &[String]) -> Vec<Trust> {
     let one = |name: &&str| Trust { identity: format!("baton://{name}"), authorities: authorities.to_vec() };
     names.iter().map(one).collect()
 }
 
 #[test]
-fn ca_rotation_advances_stepwise_and_names_lagging_hosts() {
+fn ca_rotation_waits_until_hosts_report_trusting_new_ca() {
     const COORDINATORS: [&str; 3] = ["coordinator/c1", "coordinator/c2", "coordinator/c3"];
     let env = CliTestEnv::new();
     let c2 = PemCredentials::read(&env.identity("baton://coordinator/c2", &["127.0.0.1"])).unwrap();
@@ -162,38 +163,39 @@ fn ca_rotation_advances_stepwise_and_names_lagging_hosts() {
     let (new, c1) = (env.path().join("new"), env.path().join("coordinator-c1"));
     let rotation = CaRotation::read(&new).unwrap().unwrap();
     assert!(!rotation.is_finished());
-    assert_eq!(coordinator.script.lock().unwrap().succession, rotation.to_json());
+    assert_eq!(coordinator.state.lock().unwrap().succession, rotation.to_json());
     assert!(rotation.update_trust_bundle(&c1).unwrap());
     coordinator.tls.reload();
     let mut authorities = coordinator.tls.material().authorities().to_vec();
 
-    // All coordinators trust both CAs, so agents get their certificates.
-    coordinator.script.lock().unwrap().trust = trust(&COORDINATORS, &authorities);
+    // Once all coordinators trust both the old and the new CA, the new CA signs the agents' certificates.
+    coordinator.state.lock().unwrap().trust = trust(&COORDINATORS, &authorities);
     replace(&[]).expect(3);
     assert_eq!([signed(&db1), signed(&c2)], [true, false]);
 
     authorities.reverse();
     let hosts = trust(&["agent/db1", "agent/db2"], &authorities);
-    coordinator.script.lock().unwrap().trust.extend(hosts);
+    coordinator.state.lock().unwrap().trust.extend(hosts);
     let refused = replace(&["--finish"]).expect(5).stderr;
     assert!(refused.starts_with("BTN-0340 ") && refused.contains("disconnected: agent/db3."), "{refused}");
     replace(&["--finish", "--anyway"]).expect(3);
     assert!(signed(&c2));
 
-    // The coordinators have loaded their new certificates.
-    coordinator.script.lock().unwrap().trust = trust(&COORDINATORS, &authorities);
+    // Simulate the coordinators reporting that they have loaded their certificates from the new CA.
+    coordinator.state.lock().unwrap().trust = trust(&COORDINATORS, &authorities);
     let ca = CertificateAuthority::open(&new).unwrap();
     let (identity, addresses) = ("baton://coordinator/c1".parse().unwrap(), ["127.0.0.1".to_owned()]);
     let issued = ca.issue(identity, &addresses, &CertificateOptions::default(), &SystemClock::new()).unwrap();
     issued.replace(&c1).unwrap();
     coordinator.tls.reload();
     replace(&["--finish", "--anyway"]).expect(0);
-    assert!(coordinator.script.lock().unwrap().succession.contains("\"ends\""));
+    assert!(coordinator.state.lock().unwrap().succession.contains("\"ends\""));
     let own = TlsMaterial::load(&env.path().join("operator-ana")).unwrap();
-    assert_eq!(own.authorities(), &authorities[..1], "only the new one");
+    assert_eq!(own.authorities(), &authorities[..1], "only the new CA is trusted");
 }
 
-/// If invited identities had to wait for the CA rotation, a lost coordinator would block its own replacement.
+/// A newly invited coordinator must get its certificate without waiting for the CA rotation. Otherwise a lost
+/// coordinator would stall the rotation and could never be replaced.
 #[test]
 fn ca_rotation_signs_invited_and_expiring_identities_immediately() {
     let env = CliTestEnv::new();
@@ -207,7 +209,7 @@ fn ca_rotation_signs_invited_and_expiring_identities_immediately() {
     let old = PemCredentials::read(&env.expiring_identity("baton://agent/db2", 9)).unwrap();
     let db2 = KeyAwaitingCertificate::new(&old, &env.path().join("next-db2")).unwrap();
     let db1 = certificate_request(&env, "db1");
-    coordinator.script.lock().unwrap().requests = [&db1, &db2, &c4].map(|pending| pending.request().clone()).to_vec();
+    coordinator.state.lock().unwrap().requests = [&db1, &db2, &c4].map(|pending| pending.request().clone()).to_vec();
     run(&["ca", "sign", "--ca", "new"], 0);
     assert_eq!([&db1, &db2, &c4].map(|pending| is_signed(&coordinator, pending)), [false, true, true]);
 }
@@ -220,16 +222,16 @@ fn ca_serve_command_renews_own_certificate_near_ca_expiry() {
     gone.kill();
     let options = CaOptions { validity: DAY * 40, ..CaOptions::named("test".parse().unwrap()) };
     let ca = CertificateAuthority::create(&env.path().join("ends"), &options, &SystemClock::new()).unwrap();
-    let made = ManualClock::at_unix_ms(SystemClock::new().now_unix_ms() - 30 * 86_400_000);
+    let issue_clock = ManualClock::at_unix_ms(SystemClock::new().now_unix_ms() - 30 * 86_400_000);
     let (robot, sixty) =
         ("baton://operator/robot?role=admin".parse().unwrap(), CertificateOptions { validity: DAY * 60 });
     let identity = env.path().join("robot");
-    ca.issue(robot, &[], &sixty, &made).unwrap().replace(&identity).unwrap();
+    ca.issue(robot, &[], &sixty, &issue_clock).unwrap().replace(&identity).unwrap();
     let ends = || TlsMaterial::read_certificate(&identity).unwrap().1.ends_unix_s;
     let before = ends();
     let arguments = ["ca", "serve", "--ca", "ends", "--identity", "robot"];
     let mut serving = env.command(&[&gone], &arguments).spawn().unwrap();
-    // Wait for the first error, which shows that one round has completed.
+    // No coordinator is reachable, so `ca serve` prints an error after its first signing attempt. Wait for that error.
     let mut output = String::new();
     BufReader::new(serving.stderr.take().unwrap()).read_line(&mut output).unwrap();
     serving.kill().unwrap();

@@ -1,4 +1,4 @@
-//! Tests fetching task files: output, and the lost rows that a later run records for a failover.
+//! Tests `baton output` and `baton lost-rows`, which fetch a task's output files and the rows lost in a failover.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use crate::{
 
 const CSV: &str = "table,key\npublic.session,id=7\npublic.session,id=8\n";
 
-fn numbered(number: u64, kind: RunbookKind, steps: Vec<baton_model::view::StepView>) -> RunView {
+fn finished_run_view(number: u64, kind: RunbookKind, steps: Vec<baton_model::view::StepView>) -> RunView {
     let mut view = documents::finished(documents::view("running", steps), "succeeded", "");
     view.summary.id.number = number;
     view.summary.kind = kind;
@@ -28,10 +28,10 @@ fn attachment(name: &str, content: &str) -> TaskAttachment {
     TaskAttachment { name: name.to_owned(), bytes: content.len() as u64, sha256 }
 }
 
-fn rejoin(number: u64, content: &str) -> (RunView, ((String, String), Vec<u8>)) {
+fn rejoin_run_with_lost_rows(number: u64, content: &str) -> (RunView, ((String, String), Vec<u8>)) {
     let mut task = documents::task("db1", "slony.lost_rows", TaskDisplayState::Changed, "2 rows lost");
     task.attachments = vec![attachment("lost-rows-fdb.csv", content)];
-    let view = numbered(
+    let view = finished_run_view(
         number,
         RunbookKind::Maintenance,
         vec![documents::step("2", "List lost rows", StepDisplayState::Done, vec![task])],
@@ -40,15 +40,15 @@ fn rejoin(number: u64, content: &str) -> (RunView, ((String, String), Vec<u8>)) 
 }
 
 #[test]
-fn lost_rows_search_covers_runs_until_next_failover() {
+fn lost_rows_command_searches_later_runs_until_next_failover() {
     let env = CliTestEnv::new();
-    let (first, first_file) = rejoin(19, CSV);
-    let (second, second_file) = rejoin(22, "table,key\n");
+    let (first, first_file) = rejoin_run_with_lost_rows(19, CSV);
+    let (second, second_file) = rejoin_run_with_lost_rows(22, "table,key\n");
     let runs = vec![
-        numbered(18, RunbookKind::Forced, vec![]),
+        finished_run_view(18, RunbookKind::Forced, vec![]),
         first,
-        numbered(20, RunbookKind::Forced, vec![]),
-        numbered(21, RunbookKind::Planned, vec![]),
+        finished_run_view(20, RunbookKind::Forced, vec![]),
+        finished_run_view(21, RunbookKind::Planned, vec![]),
         second,
     ];
     let files = [first_file, second_file].into();
@@ -68,7 +68,7 @@ fn lost_rows_search_covers_runs_until_next_failover() {
 #[test]
 fn incomplete_list_of_lost_rows_is_reported() {
     let env = CliTestEnv::new();
-    let (mut run, file) = rejoin(19, CSV);
+    let (mut run, file) = rejoin_run_with_lost_rows(19, CSV);
     run.steps[0].tasks[0].data = serde_json::json!({ "fdb": { "complete": false } });
     let leader = MockCoordinator::start(
         &env,
@@ -84,8 +84,11 @@ fn missing_output_file_prints_stored_excerpt_with_error() {
     let mut task = documents::task("db1", "exec.run", TaskDisplayState::Changed, "exit code 0");
     task.output.head = "line\n".repeat(200);
     task.output.keep_last(10);
-    let view =
-        numbered(7, RunbookKind::Planned, vec![documents::step("2", "Vacuum", StepDisplayState::Done, vec![task])]);
+    let view = finished_run_view(
+        7,
+        RunbookKind::Planned,
+        vec![documents::step("2", "Vacuum", StepDisplayState::Done, vec![task])],
+    );
     let leader =
         MockCoordinator::start(&env, MockCoordinatorState { runs: vec![view], ..MockCoordinatorState::default() });
     let rest = env.run(&[&leader], &["output", "pom-7", "2", "db1"]).expect(4);
@@ -96,7 +99,7 @@ fn missing_output_file_prints_stored_excerpt_with_error() {
 #[test]
 fn task_file_with_checksum_mismatch_is_not_printed() {
     let env = CliTestEnv::new();
-    let (view, (key, _)) = rejoin(19, CSV);
+    let (view, (key, _)) = rejoin_run_with_lost_rows(19, CSV);
     let files = [(key, b"table,key\n".to_vec())].into();
     let leader = MockCoordinator::start(
         &env,
@@ -109,9 +112,9 @@ fn task_file_with_checksum_mismatch_is_not_printed() {
 }
 
 #[test]
-fn database_and_file_flags_limit_output_to_one_item() {
+fn database_and_file_flags_print_only_selected_database_or_file() {
     let env = CliTestEnv::new();
-    let (mut view, (key, csv)) = rejoin(19, CSV);
+    let (mut view, (key, csv)) = rejoin_run_with_lost_rows(19, CSV);
     let mut files = BTreeMap::from([(key, csv)]);
     let sql = "insert into public.session values (7);\n";
     for (name, content) in [("lost-rows-edb.csv", "table,key\n"), ("lost-rows-fdb.sql", sql)] {

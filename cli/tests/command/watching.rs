@@ -7,7 +7,7 @@ use crate::{
     documents,
 };
 
-fn watched(views: Vec<baton_model::view::RunView>) -> MockCoordinatorState {
+fn state_with_run_views(views: Vec<baton_model::view::RunView>) -> MockCoordinatorState {
     MockCoordinatorState { views, ..MockCoordinatorState::default() }
 }
 
@@ -21,12 +21,13 @@ fn watch_exit_code_reflects_run_state() {
         (documents::waiting(), 3),
         (documents::unknown(), 3),
     ] {
-        let leader = MockCoordinator::start(&env, watched(vec![documents::running(), view]));
+        let leader = MockCoordinator::start(&env, state_with_run_views(vec![documents::running(), view]));
         let stderr = env.run(&[&leader], &["watch", "pom-17"]).expect(code).stderr;
-        // Piped output has no live view that lists the available commands.
+        // Piped output does not list the commands that continue a stopped run, so stderr refers the user to `baton
+        // show`.
         assert_eq!(stderr.contains("\"baton show pom-17\" to see the available commands."), code == 3, "{stderr}");
     }
-    let leader = MockCoordinator::start(&env, watched(vec![documents::running(), documents::skipped()]));
+    let leader = MockCoordinator::start(&env, state_with_run_views(vec![documents::running(), documents::skipped()]));
     let lines = env.run(&[&leader], &["watch", "pom-17", "-o", "json"]).expect(0).stdout;
     let phases: Vec<serde_json::Value> = lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert_eq!(phases.iter().map(|view| view["phase"].as_str().unwrap()).collect::<Vec<_>>(), ["running", "succeeded"]);
@@ -37,7 +38,7 @@ fn watch_exit_code_reflects_run_state() {
 #[test]
 fn watch_survives_leader_failure() {
     let env = CliTestEnv::new();
-    let mut old = MockCoordinator::start(&env, watched(vec![documents::running()]));
+    let mut old = MockCoordinator::start(&env, state_with_run_views(vec![documents::running()]));
     let new = MockCoordinator::start(
         &env,
         MockCoordinatorState { redirect_to: Some(Some(old.address.clone())), ..MockCoordinatorState::default() },
@@ -46,7 +47,7 @@ fn watch_survives_leader_failure() {
     let mut lines = BufReader::new(watching.stdout.take().unwrap()).lines();
     assert!(lines.any(|line| line.unwrap().ends_with("pom-17 is running")));
     {
-        let mut script = new.script.lock().unwrap();
+        let mut script = new.state.lock().unwrap();
         script.redirect_to = None;
         script.views = vec![documents::transferred(), documents::finished(documents::transferred(), "succeeded", "")];
     }
@@ -61,9 +62,9 @@ fn watch_survives_leader_failure() {
 }
 
 #[test]
-fn watch_without_coordinators_does_not_report_run_failure() {
+fn watch_reports_lost_coordinators_as_connection_error_not_run_failure() {
     let env = CliTestEnv::new();
-    let mut only = MockCoordinator::start(&env, watched(vec![documents::running()]));
+    let mut only = MockCoordinator::start(&env, state_with_run_views(vec![documents::running()]));
     let mut watching = env.command(&[&only], &["watch", "pom-17", "--timeout", "10s"]).spawn().unwrap();
     let mut lines = BufReader::new(watching.stdout.take().unwrap()).lines();
     assert!(lines.any(|line| line.unwrap().ends_with("pom-17 is running")));
@@ -77,7 +78,7 @@ fn watch_without_coordinators_does_not_report_run_failure() {
 #[test]
 fn ctrl_c_stops_watching_without_affecting_run() {
     let env = CliTestEnv::new();
-    let leader = MockCoordinator::start(&env, watched(vec![documents::running()]));
+    let leader = MockCoordinator::start(&env, state_with_run_views(vec![documents::running()]));
     let mut watching = env.command(&[&leader], &["watch", "pom-17"]).spawn().unwrap();
     let mut lines = BufReader::new(watching.stdout.take().unwrap()).lines();
     assert!(lines.any(|line| line.unwrap().ends_with("pom-17 is running")));
@@ -87,5 +88,5 @@ fn ctrl_c_stops_watching_without_affecting_run() {
     let mut stderr = String::new();
     watching.stderr.take().unwrap().read_to_string(&mut stderr).unwrap();
     assert_eq!(stderr, "Stopped watching; pom-17 continues. Watch it again with \"baton watch pom-17\".\n");
-    assert!(leader.script.lock().unwrap().acts.is_empty());
+    assert!(leader.state.lock().unwrap().acts.is_empty());
 }

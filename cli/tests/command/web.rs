@@ -54,8 +54,9 @@ fn web_console_serves_coordinator_data_at_printed_url() {
     assert!(get(&host, base).contains("Proactive Outreach Manager"));
     let run = get(&host, &format!("{base}run/pom-17"));
     assert!(run.contains("SYNCHRONIZING") && run.contains("This console is read-only"), "{run}");
-    // The overview page fetches the status, and the run that the most severe alert refers to.
-    assert_eq!(leader.script.lock().unwrap().queries, ["status ", "run pom-17", "run pom-17"]);
+    // The overview page queries the status and run pom-17, which the most severe alert refers to. The run page then
+    // queries pom-17 again.
+    assert_eq!(leader.state.lock().unwrap().queries, ["status ", "run pom-17", "run pom-17"]);
 }
 
 #[test]
@@ -87,7 +88,7 @@ pom    3, 1 failed  2, 1 forced  at most 42.0s in pom-17, possibly longer than 4
     assert_eq!(output, expected);
     let document = env.run(&[&leader], &["report", "--quarter", "2026-Q4", "-o", "json"]).expect(0).stdout;
     assert!(document.contains("\"lasted\": \"42s\""), "{document}");
-    assert_eq!(leader.script.lock().unwrap().queries, ["quarter 2026-Q4 pom dm", "quarter 2026-Q4"]);
+    assert_eq!(leader.state.lock().unwrap().queries, ["quarter 2026-Q4 pom dm", "quarter 2026-Q4"]);
     for wrong in [&["report"][..], &["report", "pom"], &["report", "pom-1", "pom-2"], &["report", "--quarter", "Q4"]] {
         env.run(&[&leader], wrong).expect(2);
     }
@@ -102,7 +103,7 @@ fn web_console_reports_port_in_use() {
     let (port, address) = (taken.port().to_string(), taken.to_string());
     for (options, remedy) in [
         (&["--port", port.as_str()][..], "Pass another --port"),
-        // `--listen` conflicts with `--port`.
+        // `--listen` cannot be combined with `--port`, so this error message must suggest changing `--listen`.
         (&["--wall", "--listen", address.as_str()], "Pass --listen a local address"),
     ] {
         let refused = env.run(&[&leader], &[&["web", "--no-open"][..], options].concat()).expect(2).stderr;

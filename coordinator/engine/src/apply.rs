@@ -59,8 +59,8 @@ pub use scheduled_runs::check_schedulable;
 pub use skip_tasks::{skips_all_hosts, skips_approval, skips_confirmation};
 pub use start_run::{check_data_loss_accepted, start_blocker};
 
-/// Returns whether applying a host's report would change nothing. Such reports are not proposed, so that one host
-/// cannot fill the Raft log.
+/// Returns whether `command` is a report from a host that would not change the state. The leader does not write such
+/// reports to the Raft log, so that one host cannot fill the log.
 pub fn is_redundant(state: &ReplicatedState, command: &LogCommand) -> bool {
     match command {
         LogCommand::ReportTask { task, .. } | LogCommand::DeclineTask { task, .. } => {
@@ -80,15 +80,16 @@ pub struct LogPosition {
     pub term: u64,
 }
 
-/// The log index and author, passed to every command handler.
+/// The index and author of the Raft log entry being applied. Every command handler receives this context.
 struct LogApplyContext<'a> {
     index: u64,
     author: &'a ChangeAuthor,
-    /// The cluster's feature level before the entry.
+    /// The cluster's feature level (the log format that all coordinators support) before this entry is applied.
     level: FeatureLevel,
 }
 
-/// Applies one entry. A rejected command only updates the applied index and the request deduplication table.
+/// Applies one Raft log entry to the state. A rejected command only updates the applied index and the request
+/// deduplication table.
 pub fn apply(state: &mut ReplicatedState, position: LogPosition, proposal: &Proposal) -> ProposalResult {
     apply_with_audit(state, position, proposal).0
 }
@@ -213,7 +214,7 @@ fn dispatch(
             open_window::open(state, context, run, *stage, clocks, *coordinators)
         }
         LogCommand::ReportSightings { run, step, index, sightings, coordinators } => {
-            let options = report_connection_checks::ConnectionReport {
+            let options = report_connection_checks::ConnectionCheckResults {
                 index: *index,
                 checks: sightings,
                 coordinators: *coordinators,
@@ -243,7 +244,8 @@ fn dispatch(
     }
 }
 
-/// Temporarily removes a run from the state, so that `work` can mutate both.
+/// Calls `work` with mutable access to both the state and one run. The run is removed from the state during the call to
+/// satisfy the borrow checker.
 fn with_run<T>(
     state: &mut ReplicatedState,
     id: &RunId,
@@ -260,7 +262,7 @@ fn with_run<T>(
     result
 }
 
-/// Appends an operator action outside any run to the group's history.
+/// Appends an operator action that is not part of a run to the group's history.
 fn record_history(group: &mut Group, level: FeatureLevel, context: &LogApplyContext<'_>, message: String) {
     if !level.has(GatedClusterFeature::GroupHistory) {
         return;
@@ -271,7 +273,7 @@ fn record_history(group: &mut Group, level: FeatureLevel, context: &LogApplyCont
     group.record.push_back(HistoryEvent { author: context.author.clone(), what: message });
 }
 
-/// Releases the group after its run has finished.
+/// Marks the group as no longer busy and records the result of the run that has just finished.
 fn close_run(state: &mut ReplicatedState, id: &RunId) {
     if let Some(group) = state.groups.get_mut(&id.group)
         && group.open_run.as_ref() == Some(id)
@@ -291,8 +293,8 @@ fn close_run(state: &mut ReplicatedState, id: &RunId) {
     ended_runs::prune(state, &id.group);
 }
 
-/// Marks an aborted run's leftover changes as resolved, once a later run with the same runbook, target and inputs has
-/// succeeded.
+/// An aborted run can leave changes behind on hosts. If run `id` succeeded with the same runbook, target and inputs as
+/// such an aborted run, marks the aborted run as resolved.
 fn settle_aborted_run(state: &mut ReplicatedState, id: &RunId) {
     let Some(run) = state.runs.get(id).filter(|run| run.phase == RunPhase::Succeeded) else { return };
     let is_the_same = |aborted: &&Run| {

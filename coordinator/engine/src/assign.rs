@@ -1,5 +1,5 @@
-//! Derives each host's current role in its group from the committed state, so that every leader sends agents the same
-//! assignments.
+//! Derives each host's current role in its group from the committed state, so that every leader sends the agents the
+//! same role assignments.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +20,7 @@ pub fn is_demoting(state: &ReplicatedState, name: &GroupName) -> bool {
     })
 }
 
-/// Returns the role of a host of `member`. `None` means a shared host.
+/// Returns the role of a host that belongs to `member`. Pass `None` for a shared host, which belongs to no member.
 pub fn host_role(state: &ReplicatedState, name: &GroupName, group: &Group, member: Option<&MemberName>) -> HostRole {
     host_role_with(group, is_demoting(state, name), member)
 }
@@ -44,7 +44,8 @@ pub fn lease_holders(group: &Group) -> impl Iterator<Item = &HostName> {
     named.into_iter().filter(|host| group.definition.hosts.contains(*host))
 }
 
-/// The longest time a holder may rely on its lease after the last renewal. `None` if the group has no lease.
+/// Returns the longest time for which a host's lease can remain valid after its last renewal, or `None` if the group
+/// has no lease.
 pub fn max_lease_validity(group: &Group) -> Option<TimeSpan> {
     let rules = group.definition.lease.iter().chain(&group.lease_before);
     rules.map(|rule| rule.lease.guaranteed_expiry()).max()

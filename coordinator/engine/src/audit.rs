@@ -1,8 +1,10 @@
-//! Computes audit trail lines, identically on every coordinator.
+//! Builds the lines of the audit trail, identically on every coordinator.
 //!
-//! Every operator change, role transfer, and automatic action by a coordinator or agent gets a line. Each line includes
-//! the digest of the whole Raft log, which covers all other entries. The text is derived from the entry, so new
-//! commands are covered automatically. Changing the text of an entry requires a new feature level.
+//! The audit trail has a line for every change by an operator, every change of primary, and every automatic action by a
+//! coordinator or agent. Each line includes a digest of the whole Raft log, so entries without a line are covered too.
+//!
+//! The text of a line is derived from its log entry, so new commands need no extra code. Changing that text requires a
+//! new feature level.
 
 use baton_encoding::truncate_bytes;
 use baton_model::{
@@ -20,13 +22,13 @@ use crate::{
     state::ReplicatedState,
 };
 
-/// Maximum length of a line's description. Longer text is truncated.
+/// Maximum length of the description in an audit trail line. Longer text is truncated.
 const DESCRIPTION_BYTES_MAX: usize = 2 * 1024;
 /// Maximum length of an operator's reason.
 const REASON_BYTES_MAX: usize = 1024;
 
-/// Returns the audit line for an entry, if any. `state` is the state after the entry, and `moved` is the group whose
-/// role it moved.
+/// Builds the audit trail line for a Raft log entry, or returns `None` if the entry is not audited. `state` is the
+/// state after applying the entry. `moved` names the group whose primary the entry changed, if any.
 pub(crate) fn audit_line(
     state: &ReplicatedState,
     index: u64,
@@ -179,7 +181,7 @@ fn describe_file(file: &DefinitionSource) -> String {
     format!("{} {}", file.path, file.digest().short())
 }
 
-/// Formats a small command as its name and all its values.
+/// Describes a log command that has no special format by listing its name and all its field values.
 fn describe_generic(command: &LogCommand) -> String {
     let serialized = serde_json::to_value(command).expect("proposals have string keys and no failing serializers");
     let name = serialized["command"].as_str().unwrap_or_default().replace('_', " ");
@@ -187,7 +189,7 @@ fn describe_generic(command: &LogCommand) -> String {
     for (key, value) in serialized.as_object().into_iter().flatten().filter(|(key, _)| *key != "command") {
         collect_fields(key, value, &mut fields);
     }
-    // Sort, so that the text does not depend on this binary's map ordering.
+    // Sort the fields, so that every coordinator produces the same text regardless of its JSON map ordering.
     fields.sort();
     if fields.is_empty() { name } else { format!("{name}: {}", fields.join(", ")) }
 }

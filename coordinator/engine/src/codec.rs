@@ -27,8 +27,8 @@ pub enum StateCodecError {
     Version { found: u32 },
     #[error("unknown field {place}")]
     Unknown { place: String },
-    /// The data requires a feature level that this binary does not support. Even if every field is known, other
-    /// coordinators would compute different results.
+    /// The data was written at a newer feature level than this binary supports. Even if all its fields are known, this
+    /// coordinator would compute different results from the others.
     #[error("feature level {found} is not supported (this binary supports up to level {})", FeatureLevel::SUPPORTED)]
     Level { found: FeatureLevel },
 }
@@ -77,7 +77,7 @@ fn decode_strict<T: DeserializeOwned + Serialize>(bytes: &[u8]) -> Result<T, Sta
     let body: T = decode(bytes)?;
     let malformed = |error: serde_json::Error| StateCodecError::Malformed(error.to_string());
     let raw: VersionedDocument<serde_json::Value> = serde_json::from_slice(bytes).map_err(malformed)?;
-    // Unknown fields are those missing after a round trip.
+    // Serialize the decoded value again. Any input field that is missing from the result is unknown to this binary.
     let round_tripped = serde_json::to_value(&body).map_err(malformed)?;
     match first_unknown_field(&raw.body, &round_tripped) {
         None => Ok(body),

@@ -1,4 +1,5 @@
-//! The commands that change the replicated state. Each has a file under `apply/`.
+//! Defines the Raft log commands that change the replicated state. The handler of each command is in a file under
+//! `apply/`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -77,11 +78,12 @@ pub struct GroupLeaseSettings {
     pub holders: BTreeMap<MemberName, BTreeSet<HostName>>,
 }
 
-/// The hosts for which a new group definition does not tighten the lease requirements. The same components must be
-/// stopped in the same way, and no time limit has grown.
+/// The hosts whose lease requirements do not become stricter in a new group definition. On these hosts, the same
+/// components must be stopped in the same way, and no time limit has grown.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct HostsWithUnchangedLeaseTerms {
-    /// Log index of the previous definition. The value is ignored if another definition was applied in between.
+    /// Raft log index of the group definition that the new one was compared with. The host list is ignored if another
+    /// definition has been applied since.
     pub defined: u64,
     pub hosts: BTreeSet<HostName>,
 }
@@ -138,7 +140,8 @@ pub struct RaisedAlert {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DeliveredNotification {
     pub key: String,
-    /// The alert's number. A later alert may reuse the key with a different number.
+    /// The number that identifies this occurrence of the alert. A later alert may have the same key but a different
+    /// number.
     pub number: u64,
     /// Sequence number of this notification for the alert and channel, starting at 1.
     pub turn: u32,
@@ -151,7 +154,7 @@ pub struct DeliveredNotification {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case", tag = "command")]
 pub enum LogCommand {
-    /// Creates a group at epoch 1, or updates it. Rejected while a run is open.
+    /// Creates a group at epoch 1, or updates an existing group. Rejected while the group has an unfinished run.
     DefineGroup {
         group: GroupName,
         definition: GroupDefinition,
@@ -174,8 +177,8 @@ pub enum LogCommand {
         /// The operator's acceptance of possible data loss. Valid for this run only.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         acceptance: Option<Box<DataLossAcceptance>>,
-        /// The cause of an automatic run. Only a coordinator may set it, and only for the runbook named in the group's
-        /// policy.
+        /// Describes the failure that triggered an automatic failover. Only a coordinator may set this field, and only
+        /// for the runbook named in the group's automatic failover policy.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         cause: Option<String>,
     },
@@ -215,12 +218,12 @@ pub enum LogCommand {
         booking: u64,
         why: String,
     },
-    /// Records that the cause of an automatic run still exists, so the run may proceed.
+    /// Records that the failure that triggered an automatic failover still exists, so the run may proceed.
     ConfirmCause {
         run: RunId,
         evidence: String,
     },
-    /// Cancels an automatic run before it acts, because its cause has cleared.
+    /// Cancels an automatic failover before its first step, because the failure that triggered it has cleared.
     CallOffRun {
         run: RunId,
         why: String,
@@ -229,13 +232,13 @@ pub enum LogCommand {
     EndLease {
         run: RunId,
         step: StepId,
-        /// Log index at which the role transfer started waiting.
+        /// Raft log index at which the run started waiting for the old primary's leases to end.
         index: u64,
         host: HostName,
         how: String,
     },
-    /// Makes the role transfer wait for a host again, because it reports an exclusive component running after its lease
-    /// ended.
+    /// Makes the change of primary wait for a host's lease again, because the host reports that a primary-only service
+    /// is still running after its lease ended.
     ReopenLease {
         run: RunId,
         step: StepId,
@@ -253,8 +256,8 @@ pub enum LogCommand {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         index: Option<u64>,
     },
-    /// Records that a host cannot be trusted to fence itself: it runs an exclusive component that it should not, or
-    /// cannot stop one. The host no longer counts as fenced when its lease expires.
+    /// Records that a host cannot be trusted to fence itself, because it runs a primary-only service when it should
+    /// not, or cannot stop one. The host no longer counts as fenced when its lease expires.
     DoubtHolding {
         group: GroupName,
         host: HostName,
@@ -319,10 +322,10 @@ pub enum LogCommand {
     ExpireTask {
         task: TaskId,
     },
-    /// Records that these tasks are about to be sent and may be running from now on.
+    /// Records that these tasks are about to be sent to their hosts and may be running from now on.
     ///
-    /// This is written before each task of a step with `unreachable: skip`, so that the log shows whether the task was
-    /// sent before its host was skipped.
+    /// The leader writes this entry before it sends a task of a step with `unreachable: skip`. If the host later
+    /// becomes unreachable, the log then shows whether the task may be running.
     RecordDispatch {
         tasks: Vec<TaskId>,
     },
@@ -330,12 +333,13 @@ pub enum LogCommand {
     SkipUnreachable {
         task: TaskId,
         evidence: String,
-        /// The task cannot still be running, even if it was sent: more than its timeout has passed since the host's
-        /// lease expired.
+        /// True if the task cannot still be running, even if it was sent: more than the task's timeout has passed since
+        /// the host's lease expired.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         at_rest: bool,
     },
-    /// Records that a host has persisted the new fence and runs no task from before that fence.
+    /// Records that a host has stored the run's new fencing token and is no longer running any task sent with an older
+    /// token.
     AcknowledgeFence {
         run: RunId,
         host: HostName,
@@ -346,8 +350,8 @@ pub enum LogCommand {
         run: RunId,
         step: StepId,
     },
-    /// Lets the steps of `stage` start: their maintenance windows are open by the entry's timestamp and by a majority
-    /// of coordinator clocks.
+    /// Lets the steps of `stage` start, because their maintenance windows are open according to both the log entry's
+    /// timestamp and a majority of the coordinators' clocks.
     OpenWindow {
         run: RunId,
         stage: usize,
@@ -356,7 +360,8 @@ pub enum LogCommand {
         /// Number of voting coordinators.
         coordinators: u32,
     },
-    /// Records the results of the connection checks requested by the entry at `index`.
+    /// Records whether each coordinator could connect to the step's endpoints. `index` is the Raft log index of the
+    /// entry that requested these checks.
     ReportSightings {
         run: RunId,
         step: StepId,
@@ -425,8 +430,8 @@ pub enum LogCommand {
         leap: u64,
         /// Describes the source of the recovered state and the reason for the recovery.
         what: String,
-        /// The state comes from a backup, and the former cluster may still be running. Hosts are not contacted until a
-        /// second recovery command takes over.
+        /// True if the state was restored from a backup while the former cluster may still be running. The restored
+        /// cluster does not contact hosts until a second recovery command makes it take over.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         provisional: bool,
     },

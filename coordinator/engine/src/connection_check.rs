@@ -1,6 +1,7 @@
-//! The results of the coordinators' connection checks, and whether they prove that endpoints are unreachable.
+//! Decides whether the coordinators' connection attempts prove that a set of endpoints is unreachable.
 //!
-//! Every node computes the verdict when it applies the entry. The leader that requested the checks does not decide.
+//! Every node makes this decision when it applies the Raft log entry with the results. The leader that requested the
+//! checks does not decide alone.
 
 use std::collections::BTreeSet;
 
@@ -15,14 +16,14 @@ pub const CONNECTION_CHECKS_MAX: usize = 32;
 /// Maximum length of one connection error message.
 pub const REASON_BYTES_MAX: usize = 200;
 
-/// Maximum length of the results in a run's history. The log entry has the full results.
+/// Maximum length of the summary of connection results in a run's history. The Raft log entry keeps the full results.
 const SUMMARY_BYTES_MAX: usize = 4096;
 
 /// One coordinator's connection results.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CoordinatorConnectivityReport {
     pub coordinator: String,
-    /// The results, in request order.
+    /// The connection result for each endpoint, in the same sequence as in the request.
     pub endpoints: Vec<EndpointConnectionResult>,
 }
 
@@ -44,8 +45,8 @@ pub enum ConnectionOutcome {
     CannotTell { why: String },
 }
 
-/// Returns `Ok` if enough coordinators tried and none could connect to any endpoint, and otherwise `Err` with the
-/// reason. Both texts include each coordinator's results.
+/// Checks that at least `from` coordinators failed to connect to every endpoint, and that no coordinator connected.
+/// Both the `Ok` and the `Err` text explain the decision and list the coordinators' results.
 pub fn verify_unreachable(
     endpoints: &[String],
     checks: &[CoordinatorConnectivityReport],
@@ -75,7 +76,7 @@ pub fn verify_unreachable(
             results = summary()
         ));
     }
-    // Count a duplicated coordinator once.
+    // Collect coordinator names in a set, so that a coordinator that reported twice counts only once.
     let conclusive: BTreeSet<&str> =
         checks.iter().filter(|check| all_failed(check, endpoints)).map(|check| check.coordinator.as_str()).collect();
     let conclusive = conclusive.len();
@@ -154,7 +155,11 @@ mod tests {
         CoordinatorConnectivityReport { coordinator: coordinator.to_owned(), endpoints: result.collect() }
     }
 
-    fn judge(checks: &[CoordinatorConnectivityReport], from: u32, coordinators: u32) -> Result<String, String> {
+    fn verify_two_endpoints(
+        checks: &[CoordinatorConnectivityReport],
+        from: u32,
+        coordinators: u32,
+    ) -> Result<String, String> {
         verify_unreachable(&["a:1".to_owned(), "b:2".to_owned()], checks, from, coordinators, FeatureLevel::SUPPORTED)
     }
 
@@ -162,7 +167,7 @@ mod tests {
     fn endpoint_is_unreachable_only_if_enough_coordinators_fail_to_connect() {
         let dead = |name: &str| connection_check(name, &[("a:1", '-'), ("b:2", '-')]);
         assert_eq!(
-            judge(&[dead("c1"), dead("c3")], 2, 3),
+            verify_two_endpoints(&[dead("c1"), dead("c3")], 2, 3),
             Ok("2 of 3 coordinators could not connect to any endpoint. Results: c1: a:1 unreachable (refused), b:2 unreachable (refused); c3: a:1 unreachable (refused), b:2 unreachable (refused)".to_owned())
         );
         // One successful connection proves that the endpoint is reachable, even if the other attempts failed or too few
@@ -171,32 +176,34 @@ mod tests {
             vec![dead("c1"), dead("c2"), connection_check("c3", &[("a:1", '-'), ("b:2", '+')])],
             vec![connection_check("c3", &[("a:1", '?'), ("b:2", '+')])],
         ] {
-            let reason = judge(&checks, 2, 3).expect_err("it lives");
+            let reason = verify_two_endpoints(&checks, 2, 3).expect_err("an endpoint is reachable");
             assert!(reason.starts_with("an endpoint is still reachable: c3 connects to b:2. Results: "), "{reason}");
         }
-        // A resolver error, a missing endpoint or a missing response proves nothing.
+        // A coordinator's report does not count if it is a duplicate, has a name resolution error or omits an endpoint.
         for checks in [
             vec![dead("c1")],
             vec![dead("c1"), dead("c1")],
             vec![dead("c1"), connection_check("c2", &[("a:1", '-'), ("b:2", '?')])],
             vec![dead("c1"), connection_check("c2", &[("a:1", '-')])],
         ] {
-            let reason = judge(&checks, 2, 3).expect_err("one voice is too few");
+            let reason = verify_two_endpoints(&checks, 2, 3).expect_err("one coordinator is too few");
             assert!(
                 reason.starts_with("the check requires 2 coordinators, but only 1 of 3 had a conclusive result. Results: c1: a:1 unreachable"),
                 "{reason}"
             );
         }
         assert_eq!(
-            judge(&[], 1, 3),
+            verify_two_endpoints(&[], 1, 3),
             Err("the check requires 1 coordinators, but only 0 of 3 had a conclusive result. Results: no coordinator responded".to_owned())
         );
         assert_eq!(
-            judge(&[dead("c1")], 2, 1),
+            verify_two_endpoints(&[dead("c1")], 2, 1),
             Err("the check requires 2 coordinators, but the cluster has 1; lower \"from\" in the step".to_owned())
         );
-        assert!(judge(&[dead("c1")], 1, 1).is_ok());
+        assert!(verify_two_endpoints(&[dead("c1")], 1, 1).is_ok());
         let many: Vec<CoordinatorConnectivityReport> = (0..300).map(|n| dead(&format!("c{n}"))).collect();
-        assert!(judge(&many, 2, 300).expect("dead").len() < SUMMARY_BYTES_MAX + 100);
+        assert!(
+            verify_two_endpoints(&many, 2, 300).expect("the endpoints are unreachable").len() < SUMMARY_BYTES_MAX + 100
+        );
     }
 }

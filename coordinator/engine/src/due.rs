@@ -21,15 +21,16 @@ use crate::{
 /// How long the coordinator waits for a report after the task's own timeout, which the agent enforces.
 const GRACE: TimeSpan = TimeSpan::from_secs(30);
 
-/// How long to wait for a report, beyond the task's timeout, if the task may be skipped on an unreachable host. Only
-/// lease expiry plus an allowance for clock drift proves that the task has stopped.
+/// How long the coordinator waits for a report after the task's timeout, for a task with `unreachable: skip`. This is
+/// longer than `GRACE`, because only lease expiry plus an allowance for clock drift proves that the task has stopped.
 const UNREACHABLE_GRACE: TimeSpan = TimeSpan::from_secs(40);
 
-/// How long the coordinator waits for a host to acknowledge a fence. After that, the attempt's outcome is unknown.
+/// How long the coordinator waits for a host to acknowledge a new fencing token. After this time, the task's outcome is
+/// recorded as unknown.
 pub const FENCE_TIMEOUT: TimeSpan = TimeSpan::from_secs(120);
 
-/// Returns when [`crate::command::LogCommand::ExpireTask`] becomes due if no report arrives. `None` if no report is
-/// expected.
+/// Returns the time at which the leader should expire the task ([`crate::command::LogCommand::ExpireTask`]) if its host
+/// has not responded. Returns `None` if no response is expected.
 pub fn expiry_deadline(task: &TaskState, level: FeatureLevel) -> Option<Moment> {
     match &task.status {
         TaskStatus::Due { not_before, .. } => Some(not_before.plus(task.timeout).plus(grace(task, level))),
@@ -54,25 +55,29 @@ pub const DEFAULT_LEASE_WAIT: TimeSpan = TimeSpan::from_secs(900);
 /// The work that the leader must do now, and when to check again.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct LeaderPendingWork {
-    /// The task orders to send, sorted by fence index so that an agent never sees the index decrease.
+    /// The tasks to send to agents, sorted by the log index in their fencing token, so that an agent never sees that
+    /// index decrease.
     pub orders: Vec<PendingTaskOrder>,
     pub fences: Vec<PendingFenceRequest>,
-    /// Tasks past their deadline and grace period, and timed-out fences: propose `ExpireTask`.
+    /// Tasks whose host has neither reported nor acknowledged a new fencing token in time. The leader proposes
+    /// `ExpireTask` for each.
     pub expired: Vec<TaskId>,
     /// Stages whose maintenance windows are open. The leader proposes `OpenWindow` once a majority of coordinator
     /// clocks agree.
     pub openings: Vec<PendingMaintenanceWindowOpening>,
-    /// Automatic runs whose cause must be checked again: propose `ConfirmCause` or `CallOffRun`.
+    /// Automatic failovers whose triggering failure must be checked again. The leader proposes `ConfirmCause` or
+    /// `CallOffRun` for each.
     pub rechecks: Vec<RunId>,
-    /// Transfers that wait for leases to end: propose `EndLease` or `GiveUpLease`.
+    /// Changes of primary that are waiting for the old primary's leases to end. The leader proposes `EndLease` or
+    /// `GiveUpLease` for each.
     pub leases: Vec<PendingLeaseExpiryWait>,
-    /// Connection checks for the coordinators: propose `ReportSightings`.
+    /// Connection checks that the coordinators must run. The leader proposes `ReportSightings` with the results.
     pub probes: Vec<PendingConnectionCheck>,
     /// The next time at which the pending work changes without a new log entry.
     pub wake: Option<Moment>,
 }
 
-/// A task order that is ready to send to an agent. The dispatcher adds the leader's term.
+/// A task that is ready to be sent to an agent. The dispatcher adds the leader's Raft term when it sends the task.
 #[derive(Debug, Clone, PartialEq)]
 pub struct PendingTaskOrder {
     pub task: TaskId,
@@ -82,14 +87,14 @@ pub struct PendingTaskOrder {
     pub timeout: TimeSpan,
     pub since: Moment,
     pub unreachable: UnreachableHostPolicy,
-    /// With `unreachable: skip`, whether the dispatch is recorded in the log. If not, propose `RecordDispatch` before
-    /// sending.
+    /// Whether the Raft log already records that this task is being sent. For a step with `unreachable: skip`, the
+    /// leader must commit `RecordDispatch` before it sends the task.
     pub dispatched: bool,
 }
 
 impl PendingTaskOrder {
-    /// Whether `RecordDispatch` must be committed first. Without it, there is no way to determine later whether
-    /// skipping the host is safe.
+    /// Returns whether the leader must commit `RecordDispatch` before sending this task. If the host later becomes
+    /// unreachable, that record shows whether the task may be running.
     pub fn awaits_record(&self) -> bool {
         self.unreachable == UnreachableHostPolicy::Skip && !self.dispatched
     }
@@ -129,10 +134,10 @@ pub struct PendingLeaseExpiryWait {
     pub ended: Vec<HostName>,
     /// Time since the run started.
     pub run_for: TimeSpan,
-    /// The reason given by an operator who overrode the lease check, asserting that unreachable hosts are no longer
-    /// serving.
+    /// Set if an operator overrode the lease check, asserting that the unreachable hosts no longer serve clients.
+    /// Contains the operator's reason.
     pub overridden: Option<String>,
-    /// The wait has timed out: the step fails and an operator must decide.
+    /// True if the wait for the leases has timed out. The step then fails, and an operator must decide how to continue.
     pub give_up: bool,
 }
 
@@ -152,12 +157,12 @@ pub fn pending_work(state: &ReplicatedState, now: Moment) -> LeaderPendingWork {
     pending_work_except(state, now, |_| None)
 }
 
-/// Like [`pending_work`], but omits the task orders that the caller has already sent. This avoids copying a thousand
-/// orders for each report when a thousand hosts report one by one.
+/// Like [`pending_work`], but omits tasks that the caller has already sent to agents. Otherwise, in a step with a
+/// thousand hosts, each host's report would copy a thousand pending tasks.
 ///
-/// `sent_index` returns the fence index with which a task was sent. If the index has risen since, the order is due
-/// again, so that a fence for another task on the host does not cancel it. Zero means that the host has the task from
-/// an earlier session and may be waiting for it to be resent.
+/// `sent_index` returns the fencing index with which a task was sent. If the task's index has risen since, the task is
+/// sent again, so that fencing another task on the same host does not cancel it. An index of zero means that the host
+/// received the task in an earlier session and may be waiting for it to be resent.
 pub fn pending_work_except(
     state: &ReplicatedState,
     now: Moment,
@@ -201,7 +206,7 @@ fn collect_run_work(
         work.probes.extend(probes(run));
     }
     let level = state.level;
-    // The position of each host's fence in the list of pending fences.
+    // Maps each host to the position of its fence request in `work.fences`.
     let mut fence_positions: BTreeMap<&HostName, usize> = BTreeMap::new();
     for (step, state) in &run.steps {
         let mut name: Option<TaskId> = None;
@@ -218,8 +223,8 @@ fn collect_run_work(
                         wake(work, *not_before);
                         continue;
                     }
-                    // Reuse one id for all tasks of a step: most were already sent, and a new id costs three
-                    // allocations.
+                    // Reuse one `TaskId` value for all tasks of the step. Most tasks were already sent, and building a
+                    // new ID for each costs three allocations.
                     let id = name.get_or_insert_with(|| run.task_id(step, task));
                     id.host = task.host.clone();
                     id.attempt = task.attempt;
@@ -243,7 +248,7 @@ fn collect_run_work(
                     });
                 }
                 TaskStatus::Fencing { index, .. } => {
-                    // Each host gets one fence, the highest.
+                    // Send each host only one fence request, with the highest index that any of its tasks needs.
                     let at = *fence_positions.entry(&task.host).or_insert_with(|| {
                         work.fences.push(PendingFenceRequest {
                             run: run.id.clone(),
@@ -295,10 +300,10 @@ fn probes(run: &Run) -> impl Iterator<Item = PendingConnectionCheck> + '_ {
     })
 }
 
-/// Returns an unfinished run's fence on one host; task orders with a lower index are stale.
+/// Returns the run's current fencing index on one host. The host treats tasks sent with a lower index as stale.
 ///
-/// Returns `None` if the run is halted and waiting for a task on that host. A halted run does not resend tasks, so a
-/// raised fence would cancel that task.
+/// Returns `None` if the run is halted and still waiting for a task on that host. A halted run does not resend tasks,
+/// so raising the index would cancel that task.
 pub fn fence_on_host(run: &Run, host: &HostName) -> Option<u64> {
     let tasks = run.steps.values().flat_map(|step| &step.tasks).filter(|task| task.host == *host);
     let lowest = tasks

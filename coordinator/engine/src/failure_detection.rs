@@ -17,7 +17,8 @@ use baton_model::{
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct CoordinatorHealthReport {
     pub coordinator: String,
-    /// Whether the coordinator has been up long enough for a disconnected host to count as unreachable.
+    /// Whether this coordinator has been running long enough for hosts to connect. Until then, a disconnected host does
+    /// not count as unreachable.
     pub is_warmed_up: bool,
     /// The hosts connected to this coordinator.
     pub connected: BTreeSet<HostName>,
@@ -36,9 +37,9 @@ pub struct FailureDetectionInput<'a> {
     pub coordinators: usize,
 }
 
-/// What counts as evidence of a failure.
+/// Selects which observations count as evidence that a component has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum FailureEvidence {
+enum AcceptedFailureEvidence {
     /// An agent's failure report, or an unreachable host.
     Any,
     /// Only an agent's failure report.
@@ -49,27 +50,27 @@ enum FailureEvidence {
 fn observed_failure(
     report: &CoordinatorHealthReport,
     input: &FailureDetectionInput<'_>,
-    evidence: FailureEvidence,
+    evidence: AcceptedFailureEvidence,
     component: &ComponentName,
     host: &HostName,
 ) -> Option<String> {
     if !report.connected.contains(host) {
-        return (report.is_warmed_up && evidence == FailureEvidence::Any).then(|| "unreachable".to_owned());
+        return (report.is_warmed_up && evidence == AcceptedFailureEvidence::Any).then(|| "unreachable".to_owned());
     }
     let mut seen = report.observations.get(host)?.iter();
     let seen = seen.find(|seen| seen.group == *input.group && seen.component == *component)?;
     (seen.health == ComponentHealth::Failed).then(|| seen.what.clone())
 }
 
-/// Describes the failure if a majority of coordinators reports it.
+/// Returns a description of the component's failure on `host` if a majority of coordinators sees that failure.
 fn majority_failure(
     input: &FailureDetectionInput<'_>,
     reports: &[CoordinatorHealthReport],
-    evidence: FailureEvidence,
+    evidence: AcceptedFailureEvidence,
     component: &ComponentName,
     host: &HostName,
 ) -> Option<String> {
-    // Count a duplicated coordinator once.
+    // Key the failures by coordinator name, so that a coordinator that reported twice counts only once.
     let mut failures: BTreeMap<&str, String> = BTreeMap::new();
     for report in reports {
         if let Some(description) = observed_failure(report, input, evidence, component, host) {
@@ -89,43 +90,44 @@ fn majority_failure(
     ))
 }
 
-/// Returns a description of the failure if the condition is currently met.
+/// Returns a description of the failure if a majority of coordinators currently sees the group's failover condition.
 pub fn detect_failure(input: &FailureDetectionInput<'_>, reports: &[CoordinatorHealthReport]) -> Option<String> {
-    detect_with_evidence(input, reports, FailureEvidence::Any)
+    detect_with_evidence(input, reports, AcceptedFailureEvidence::Any)
 }
 
-/// Whether at least one coordinator sees a failure. Even if [`detect_failure`] finds none yet, the others may see it shortly,
-/// because an agent reports to each coordinator separately.
+/// Returns whether at least one coordinator sees a failure. Agents report to each coordinator separately, so a majority
+/// may follow shortly even if [`detect_failure`] finds nothing yet.
 pub fn is_suspected(input: &FailureDetectionInput<'_>, reports: &[CoordinatorHealthReport]) -> bool {
     let alone = FailureDetectionInput { coordinators: 1, ..*input };
     reports.iter().any(|report| detect_failure(&alone, std::slice::from_ref(report)).is_some())
 }
 
-/// Returns how long a failure must last before it is confirmed: the policy's `holds_for`, raised to `reconnect_time` if
-/// no agent reported the failure.
+/// Returns how long a failure must last before it is confirmed. This is the policy's `holds_for`, but at least
+/// `reconnect_time` if the only evidence is an unreachable host.
 ///
-/// An agent that restarts or rotates its certificate is briefly unreachable although its primary is healthy.
+/// The longer wait is needed because an agent that restarts or rotates its certificate is briefly unreachable while the
+/// primary stays healthy.
 pub fn required_duration(
     input: &FailureDetectionInput<'_>,
     reports: &[CoordinatorHealthReport],
     holds_for: TimeSpan,
     reconnect_time: TimeSpan,
 ) -> TimeSpan {
-    let is_reported = detect_with_evidence(input, reports, FailureEvidence::Reported).is_some();
+    let is_reported = detect_with_evidence(input, reports, AcceptedFailureEvidence::Reported).is_some();
     if is_reported { holds_for } else { holds_for.max(reconnect_time) }
 }
 
 fn detect_with_evidence(
     input: &FailureDetectionInput<'_>,
     reports: &[CoordinatorHealthReport],
-    evidence: FailureEvidence,
+    evidence: AcceptedFailureEvidence,
 ) -> Option<String> {
     let hosts = |component: &ComponentName| input.hosts.get(component).map_or(&[][..], Vec::as_slice);
     let found = |component: &ComponentName| -> Vec<Option<String>> {
         hosts(component).iter().map(|host| majority_failure(input, reports, evidence, component, host)).collect()
     };
     let somewhere = |component: &ComponentName| found(component).iter().any(Option::is_some);
-    // A component without hosts cannot have failed everywhere.
+    // A component with no hosts must not count as failed on all its hosts.
     let everywhere = |component: &ComponentName| {
         let found = found(component);
         !found.is_empty() && found.iter().all(Option::is_some)
@@ -150,7 +152,7 @@ pub struct FailureDetector {
     /// The epoch being monitored. Failures of an earlier primary do not count.
     epoch: u64,
     since: Option<Moment>,
-    /// End of the grace period. Earlier failures do not count.
+    /// The time at which the grace period ends. Failures seen before this time are ignored.
     grace_until: Moment,
 }
 
@@ -159,20 +161,21 @@ pub struct FailureDetector {
 pub enum FailureDetectionResult {
     /// There is no failure, or the grace period is still running.
     NoFailure,
-    /// The condition has held since `since`, but not long enough yet.
+    /// The failover condition has been true since `since`, but not yet for the required duration.
     Pending { since: Moment, description: String },
-    /// The condition has held for long enough.
+    /// The failover condition has been true for the required duration, so the failure is confirmed.
     Confirmed { since: Moment, description: String },
 }
 
 impl FailureDetector {
-    /// Starts with a grace period, because services need time to start and a new leader has no reports yet.
+    /// Creates a detector that ignores failures during an initial grace period. Services need time to start, and a new
+    /// leader has no health reports yet.
     pub fn start(epoch: u64, now: Moment, grace: TimeSpan) -> Self {
         Self { epoch, since: None, grace_until: now.plus(grace) }
     }
 
-    /// Processes one check. `busy` means that a run is open or the group is excluded for another reason. Timestamps
-    /// must come from a monotonic clock.
+    /// Updates the detector with the result of one health check. `busy` means that the group cannot fail over now, for
+    /// example because a run is unfinished. Timestamps must come from a monotonic clock.
     pub fn check(
         &mut self,
         epoch: u64,
@@ -202,7 +205,8 @@ impl FailureDetector {
     }
 }
 
-/// Chooses when to poll the coordinators next: at the normal interval, or sooner if that could confirm a failure.
+/// Chooses when the leader next polls the coordinators for health reports: at the normal interval, or sooner if an
+/// earlier poll could confirm a failure.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FailureDetectionPollTimer {
     usual: TimeSpan,
@@ -218,8 +222,8 @@ impl FailureDetectionPollTimer {
         Self { usual, early: Self::EARLY }
     }
 
-    /// Returns the delay until the next poll. `due_in` is the time until the earliest failure has lasted long enough,
-    /// and `suspected` is the result of [`is_suspected`].
+    /// Returns the delay until the next poll. `due_in` is the time left until the earliest pending failure would be
+    /// confirmed. `suspected` is the result of [`is_suspected`].
     pub fn next(&mut self, due_in: Option<TimeSpan>, suspected: bool) -> TimeSpan {
         let next = if suspected { self.early } else { self.usual };
         self.early = if suspected { TimeSpan(self.early.0 * 2).min(self.usual) } else { Self::EARLY };
@@ -278,7 +282,7 @@ mod tests {
         with_input(coordinators, |input| detect_failure(input, reports))
     }
 
-    fn all(coordinator: &str, daemon: char, agents: &str) -> CoordinatorHealthReport {
+    fn report_for_all_components(coordinator: &str, daemon: char, agents: &str) -> CoordinatorHealthReport {
         let agents: Vec<char> = agents.chars().collect();
         coordinator_report(
             coordinator,
@@ -293,7 +297,8 @@ mod tests {
 
     #[test]
     fn failure_is_detected_when_majority_sees_configured_condition() {
-        let unanimous = |daemon: char, agents: &str| ["c1", "c2", "c3"].map(|name| all(name, daemon, agents));
+        let unanimous =
+            |daemon: char, agents: &str| ["c1", "c2", "c3"].map(|name| report_for_all_components(name, daemon, agents));
         assert_eq!(detect(&unanimous('+', "+++"), 3), None);
         let failures = detect(&unanimous('-', "+++"), 3).expect("the daemon is dead");
         assert_eq!(failures, "daemon on dm1: it is dead (reported by 3 of 3 coordinators)");
@@ -301,61 +306,104 @@ mod tests {
         assert_eq!(detect(&unanimous('+', "-++"), 3), None, "one agent of three");
         assert_eq!(detect(&unanimous('+', "--+"), 3), None, "two agents of three");
         assert!(detect(&unanimous('+', "---"), 3).is_some(), "all agents");
-        assert!(detect(&unanimous(' ', "+++"), 3).expect("gone").contains("unreachable"));
-        assert!(detect(&unanimous('+', "-- "), 3).is_some(), "an agent whose host is gone is no agent");
+        assert!(detect(&unanimous(' ', "+++"), 3).expect("the daemon's host is unreachable").contains("unreachable"));
+        assert!(detect(&unanimous('+', "-- "), 3).is_some(), "an agent on an unreachable host counts as failed");
     }
 
     #[test]
     fn minority_of_coordinators_cannot_confirm_failure() {
-        assert_eq!(detect(&[all("c1", ' ', "   "), all("c2", '+', "+++"), all("c3", '+', "+++")], 3), None);
-        assert_eq!(detect(&[all("c1", ' ', "   ")], 3), None, "the others do not answer");
-        assert_eq!(detect(&[all("c1", '-', "+++"), all("c1", '-', "+++")], 3), None, "one that speaks twice");
-        let young = |name: &str| CoordinatorHealthReport { is_warmed_up: false, ..all(name, ' ', "   ") };
-        assert_eq!(detect(&[young("c1"), young("c2"), young("c3")], 3), None, "all have just been started");
-        assert!(detect(&[all("c1", ' ', "+++"), all("c2", '-', "+++"), all("c3", '+', "+++")], 3).is_some());
-        assert!(detect(&[all("c1", '-', "+++")], 1).is_some());
-        assert_eq!(detect(&[all("c1", '-', "+++"), all("c2", '-', "+++")], 4), None, "half is no majority");
-    }
-
-    #[test]
-    fn failure_seen_by_single_coordinator_is_suspected() {
-        let suspected = |reports: &[CoordinatorHealthReport]| with_input(3, |input| is_suspected(input, reports));
-        assert!(suspected(&[all("c1", '-', "+++"), all("c2", '+', "+++"), all("c3", '+', "+++")]));
-        assert!(
-            !suspected(&[all("c1", '+', "-++"), all("c2", '+', "+-+")]),
-            "one agent of three is no failure for anybody"
+        assert_eq!(
+            detect(
+                &[
+                    report_for_all_components("c1", ' ', "   "),
+                    report_for_all_components("c2", '+', "+++"),
+                    report_for_all_components("c3", '+', "+++")
+                ],
+                3
+            ),
+            None
         );
-        assert!(!suspected(&[all("c1", '?', "+++")]));
+        assert_eq!(detect(&[report_for_all_components("c1", ' ', "   ")], 3), None, "the others do not answer");
+        assert_eq!(
+            detect(&[report_for_all_components("c1", '-', "+++"), report_for_all_components("c1", '-', "+++")], 3),
+            None,
+            "a duplicate report counts once"
+        );
+        let young =
+            |name: &str| CoordinatorHealthReport { is_warmed_up: false, ..report_for_all_components(name, ' ', "   ") };
+        assert_eq!(detect(&[young("c1"), young("c2"), young("c3")], 3), None, "all have just been started");
+        assert!(
+            detect(
+                &[
+                    report_for_all_components("c1", ' ', "+++"),
+                    report_for_all_components("c2", '-', "+++"),
+                    report_for_all_components("c3", '+', "+++")
+                ],
+                3
+            )
+            .is_some()
+        );
+        assert!(detect(&[report_for_all_components("c1", '-', "+++")], 1).is_some());
+        assert_eq!(
+            detect(&[report_for_all_components("c1", '-', "+++"), report_for_all_components("c2", '-', "+++")], 4),
+            None,
+            "half is no majority"
+        );
     }
 
-    /// Regression: a failure with a 100 ms threshold only triggered a failover after 250 to 500 ms.
     #[test]
-    fn poll_interval_shortens_when_failure_is_due_or_suspected() {
+    fn failure_seen_by_only_one_coordinator_is_reported_as_suspected() {
+        let suspected = |reports: &[CoordinatorHealthReport]| with_input(3, |input| is_suspected(input, reports));
+        assert!(suspected(&[
+            report_for_all_components("c1", '-', "+++"),
+            report_for_all_components("c2", '+', "+++"),
+            report_for_all_components("c3", '+', "+++")
+        ]));
+        assert!(
+            !suspected(&[report_for_all_components("c1", '+', "-++"), report_for_all_components("c2", '+', "+-+")]),
+            "no coordinator sees all three agents failed"
+        );
+        assert!(!suspected(&[report_for_all_components("c1", '?', "+++")]));
+    }
+
+    /// Regression test: with a fixed poll interval, a failure that had to last 100 ms triggered a failover only after
+    /// 250 to 500 ms.
+    #[test]
+    fn poll_interval_shortens_when_failure_is_suspected_or_nearly_confirmed() {
         let mut interval = FailureDetectionPollTimer::new(TimeSpan(250));
         assert_eq!(interval.next(None, false), TimeSpan(250));
         assert_eq!(interval.next(Some(TimeSpan(100)), false), TimeSpan(100));
-        assert_eq!(interval.next(Some(TimeSpan::from_secs(30)), false), TimeSpan(250), "it may have ended by then");
+        assert_eq!(
+            interval.next(Some(TimeSpan::from_secs(30)), false),
+            TimeSpan(250),
+            "the normal interval is the upper limit"
+        );
         assert_eq!(interval.next(Some(TimeSpan(0)), false), TimeSpan(1));
         let early: Vec<u64> = (0..8).map(|_| interval.next(None, true).0).collect();
         assert_eq!(early, [5, 10, 20, 40, 80, 160, 250, 250]);
         assert_eq!((interval.next(None, false), interval.next(None, true)), (TimeSpan(250), TimeSpan(5)));
     }
 
-    /// Regression: with a short threshold, a primary was stopped because its agent was killed and restarted a second
-    /// later.
+    /// Regression test: with a short failure threshold, a healthy primary was stopped because its agent was killed and
+    /// restarted a second later.
     #[test]
     fn restarting_agent_does_not_count_as_host_failure() {
         let (at_once, reconnect_time) = (TimeSpan(100), TimeSpan::from_secs(4));
         let required = |reports: &[CoordinatorHealthReport], holds_for: TimeSpan| {
             with_input(3, |input| required_duration(input, reports, holds_for, reconnect_time))
         };
-        let unanimous = |daemon: char, agents: &str| ["c1", "c2", "c3"].map(|name| all(name, daemon, agents));
-        assert_eq!(required(&unanimous('-', "+++"), at_once), at_once, "its agent says so");
+        let unanimous =
+            |daemon: char, agents: &str| ["c1", "c2", "c3"].map(|name| report_for_all_components(name, daemon, agents));
+        assert_eq!(required(&unanimous('-', "+++"), at_once), at_once, "the agent reported the failure");
         assert_eq!(required(&unanimous(' ', "+++"), at_once), reconnect_time);
         assert_eq!(required(&unanimous(' ', "---"), at_once), at_once, "others have failed as well");
-        assert_eq!(required(&unanimous('+', "-- "), at_once), reconnect_time, "one of them may be well");
+        assert_eq!(required(&unanimous('+', "-- "), at_once), reconnect_time, "the unreachable host may be healthy");
         assert_eq!(required(&unanimous(' ', "+++"), TimeSpan::from_secs(30)), TimeSpan::from_secs(30));
-        let single_report = [all("c1", ' ', "+++"), all("c2", '-', "+++"), all("c3", '+', "+++")];
+        let single_report = [
+            report_for_all_components("c1", ' ', "+++"),
+            report_for_all_components("c2", '-', "+++"),
+            report_for_all_components("c3", '+', "+++"),
+        ];
         assert_eq!(required(&single_report, at_once), reconnect_time);
     }
 
@@ -367,7 +415,7 @@ mod tests {
         let mut detector = FailureDetector::start(1, at(0), grace);
         let mut see =
             |seconds, verdict, busy, epoch| detector.check(epoch, at(seconds), verdict, busy, holds_for, grace);
-        assert_eq!(see(10, bad(), false, 1), FailureDetectionResult::NoFailure, "in the grace");
+        assert_eq!(see(10, bad(), false, 1), FailureDetectionResult::NoFailure, "during the grace period");
         assert_eq!(
             see(31, bad(), false, 1),
             FailureDetectionResult::Pending { since: at(31), description: "dead".into() }
@@ -382,7 +430,7 @@ mod tests {
             FailureDetectionResult::Confirmed { since: at(40), description: "dead".into() }
         );
         assert_eq!(see(60, bad(), true, 1), FailureDetectionResult::NoFailure, "a run is open");
-        assert_eq!(see(80, bad(), false, 1), FailureDetectionResult::NoFailure, "and its grace follows");
+        assert_eq!(see(80, bad(), false, 1), FailureDetectionResult::NoFailure, "a new grace period follows the run");
         assert!(matches!(see(91, bad(), false, 1), FailureDetectionResult::Pending { .. }));
         assert_eq!(see(92, bad(), false, 2), FailureDetectionResult::NoFailure, "another primary");
     }

@@ -1,14 +1,14 @@
-//! The cluster's feature level: the features that every coordinator supports. Nothing newer is written to the log or
-//! computed from it.
+//! The cluster's feature level: a version number for the features that every coordinator supports. Newer features are
+//! not written to the Raft log or used when applying it.
 //!
-//! A coordinator stops at an entry that it does not know, and when two of three stop, the cluster has no
-//! majority. So the state has a level. [`LogCommand::RaiseLevel`](crate::command::Command::RaiseLevel) raises
-//! it when every coordinator knows the next one, and what came with a level is proposed only after that.
+//! A coordinator stops at a log entry that it does not understand. If two of three stop, the cluster loses its quorum.
+//! The replicated state therefore stores a feature level. [`LogCommand::RaiseLevel`] raises it once every coordinator
+//! supports the next one, and new features are used only after that.
 //!
-//! Coordinators of different versions must compute the same state. So anything that `apply` computes in
-//! a new way begins with `if state.level.has(Feature::Name)`, and so does a new function in expressions.
-//! Add a [`GatedClusterFeature`] for it at the unreleased level, and list new commands and fields in [`FEATURES_BY_LEVEL`]. Changing a
-//! stored message is such a change too: see `released_text.rs`.
+//! Coordinators of different versions must compute the same state. Guard any new behaviour of `apply`, and any new
+//! expression function, with `if state.level.has(GatedClusterFeature::Name)`. Add a [`GatedClusterFeature`] at the
+//! unreleased feature level, and list new commands and fields in [`FEATURES_BY_LEVEL`]. The same applies to changing a
+//! stored message: see `released_text.rs`.
 
 use std::fmt;
 
@@ -23,12 +23,12 @@ use crate::{command::Proposal, state::ReplicatedState};
 pub struct FeatureLevel(pub u32);
 
 impl FeatureLevel {
-    /// The level of the first release, which predates feature levels.
+    /// The feature level of Baton's first release, which did not yet store a feature level.
     pub const FIRST: FeatureLevel = FeatureLevel(1);
     /// The highest feature level that this binary supports.
     pub const SUPPORTED: FeatureLevel = FeatureLevel(7);
 
-    /// Whether a cluster at this level has the feature.
+    /// Returns whether `feature` is enabled in a cluster at this feature level.
     pub fn has(self, feature: GatedClusterFeature) -> bool {
         self >= feature.level()
     }
@@ -50,19 +50,21 @@ pub enum GatedClusterFeature {
     LeaseOverridePerHost,
     /// Task deadlines allow for a slow clock on the host.
     ClockDriftAllowance,
-    /// A step that is allowed to fail may also continue after an unknown outcome, if that is harmless.
+    /// A step that is allowed to fail does not halt the run after a task's outcome is unknown, provided that the task's
+    /// action is harmless.
     HarmlessUnknownOutcome,
     /// A group file can accept the risk of two primaries.
     AcceptTwoPrimaries,
-    /// A group records operator commands outside of runs.
+    /// A group's history records operator commands that are not part of a run.
     GroupHistory,
-    /// Run history and refusals name steps, questions and overrides.
+    /// Run history entries and error messages include step names, confirmation prompts and overrides.
     DetailedHistory,
     /// The changes left by an aborted run can be marked as resolved.
     SettledRuns,
-    /// Finished runs are pruned by size, and those needed as evidence are kept longer.
+    /// Finished runs are pruned by size. Runs that operators may investigate later, such as those with data loss, are
+    /// kept longer.
     EvidenceRuns,
-    /// A removed group remembers its hosts.
+    /// The state keeps the host list of a group that was removed.
     RemovedGroupHosts,
     /// The built-in `adopt` runbook.
     Adopt,
@@ -70,23 +72,24 @@ pub enum GatedClusterFeature {
     StepwiseDecisions,
     /// An operator's retry resets the step's attempt count.
     RetryResetsAttempts,
-    /// Step names, questions and reasons can use registered values.
+    /// Step names, confirmation prompts and reasons can include results that earlier steps stored with `register`.
     StepTextValues,
     /// A step that produces no result keeps the previously stored value.
     KeepKnownValues,
-    /// Undo honours `parallel` and action timeouts, restores member status and reports what remains.
+    /// Undo steps honour `parallel` and action timeouts, restore each member's status and report which changes were not
+    /// undone.
     PreciseUndo,
-    /// `exec.check`, `file.digest`, `host.room`, `wait.pause` and the file syntax released with them.
+    /// The actions `exec.check`, `file.digest`, `host.room` and `wait.pause`, and the file syntax released with them.
     HostCheckActions,
     /// The hash-chained audit trail.
     AuditTrail,
-    /// Access files.
+    /// Access files, which define each operator's permissions.
     AccessRules,
     /// Notification channels.
     Notifications,
-    /// Recorded readiness of runbooks.
+    /// The state records whether each runbook is ready to run.
     RunbookReadiness,
-    /// Recorded downtime of a role transfer.
+    /// The state records the client downtime during a change of primary.
     OutageMeasurement,
     /// Scheduled runs, drills and summaries of finished runs.
     ScheduledRuns,
@@ -98,11 +101,12 @@ pub enum GatedClusterFeature {
     RedefineDuringRecovery,
     /// Stored messages use the current wording instead of that in `released_text.rs`.
     StandardWording,
-    /// A group records rollbacks and skipped work; the built-in catch-up runbook.
+    /// A group records automatic rollbacks and steps skipped on unreachable hosts. Also enables the built-in catch-up
+    /// runbook, which runs those steps later.
     RunFollowUp,
     /// `on_failure: rollback` and the file syntax released with it.
     AutomaticRollback,
-    /// `pg.logical.state`.
+    /// The `pg.logical.state` action for PostgreSQL logical replication.
     LogicalReplicationActions,
     /// Any run can record an accepted data loss.
     AcceptedLossOnAnyRun,
@@ -112,7 +116,7 @@ pub enum GatedClusterFeature {
     RecoveryChecks,
     /// An access file can grant permissions on hosts.
     HostGrants,
-    /// Revocations have IDs.
+    /// Each certificate revocation has an ID.
     RevocationIds,
     /// A new Raft log never reuses the node ID of its predecessor.
     UniqueNodeIds,
@@ -176,12 +180,12 @@ impl fmt::Display for FeatureLevel {
     }
 }
 
-/// Every field and command added after the first level, with the level that introduced it. A test detects missing
-/// entries.
+/// Every field and command added since the first release, with the feature level that introduced it. A test detects
+/// missing entries.
 ///
-/// A path refers to a proposal or, if it starts with `state`, to the state. `.*` matches each item of a list or map,
-/// `[key=word]` an object whose `key` is `word`, and `=word` the value `word` itself. A path covers everything below
-/// it. A missing or null field needs no level.
+/// Each path addresses the JSON of a proposal or, if it starts with `state`, of the replicated state. `.*` matches each
+/// item of a list or map. `[key=word]` matches an object whose `key` is `word`, and `=word` matches the value `word`
+/// itself. A path covers everything below it. A missing or null field requires no feature level.
 pub const FEATURES_BY_LEVEL: &[(FeatureLevel, &str)] = &[
     (FeatureLevel(2), "command[command=raise_level]"),
     (FeatureLevel(2), "state.level"),

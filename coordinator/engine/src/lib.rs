@@ -1,8 +1,8 @@
 //! The engine: the coordinators' replicated state machine, and the work derived from it.
 //!
-//! Pure and deterministic. Only [`apply::apply`] changes the replicated state, and [`due::due`] derives the pending
-//! work. There is no clock, randomness, I/O or runtime: time arrives as each entry's timestamp. The modules are listed
-//! in reading order.
+//! The engine is pure and deterministic. Only [`apply::apply`] changes the replicated state, and [`due::pending_work`]
+//! derives the pending work. There is no clock, randomness, I/O or async runtime: time comes from each log entry's
+//! timestamp.
 
 #[macro_use]
 mod released_text;

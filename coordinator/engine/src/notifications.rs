@@ -1,7 +1,7 @@
 //! Decides when alerts are raised and resolved, and which notifications each channel still needs.
 //!
-//! Pure, like [`crate::due`]: the result depends only on observations and the log, so a new leader reaches the same
-//! one. Each alert supplies its own severity.
+//! Like [`crate::due`], this module is pure. Its results depend only on the observed alerts and the Raft log, so a new
+//! leader makes the same decisions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use baton_model::{
     alert::{Alert, reminder_interval},
     author::ChangeActor,
     ids::{ChannelName, GroupName, WatchName},
-    notifications::{Notification, NotificationChannel, NotificationSeverity, NotificationState as Standing},
+    notifications::{AlertNotification, NotificationChannel, NotificationSeverity, NotificationState},
     time::{Moment, TimeSpan},
 };
 
@@ -25,7 +25,8 @@ use crate::{
 const RESOLVE_AFTER: TimeSpan = TimeSpan::from_secs(60);
 /// A new leader resolves no alerts for this long, because it may not have heard from every host yet.
 const LEADER_WARMUP: TimeSpan = TimeSpan::from_secs(120);
-/// A new leader must observe an alert for this long, even if it started much earlier.
+/// A new leader must observe an alert for this long before raising it, even if the underlying problem started much
+/// earlier.
 const MIN_OBSERVED_FOR: TimeSpan = TimeSpan::from_secs(5);
 /// After this long, pending notifications about a resolved alert are dropped.
 const RESOLVED_RETENTION: TimeSpan = TimeSpan::from_secs(24 * 3600);
@@ -35,14 +36,14 @@ const RESOLVED_RETENTION: TimeSpan = TimeSpan::from_secs(24 * 3600);
 pub struct AlertTracker {
     first_check: Option<Moment>,
     observed: BTreeMap<String, AlertObservation>,
-    /// When each open alert was first found absent.
+    /// For each open alert that is no longer observed, the time at which it was first found missing.
     absent_since: BTreeMap<String, Moment>,
 }
 
 /// An alert that the leader observes, or observed recently.
 #[derive(Debug)]
 struct AlertObservation {
-    /// When the alert started, moved later by any time during which the alert was absent.
+    /// When the leader first observed the alert, shifted forward by the total time for which the alert was absent.
     since: Moment,
     last: Moment,
     is_present: bool,
@@ -116,7 +117,7 @@ fn has_persisted(alert: &Alert, first_seen: Moment, now: Moment) -> bool {
 /// A notification to send to a channel, and the record to store once it is delivered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PendingNotification {
-    pub notification: Notification,
+    pub notification: AlertNotification,
     pub delivered: DeliveredNotification,
 }
 
@@ -141,14 +142,14 @@ pub fn pending_notifications(
         let command = command.filter(|_| ended.is_none() || severity == NotificationSeverity::Info);
         let until = ended.filter(|_| severity != NotificationSeverity::Info);
         let status = match (severity, ended) {
-            (NotificationSeverity::Info, _) => Standing::Event,
-            (_, Some(_)) => Standing::Ended,
-            (_, None) => Standing::Open,
+            (NotificationSeverity::Info, _) => NotificationState::Event,
+            (_, Some(_)) => NotificationState::Ended,
+            (_, None) => NotificationState::Open,
         };
         let delivered =
             DeliveredNotification { key: key.clone(), number, turn, grade: severity, ended: ended.is_some() };
         let (watch, key) = (watch.clone(), key.clone());
-        let notice = Notification {
+        let notice = AlertNotification {
             watch,
             key,
             number,
@@ -196,7 +197,7 @@ fn next_sequence(
 ) -> Option<u32> {
     let last_sent = recorded.last_sent.get(name);
     let is_wanted = recorded.grade <= channel.from && covers_group(channel, recorded.group.as_ref());
-    // A failing channel is reported through the other channels.
+    // Never send the alert about a failing notification channel to that same channel. The other channels report it.
     if key == format!("notices/{name}") {
         return None;
     }

@@ -1,7 +1,7 @@
 //! Advances a run after a state change: to the next stage, a retry, a halt or completion.
 //!
-//! This runs inside `apply`, so the entry that finishes a stage also provides the fence index for the next: one commit
-//! per step.
+//! This code runs inside `apply`, so the log entry that finishes one stage also starts the next and provides its
+//! fencing index. Each step therefore needs only one Raft commit.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -47,7 +47,8 @@ pub(crate) fn advance(state: &mut ReplicatedState, run: &mut Run, author: &Chang
     loop {
         match run.phase {
             RunPhase::Running => {}
-            // An automatic run does nothing until its cause is confirmed.
+            // An automatic failover does nothing until the coordinators confirm that the triggering failure still
+            // exists.
             RunPhase::Checking => return,
             RunPhase::Aborting => return undo::advance(state, run, author, index),
             RunPhase::Halted { .. }
@@ -66,7 +67,8 @@ pub(crate) fn advance(state: &mut ReplicatedState, run: &mut Run, author: &Chang
                 steps.iter().for_each(|step| messages::render_step_texts(run, step));
             }
             let awaited = await_windows(run, steps, author, state.level);
-            // The steps of a stage start together once none is waiting. Steps that started before a retry continue.
+            // The steps of a stage start together, once none of them is waiting for a maintenance window. Steps that
+            // had already started before a retry continue.
             let fresh = steps.iter().all(|step| run.steps.get(&step.id).is_none_or(|state| state.began.is_none()));
             if awaited && fresh {
                 return;
@@ -76,8 +78,8 @@ pub(crate) fn advance(state: &mut ReplicatedState, run: &mut Run, author: &Chang
                 start_step(state, run, step, author, index);
             }
         }
-        // Check for a halt before making tasks due. A halted run does not send its tasks, but their deadlines would
-        // still expire.
+        // Check whether the run must halt before scheduling more tasks. A halted run does not send tasks, so newly
+        // scheduled ones would time out without ever running.
         if let Some(reason) = halt_reason(run, steps, state.level) {
             if rollback::is_automatic(run, steps, state.level) {
                 rollback::begin(run, reason, author, index, state.level);
@@ -106,15 +108,16 @@ pub(crate) fn advance(state: &mut ReplicatedState, run: &mut Run, author: &Chang
     }
 }
 
-/// Returns whether other tasks of this step are still outstanding after the task at `position` succeeded.
+/// Returns whether the step still has unfinished tasks after the task at `position` succeeded.
 ///
-/// If so, the caller can skip [`advance`], which would scan the whole stage for each report. A result of `false` is
-/// inconclusive.
+/// If it does, the run cannot advance, so the caller can skip [`advance`] and avoid scanning the whole stage for each
+/// report. `false` only means that the caller must call [`advance`].
 pub(crate) fn has_outstanding_tasks(run: &Run, step: &StepId, position: usize) -> bool {
     let stage = run.plan.stages.get(run.stage);
     let planned = stage.and_then(|stage| stage.steps.iter().find(|planned| planned.id == *step));
     let (Some(planned), Some(state)) = (planned, run.steps.get(step)) else { return false };
-    // With `parallel`, a finished task makes another one due. A stage that has not started is always rechecked.
+    // Do not take the shortcut if the step has a `parallel` limit, because a finished task lets another one start, or
+    // if the stage has not started.
     if run.phase != RunPhase::Running
         || !run.stage_begun
         || planned.parallel.is_some()
@@ -122,7 +125,8 @@ pub(crate) fn has_outstanding_tasks(run: &Run, step: &StepId, position: usize) -
     {
         return false;
     }
-    // Search after this task first: reports arrive roughly in dispatch order, so the open tasks are likely there.
+    // Search the tasks after `position` first. Reports arrive roughly in the sequence in which tasks were sent, so
+    // unfinished tasks are most likely at the end.
     let (before, after) = state.tasks.split_at(position);
     after.iter().skip(1).chain(before).any(|task| !task.status.is_finished())
 }
@@ -181,7 +185,7 @@ fn halt_reason(run: &Run, steps: &[PlanStep], level: FeatureLevel) -> Option<Str
     })
 }
 
-/// Returns the failure reason of a step that must succeed.
+/// Returns why the step failed, unless it has not failed or is allowed to fail.
 fn failure<'s>(step: &PlanStep, state: &'s StepState) -> Option<&'s str> {
     match &state.verdict {
         StepVerdict::Failed { why: reason } if must_succeed(step) => Some(reason),
@@ -197,7 +201,7 @@ fn blocks_run(step: &PlanStep, task: &TaskState, level: FeatureLevel) -> bool {
     task.status.is_unsuccessful() && !attempt::can_retry(step, task) && is_blocking
 }
 
-/// Whether the run halts if the step fails. A failed transfer always halts it.
+/// Returns whether a failure of this step halts the run. This is always true for the step that moves the primary role.
 fn must_succeed(step: &PlanStep) -> bool {
     step.on_failure != StepFailurePolicy::Continue || matches!(step.work, StepOperation::Transfer { .. })
 }
@@ -369,8 +373,8 @@ fn skip_reason_of(run: &Run, step: &PlanStep, level: FeatureLevel) -> Result<Opt
     }
 }
 
-/// Finishes the run. The entry's author is often the agent that reported the last task, so the history must not suggest
-/// that it ended the run.
+/// Finishes the run and records that in its history. The log entry's author is often the agent that reported the last
+/// task, so the history text must not suggest that the author ended the run.
 fn finish_run(run: &mut Run, author: &ChangeAuthor, phase: RunPhase, level: FeatureLevel) {
     let outcome = phase.as_str();
     run.record_event(

@@ -1,4 +1,5 @@
-//! The replicated state: each group's primary and all runs. Maps are ordered, so that every node holds identical bytes.
+//! The replicated state: each group's primary and all runs. All maps are sorted, so that every node serializes the
+//! state to identical bytes.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -44,8 +45,8 @@ pub use scheduled_run::{DrillFailback, DrillRun, ScheduledRun};
 pub const REQUESTS_MAX: usize = 512;
 /// Maximum number of finished runs kept per group. Older runs are pruned.
 pub const ENDED_RUNS_MAX: usize = 30;
-/// Maximum number of older runs kept in addition, since feature level 4: runs that accepted data loss, overrode a
-/// safety check, or left files on hosts.
+/// Maximum number of older runs kept per group for later investigation, in addition to `ENDED_RUNS_MAX`. These are runs
+/// that accepted data loss, overrode a safety check, or left files on hosts. Applies since feature level 4.
 pub const EVIDENCE_RUNS_MAX: usize = 30;
 /// Maximum total number of tasks in a group's finished runs. Above this limit, only the newest run and the runs
 /// retained for investigation are kept.
@@ -58,7 +59,8 @@ pub const TRIMMED_OUTPUT_BYTES: usize = 200;
 pub const RUN_SUMMARIES_MAX: usize = 120;
 /// Maximum number of entries in a group's history.
 pub const GROUP_HISTORY_MAX: usize = 50;
-/// Maximum JSON size of one step's results across all hosts. `register` and `keep` copy them.
+/// Maximum JSON size of one step's results across all hosts. The limit is needed because the step options `register`
+/// and `keep` copy the results into the replicated state.
 pub const STEP_RESULT_BYTES_MAX: usize = 256 * 1024;
 /// Maximum number of facts (step results kept for later runs) stored per group.
 pub const FACTS_MAX: usize = 32;
@@ -74,14 +76,15 @@ pub struct ReplicatedState {
     /// Index of the last entry applied.
     pub index: u64,
     pub generation: u64,
-    /// Raft log index of the last disaster recovery, or zero. A host whose role assignment is older does not know of
-    /// the recovery. Since feature level 5.
+    /// Raft log index of the last disaster recovery, or zero if there was none. A host whose latest role assignment has
+    /// a lower index has not learned of the recovery. Since feature level 5.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub begun: u64,
     /// The last disaster recovery (restore or force-quorum). Since feature level 5.
     #[serde(rename = "anew", default, skip_serializing_if = "Option::is_none")]
     pub last_recovery: Option<RecoveryRecord>,
-    /// The cluster's feature level. Omitted at the first level, so that older coordinators hold identical bytes.
+    /// The cluster's feature level. Not serialized at feature level 1, so that the bytes match those of coordinators
+    /// that predate this field.
     #[serde(default, skip_serializing_if = "FeatureLevel::is_first")]
     pub level: FeatureLevel,
     /// The latest timestamp of any entry. Proposers never use an earlier one, so time does not go backward after a
@@ -97,7 +100,8 @@ pub struct ReplicatedState {
     /// The access rules. If unset, certificates alone determine access. Since feature level 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub access: Option<Arc<AccessRules>>,
-    /// Set once a notification file has been applied. Since feature level 5.
+    /// The notification configuration and open alerts. Unset until a notification file has been applied. Since feature
+    /// level 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub notices: Option<NotificationState>,
     pub requests: VecDeque<(String, ProposalResult)>,
@@ -113,11 +117,12 @@ pub struct ReplicatedState {
     pub superseded_revocations: BTreeMap<String, VecDeque<String>>,
 }
 
-/// A disaster recovery from a state that may be older than what hosts have seen.
+/// Describes a disaster recovery. The recovered state may be older than the state that hosts have already seen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RecoveryRecord {
     pub at: Moment,
-    /// Upper bound on the runs, epochs and revisions of a group that this state may be missing.
+    /// Upper bound on how far a group's run number, epoch and revision may have advanced in the log entries that were
+    /// lost.
     pub leap: u64,
     /// The state was restored from a backup and has not yet taken over from the former cluster. Since feature level 7.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -142,16 +147,18 @@ impl Default for AuditHead {
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Group {
-    /// Shared, because it holds whole files and readers outside the state's lock should not copy them.
+    /// The group's configuration. It is in an `Arc` because it contains whole files, which readers should not have to
+    /// copy.
     pub definition: Arc<GroupDefinition>,
-    /// Increases with every change of definition, primary, member status or fact, because plans depend on these.
+    /// Increases whenever the group's definition, primary, member statuses or stored step results change. A plan made
+    /// for an older revision cannot be started.
     pub revision: u64,
     pub epoch: Epoch,
     pub primary: MemberName,
     pub primary_since: Moment,
     /// Members that are detached or lost. Healthy standbys are not listed.
     pub standings: BTreeMap<MemberName, MemberUnavailability>,
-    /// Results of steps with `keep`, by name. They outlive the run.
+    /// Results of steps that use the `keep` option, by name. Later runs can read them.
     pub facts: BTreeMap<String, Value>,
     /// The latest results of periodic queries, by query name and host.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -184,20 +191,21 @@ pub struct Group {
     /// fenced when they are unreachable and the lease has expired.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub holding: BTreeSet<HostName>,
-    /// Lease holders that do not count as fenced when their lease expires, with the reason if known.
+    /// Hosts that hold a lease but do not count as fenced when it expires, each with the reason if known.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub doubted: BTreeMap<HostName, String>,
-    /// Log index of the current definition, or zero if it was not recorded.
+    /// Raft log index of the entry that applied the current group definition, or zero if it was not recorded.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub defined: u64,
-    /// Lease terms from earlier group files in this epoch, which holders may still rely on.
+    /// Lease settings from earlier group files in this epoch. Hosts may still hold leases that were granted under these
+    /// settings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease_before: Option<GroupLeaseSettings>,
     /// Time of the disaster recovery, if the group's primary has not been confirmed since. Since feature level 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unsettled: Option<Moment>,
-    /// Set if the primary is unconfirmed because a host has seen newer state than the coordinators. Holds that host's
-    /// evidence. Since feature level 7.
+    /// Set if the primary is unconfirmed because a host has seen newer state than the coordinators. Describes what that
+    /// host has seen. Since feature level 7.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disputed: Option<String>,
     /// The last automatic rollback, until a run succeeds or an operator acknowledges it. Since feature level 7.
@@ -215,8 +223,9 @@ impl Group {
         self.ended.iter().rev().find(|run| run.is_successful_transfer()).map_or(self.primary_since, |run| run.ended)
     }
 
-    /// Returns whether this group's hosts must get no role assignments at all, for any group. That is the case while
-    /// the primary is unconfirmed after a disaster recovery. Groups created after the recovery are exempt.
+    /// Returns whether the coordinators must stop sending role assignments to this group's hosts, even for other groups
+    /// on those hosts. This is the case while the group's primary is unconfirmed after a disaster recovery. Groups
+    /// created after the recovery are exempt.
     pub fn blocks_assignments(&self, recovery: Option<RecoveryRecord>) -> bool {
         self.disputed.is_some()
             || self.unsettled.is_some_and(|since| recovery.is_none_or(|recovery| since <= recovery.at))
@@ -240,8 +249,8 @@ pub struct RemovedGroup {
     pub automatic: AutomaticFailoverState,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub standings: BTreeMap<MemberName, MemberUnavailability>,
-    /// Hosts that must be notified of the removal. Otherwise their agents would stop components that are still serving.
-    /// Since feature level 4.
+    /// The hosts that must be notified that the group was removed. Without the notification, their agents would stop
+    /// services that are still in use. Since feature level 4.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub hosts: BTreeSet<HostName>,
 }
@@ -263,7 +272,8 @@ pub enum MemberUnavailability {
 }
 
 impl ReplicatedState {
-    /// See [`RecoveryRecord::provisional`].
+    /// Returns whether the state was restored from a backup and has not yet taken over from the former cluster. See
+    /// [`RecoveryRecord::provisional`].
     pub fn is_provisional(&self) -> bool {
         self.last_recovery.is_some_and(|recovery| recovery.provisional)
     }
@@ -285,15 +295,16 @@ impl ReplicatedState {
         self.runs_of(group).filter_map(|run| run.ended).fold(recorded, Moment::max)
     }
 
-    /// When the role last moved or a run last succeeded. Either may have repaired replication.
+    /// Returns when the primary last changed or a run last succeeded, whichever is later. Either event may have
+    /// repaired replication.
     pub fn last_success(&self, group: &GroupName) -> Moment {
         let recorded = self.groups.get(group).map(|group| group.primary_since).unwrap_or_default();
         let succeeded = self.runs_of(group).rev().find(|run| run.phase == RunPhase::Succeeded);
         succeeded.and_then(|run| run.ended).map_or(recorded, |ended| ended.max(recorded))
     }
 
-    /// Returns the last finished run that determines the group's status: it moved the role, or was aborted and left
-    /// changes.
+    /// Returns the most recent finished run that affects the group's status: a run that moved the primary role, or one
+    /// that was aborted and left changes on hosts.
     pub fn last_significant_run(&self, group: &GroupName) -> Option<&Run> {
         let mut ended = self.runs_of(group).rev().filter(|run| run.phase.is_finished());
         ended.find(|run| run.transferred || progress::left_changes(run))
@@ -303,8 +314,9 @@ impl ReplicatedState {
     pub fn unresolved_aborted_run(&self, group: &GroupName) -> Option<&Run> {
         let (epoch, since) = self.groups.get(group).map(|group| (group.epoch, group.primary_since))?;
         let is_open = |run: &&Run| matches!(run.phase, RunPhase::Aborted { .. }) && !run.settled;
-        // Ignore runs from before the group was removed and recreated. After disaster recovery the epoch has jumped,
-        // but the role has not moved.
+        // Consider only runs from the group's current epoch, which excludes runs from before the group was removed and
+        // recreated. Disaster recovery raises the epoch without changing the primary, so in that case compare
+        // timestamps instead.
         let epoch_jumped = |run: &&Run| self.begun > 0 && run.ended.is_some_and(|ended| ended >= since);
         let is_current_epoch =
             |run: &&Run| run.plan.epoch.0 + u64::from(run.transferred) == epoch.0 || epoch_jumped(run);

@@ -1,8 +1,8 @@
 //! The interface between the Raft log and the replicated state.
 //!
-//! This is the entire contract between consensus and the engine: bytes in, bytes out, one entry at a time, identically
-//! on every node. An [`RaftApplication`] must not use clocks, randomness, files or the network, because every node applies
-//! each entry independently, and again after a restart.
+//! The log passes entries to the application one at a time as bytes, and gets bytes back. A [`RaftApplication`] must be
+//! deterministic: it must not use clocks, randomness, files or the network. Every node applies each entry
+//! independently, and again after a restart.
 
 /// One committed entry, ready to be applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -15,21 +15,24 @@ pub struct AppliedEntry<'a> {
     pub payload: &'a [u8],
 }
 
-/// A point-in-time copy of the state, serialized when called.
+/// A point-in-time copy of the replicated state, wrapped in a closure. Calling the closure serializes the copy.
 pub type DeferredSnapshot = Box<dyn FnOnce() -> Vec<u8> + Send>;
 
 /// A deterministic state machine that changes only by applying log entries.
 pub trait RaftApplication: Send + Sync + 'static {
-    /// Applies an entry and returns the response for the proposer. An invalid entry also gets a response. An error
-    /// means that a newer version wrote the entry and this binary cannot interpret it. The node then stops before the
-    /// entry until it is upgraded, because skipping it would make the state diverge. A panic also stops the node.
+    /// Applies a log entry and returns the response for its proposer. An invalid command is not an error: it gets a
+    /// response too.
+    ///
+    /// An error means that a newer version wrote the entry and this binary cannot interpret it. The node then stops
+    /// before that entry until it is upgraded, because skipping the entry would make its state diverge. A panic also
+    /// stops the node.
     fn apply(&mut self, entry: AppliedEntry<'_>) -> Result<Vec<u8>, String>;
 
     /// Serializes the whole state for [`RaftApplication::restore`].
     fn snapshot(&self) -> Vec<u8>;
 
-    /// A two-phase [`RaftApplication::snapshot`]. Only the first phase blocks entries and readers, so this helps if cloning
-    /// the state is faster than serializing it.
+    /// Captures the state for a snapshot and returns a closure that serializes it later. Only the capture blocks new
+    /// entries and readers. Override this method if cloning the state is faster than [`RaftApplication::snapshot`].
     fn freeze(&self) -> DeferredSnapshot {
         let snapshot = self.snapshot();
         Box::new(|| snapshot)

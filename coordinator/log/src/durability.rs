@@ -15,9 +15,9 @@ use crate::raft::{
     CommittedLeaderId, EntryPayload, LogId, ProposalBytes, RaftLogEntry, RaftNode, RaftRuntime, RaftTypes,
     SnapshotMeta, Vote,
 };
-use crate::store::{DiskOrLineageId, LogStore, RecoverySeed, temporary_path, write_recovery_log};
+use crate::store::{DiskOrClusterId, LogStore, RecoveredClusterSeed, temporary_path, write_recovery_log};
 
-type T = RaftTypes<RaftRuntime>;
+type TestRaftTypes = RaftTypes<RaftRuntime>;
 
 fn log_id(term: u64, index: u64) -> LogId {
     LogId::new(CommittedLeaderId::new(term), index)
@@ -30,8 +30,9 @@ fn entry(term: u64, index: u64, size: usize) -> RaftLogEntry {
 
 /// Appends entries and returns a future for the flush callback's result.
 async fn append(store: &mut LogStore, entries: Vec<RaftLogEntry>) -> impl Future<Output = io::Result<()>> + use<> {
-    let (sender, receiver) = T::oneshot();
-    let queued = RaftLogStorage::<T>::append(store, entries, IOFlushed::<T>::signal(sender)).await;
+    let (sender, receiver) = TestRaftTypes::oneshot();
+    let queued =
+        RaftLogStorage::<TestRaftTypes>::append(store, entries, IOFlushed::<TestRaftTypes>::signal(sender)).await;
     async move {
         queued?;
         receiver.await.unwrap_or_else(|_| Err(io::Error::other("no callback")))
@@ -39,7 +40,7 @@ async fn append(store: &mut LogStore, entries: Vec<RaftLogEntry>) -> impl Future
 }
 
 async fn read(store: &mut LogStore) -> Vec<RaftLogEntry> {
-    RaftLogReader::<T>::try_get_log_entries(store, 0..u64::MAX).await.expect("the log is readable")
+    RaftLogReader::<TestRaftTypes>::try_get_log_entries(store, 0..u64::MAX).await.expect("the log is readable")
 }
 
 /// A small deterministic random generator, so that a failing seed can be replayed.
@@ -57,25 +58,35 @@ async fn log_vote_and_snapshot_survive_reopening_the_store() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("log.redb");
     let mut store = LogStore::open(StorageOptions::file(&path)).expect("a new store opens");
-    RaftLogStorage::<T>::save_vote(&mut store, &Vote::new_committed(3, 7)).await.expect("the vote is saved");
+    RaftLogStorage::<TestRaftTypes>::save_vote(&mut store, &Vote::new_committed(3, 7))
+        .await
+        .expect("the vote is saved");
     let appended = append(&mut store, (1..=20).map(|i| entry(3, i, 100)).collect()).await;
     appended.await.expect("the entries are durable");
-    RaftLogStorage::<T>::truncate_after(&mut store, Some(log_id(3, 15))).await.expect("truncated");
-    RaftLogStorage::<T>::purge(&mut store, log_id(3, 5)).await.expect("purged");
-    RaftLogStorage::<T>::save_committed(&mut store, Some(log_id(3, 12))).await.expect("noted");
+    RaftLogStorage::<TestRaftTypes>::truncate_after(&mut store, Some(log_id(3, 15))).await.expect("truncated");
+    RaftLogStorage::<TestRaftTypes>::purge(&mut store, log_id(3, 5)).await.expect("purged");
+    RaftLogStorage::<TestRaftTypes>::save_committed(&mut store, Some(log_id(3, 12)))
+        .await
+        .expect("the commit index is saved");
     let meta = SnapshotMeta { last_log_id: Some(log_id(3, 5)), ..SnapshotMeta::default() };
     let snapshot = Bytes::from(vec![9; 3 * 1024 * 1024 + 17]);
     store.save_snapshot(&meta, &snapshot).await.expect("the snapshot is saved");
     store.close().await.expect("closed");
 
-    // The first store still exists, but has closed the file.
+    // `store` has not been dropped, but it has closed the file, so a second store can open it.
     let mut reopened = LogStore::open(StorageOptions::file(&path)).expect("the store opens again");
-    let state = RaftLogStorage::<T>::get_log_state(&mut reopened).await.expect("the state is readable");
+    let state = RaftLogStorage::<TestRaftTypes>::get_log_state(&mut reopened).await.expect("the state is readable");
     assert_eq!(state.last_purged_log_id, Some(log_id(3, 5)));
     assert_eq!(state.last_log_id, Some(log_id(3, 15)));
     assert_eq!(read(&mut reopened).await, (6..=15).map(|i| entry(3, i, 100)).collect::<Vec<_>>());
-    assert_eq!(RaftLogReader::<T>::read_vote(&mut reopened).await.expect("readable"), Some(Vote::new_committed(3, 7)));
-    assert_eq!(RaftLogStorage::<T>::read_committed(&mut reopened).await.expect("readable"), Some(log_id(3, 12)));
+    assert_eq!(
+        RaftLogReader::<TestRaftTypes>::read_vote(&mut reopened).await.expect("readable"),
+        Some(Vote::new_committed(3, 7))
+    );
+    assert_eq!(
+        RaftLogStorage::<TestRaftTypes>::read_committed(&mut reopened).await.expect("readable"),
+        Some(log_id(3, 12))
+    );
     assert_eq!(reopened.load_snapshot().expect("readable"), Some((meta, snapshot)));
 }
 
@@ -86,9 +97,9 @@ async fn all_writes_fail_after_disk_failure() {
     append(&mut store, vec![entry(1, 1, 10)]).await.await.expect("durable");
     disk.cut_power(|| true);
     append(&mut store, vec![entry(1, 2, 10)]).await.await.expect_err("the disk is gone");
-    let vote = RaftLogStorage::<T>::save_vote(&mut store, &Vote::new(2, 1)).await;
+    let vote = RaftLogStorage::<TestRaftTypes>::save_vote(&mut store, &Vote::new(2, 1)).await;
     vote.expect_err("an unpersisted vote must fail");
-    assert_eq!(RaftLogReader::<T>::read_vote(&mut store).await.expect("readable"), None);
+    assert_eq!(RaftLogReader::<TestRaftTypes>::read_vote(&mut store).await.expect("readable"), None);
 }
 
 #[tokio::test]
@@ -119,8 +130,8 @@ async fn power_loss_during_log_creation_is_not_reported_as_corruption() {
     panic!("store creation never succeeded");
 }
 
-/// A recovery seed is the initial state that disaster recovery writes to a new log. An incomplete seed is never used;
-/// it is written again.
+/// Disaster recovery writes a recovery seed (the initial state) to a new log. If the power fails before the write
+/// completes, the partial seed is never used and recovery writes it again.
 #[tokio::test]
 async fn log_written_by_disaster_recovery_survives_power_loss() {
     let state = state_at(7);
@@ -129,24 +140,24 @@ async fn log_written_by_disaster_recovery_survives_power_loss() {
         let disk = SimulatedDisk::default();
         disk.cut_at_sync(sync);
         let node = RaftNode { name: "c3".to_owned(), address: "10.0.0.3:7400".to_owned() };
-        let (cluster, left) = ("shop".to_owned(), vec!["0f".repeat(16)]);
-        let seed = RecoverySeed { cluster, node_id: 3, node, index, state: state.to_vec(), replaced_ids: left };
+        let (cluster, replaced_ids) = ("shop".to_owned(), vec!["0f".repeat(16)]);
+        let seed = RecoveredClusterSeed { cluster, node_id: 3, node, index, state: state.to_vec(), replaced_ids };
         let written = write_recovery_log(StorageOptions::backend(disk.open()), seed, None).await;
         disk.cut_power(|| false);
         if written.is_err() {
             continue;
         }
         let mut store = LogStore::open(StorageOptions::backend(disk.open())).expect("the store opens");
-        let found = RaftLogStorage::<T>::get_log_state(&mut store).await.expect("the state is readable");
+        let found = RaftLogStorage::<TestRaftTypes>::get_log_state(&mut store).await.expect("the state is readable");
         let last = Some(log_id(1, index));
         assert_eq!((found.last_purged_log_id, found.last_log_id), (last, last));
         let snapshot = store.load_snapshot().expect("readable").expect("the seed includes a snapshot");
         assert_eq!((snapshot.0.last_log_id, &snapshot.1), (last, &state));
-        assert!(store.lineage().is_some_and(DiskOrLineageId::is_recovery_lineage));
-        assert!(store.was_replaced(DiskOrLineageId::from_wire(&[15; 16]).expect("sixteen bytes")));
+        assert!(store.lineage().is_some_and(DiskOrClusterId::is_recovery_lineage));
+        assert!(store.was_replaced(DiskOrClusterId::from_wire(&[15; 16]).expect("sixteen bytes")));
         completed += 1;
         if completed == 2 {
-            assert!(sync > 5, "it was cut at {sync} syncs only");
+            assert!(sync > 5, "the power loss was tested at only {sync} fsync calls");
             return;
         }
     }
@@ -158,30 +169,30 @@ async fn log_written_by_disaster_recovery_survives_power_loss() {
 #[tokio::test]
 async fn acknowledged_writes_survive_power_loss() {
     for seed in 0..10 {
-        power_cuts(seed, false).await;
+        check_recovery_after_power_losses(seed, false).await;
     }
 }
 
 #[tokio::test]
-async fn writes_committed_without_writer_thread_survive_power_loss() {
+async fn inline_commits_survive_power_loss() {
     for seed in 100..110 {
-        power_cuts(seed, true).await;
+        check_recovery_after_power_losses(seed, true).await;
     }
 }
 
-/// This slow variant is run by `tests/long`.
+/// This test is slow, so it is run by the `tests/long` script.
 #[tokio::test]
 async fn acknowledged_writes_survive_power_loss_with_many_seeds() {
     for seed in 10..100 {
-        power_cuts(seed, false).await;
-        power_cuts(seed + 100, true).await;
+        check_recovery_after_power_losses(seed, false).await;
+        check_recovery_after_power_losses(seed + 100, true).await;
     }
 }
 
-async fn power_cuts(seed: u64, inline: bool) {
+async fn check_recovery_after_power_losses(seed: u64, inline: bool) {
     let mut rng = SeededRng(seed);
     let disk = SimulatedDisk::default();
-    // The expected contents: everything acknowledged and not removed since.
+    // The model tracks what the store must contain: every write that was acknowledged and not removed since.
     let mut model = ExpectedStoreState::default();
     for restart in 0..4 {
         let storage = StorageOptions::backend(disk.open()).tail_bytes_max(2_000);
@@ -205,7 +216,7 @@ struct ExpectedStoreState {
     term: u64,
     vote: Option<Vote>,
     pending_vote: Option<Vote>,
-    /// Acknowledged entries, from `first` on.
+    /// The log entries that the store has acknowledged as durable.
     durable: Vec<RaftLogEntry>,
     /// Entries that were appended without an acknowledgement.
     pending_entries: Vec<RaftLogEntry>,
@@ -227,14 +238,14 @@ impl ExpectedStoreState {
                 self.term += 1;
                 let vote = Vote::new(self.term, 1);
                 self.pending_vote = Some(vote);
-                RaftLogStorage::<T>::save_vote(store, &vote).await?;
+                RaftLogStorage::<TestRaftTypes>::save_vote(store, &vote).await?;
                 self.vote = Some(vote);
             }
             1 if self.durable.len() > 2 => {
                 let keep = self.durable.len() - 1 - rng.below(2) as usize;
                 let last = self.durable[keep - 1].log_id;
                 self.pending_truncate = Some(last.index());
-                RaftLogStorage::<T>::truncate_after(store, Some(last)).await?;
+                RaftLogStorage::<TestRaftTypes>::truncate_after(store, Some(last)).await?;
                 self.durable.truncate(keep);
                 self.pending_truncate = None;
             }
@@ -245,11 +256,12 @@ impl ExpectedStoreState {
                 store.save_snapshot(&meta, &state_at(upto.index())).await?;
                 self.snapshot = Some(upto.index());
                 self.pending_purge = upto.index();
-                RaftLogStorage::<T>::purge(store, upto).await?;
-                // A purge has no acknowledgement. The next durable write confirms it.
+                RaftLogStorage::<TestRaftTypes>::purge(store, upto).await?;
+                // The store does not acknowledge a purge. The model counts the purge as durable after the next
+                // acknowledged append.
             }
             _ => {
-                // Several appends at once, so that they share a commit.
+                // Queue several appends before waiting for any of them, so that the store commits them together.
                 let mut waiting = Vec::new();
                 let mut next = self.end();
                 for _ in 0..1 + rng.below(4) {
@@ -274,8 +286,8 @@ impl ExpectedStoreState {
     }
 
     async fn check(&mut self, store: &mut LogStore, seed: u64, restart: u64) {
-        let at = format!("seed {seed}, life {restart}");
-        let state = RaftLogStorage::<T>::get_log_state(store).await.expect("readable");
+        let at = format!("seed {seed}, restart {restart}");
+        let state = RaftLogStorage::<TestRaftTypes>::get_log_state(store).await.expect("readable");
         let purged = state.last_purged_log_id.map_or(0, |l| l.index());
         assert!(purged >= self.purged && purged <= self.pending_purge.max(self.purged), "{at}: purged to {purged}");
         let found = read(store).await;
@@ -290,10 +302,11 @@ impl ExpectedStoreState {
             let known = self.durable.contains(entry) || self.pending_entries.contains(entry);
             assert!(known, "{at}: {} was never appended", entry.log_id);
         }
-        let vote = RaftLogReader::<T>::read_vote(store).await.expect("readable");
+        let vote = RaftLogReader::<TestRaftTypes>::read_vote(store).await.expect("readable");
         assert!(vote == self.vote || vote == self.pending_vote, "{at}: voted {:?}, found {vote:?}", self.vote);
         let snapshot = store.load_snapshot().expect("readable");
-        let covered = snapshot.as_ref().map(|(meta, _)| meta.last_log_id.expect("a snapshot of something").index());
+        let covered =
+            snapshot.as_ref().map(|(meta, _)| meta.last_log_id.expect("the snapshot has a last log id").index());
         assert!(covered == self.snapshot || covered == self.pending_snapshot, "{at}: snapshot to {covered:?}");
         assert!(covered.unwrap_or(0) >= purged, "{at}: purged to {purged} without a snapshot");
         if let Some((_, bytes)) = snapshot {
@@ -314,7 +327,7 @@ impl ExpectedStoreState {
     }
 }
 
-/// Returns a state that spans several snapshot parts and differs for every index.
+/// Returns snapshot data that is unique to `index` and large enough to be stored in several parts.
 fn state_at(index: u64) -> Bytes {
     Bytes::from(vec![(index % 251) as u8; 1024 * 1024 + 100 + index as usize])
 }

@@ -10,13 +10,13 @@ use crate::raft::{RaftNode, RaftTypes};
 /// Failure to open a node or execute a command.
 #[derive(Debug, thiserror::Error)]
 pub enum RaftLogError {
-    /// The options contradict each other.
+    /// The Raft options are invalid or contradict each other.
     #[error("invalid Raft log options: {0}")]
     Options(String),
-    /// The file could not be opened, read or written.
+    /// The Raft log file could not be opened, read or written.
     #[error("Raft log storage error: {0}")]
     Storage(String),
-    /// The file is corrupt, so none of its contents can be trusted.
+    /// The Raft log file is corrupt, so none of its contents can be trusted.
     #[error("the Raft log storage is corrupt: {0}")]
     Corrupt(String),
     /// The application cannot interpret an entry or snapshot. Holds the application's message.
@@ -26,12 +26,12 @@ pub enum RaftLogError {
     #[error("this node already belongs to a cluster")]
     AlreadyInitialized,
     /// Membership can only be changed by the leader.
-    #[error("not the leader{}", hint(.leader))]
+    #[error("not the leader{}", format_leader_hint(.leader))]
     NotLeader {
         /// The current leader, if known.
         leader: Option<RaftNode>,
     },
-    /// The membership change was rejected, with the reason.
+    /// The membership change was rejected. The string is the reason.
     #[error("the membership change was refused: {0}")]
     Refused(String),
     /// The target node cannot take over leadership now. Nothing was changed.
@@ -60,7 +60,7 @@ pub enum RaftNodeFailure {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// The request had no effect. Retry on the leader, which is `None` during an election.
-    #[error("not the leader{}", hint(.leader))]
+    #[error("not the leader{}", format_leader_hint(.leader))]
     NotLeader {
         /// The current leader, if known.
         leader: Option<RaftNode>,
@@ -77,7 +77,7 @@ pub enum ProposeError {
         /// The current leader, if known.
         leader: Option<RaftNode>,
     },
-    /// The entry exceeds the size limit and was not appended.
+    /// The proposed entry exceeds the size limit and was not appended to the Raft log.
     #[error("the Raft log entry is {bytes} bytes, but the limit is {limit}")]
     TooLarge {
         /// The entry's size in bytes.
@@ -102,8 +102,8 @@ impl ProposeError {
     fn forward<R: AsyncRuntime>(forward: ForwardToLeader<RaftTypes<R>>) -> Self {
         match forward.reason {
             ForwardReason::LeaseExpired => Self::NoQuorum,
-            // After a leadership transfer, the reported leader is the transfer's target, which either becomes leader
-            // immediately or not at all.
+            // During a leadership transfer, openraft reports the transfer's target as the leader. The target either
+            // becomes leader immediately or not at all.
             ForwardReason::NotLeader | ForwardReason::LeadershipTransfer => Self::NotLeader { leader: leader(forward) },
         }
     }
@@ -148,7 +148,7 @@ fn leader<R: AsyncRuntime>(forward: ForwardToLeader<RaftTypes<R>>) -> Option<Raf
     forward.leader_node
 }
 
-fn hint(leader: &Option<RaftNode>) -> String {
+fn format_leader_hint(leader: &Option<RaftNode>) -> String {
     match leader {
         Some(node) => format!("; the current leader is {node}"),
         None => "; there is currently no leader".to_owned(),

@@ -14,7 +14,7 @@ use openraft::entry::RaftEntry;
 
 use crate::encoding::{decode, encode};
 use crate::raft::{CommittedLeaderId, EntryPayload, LogId, ProposalBytes, RaftLogEntry, RaftNode, SnapshotMeta, Vote};
-use crate::store::{DiskOrLineageId, SnapshotRecord};
+use crate::store::{DiskOrClusterId, StoredSnapshotMetadata};
 
 fn log_id(term: u64, index: u64) -> LogId {
     LogId::new(CommittedLeaderId::new(term), index)
@@ -32,10 +32,10 @@ where
     T: serde::Serialize + serde::de::DeserializeOwned,
 {
     let bytes = encode(value);
-    let again: T = decode(&bytes).expect("it reads what it wrote");
+    let again: T = decode(&bytes).expect("the encoded value decodes");
     assert_eq!(encode(&again), bytes, "{name}");
     let mut line = format!("{name} ");
-    bytes.iter().for_each(|byte| write!(line, "{byte:02x}").expect("into memory"));
+    bytes.iter().for_each(|byte| write!(line, "{byte:02x}").expect("writing to a String cannot fail"));
     line + "\n"
 }
 
@@ -48,7 +48,7 @@ fn on_disk_encoding_matches_golden_file() {
         last_log_id: Some(log_id(7, 299)),
         last_membership: StoredMembership::new(Some(log_id(1, 0)), membership()),
     };
-    let disk = DiskOrLineageId::from_wire(&[7; 16]).expect("sixteen bytes");
+    let disk = DiskOrClusterId::from_wire(&[7; 16]).expect("sixteen bytes");
     let lines = [
         golden_line("vote", &Vote::new(7, 2)),
         golden_line("vote that was granted", &Vote::new_committed(7, 2)),
@@ -57,7 +57,7 @@ fn on_disk_encoding_matches_golden_file() {
         golden_line("entry of the application", &normal),
         golden_line("empty entry of a new leader", &entry(EntryPayload::Blank)),
         golden_line("entry of the members", &entry(EntryPayload::Membership(membership()))),
-        golden_line("snapshot", &SnapshotRecord { meta, generation: 4, parts: 1, bytes: 70_000 }),
+        golden_line("snapshot", &StoredSnapshotMetadata { meta, generation: 4, parts: 1, bytes: 70_000 }),
         golden_line("format", &1_u32),
         golden_line("owner", &("cluster".to_owned(), 2_u64)),
         golden_line("disk", &disk),

@@ -18,7 +18,7 @@ pub struct LeadershipState {
     pub term: u64,
     /// The leader's id; `None` during an election, and when this node has stopped.
     pub leader_id: Option<u64>,
-    /// The leader.
+    /// The leader's name and address, if known.
     pub leader: Option<RaftNode>,
     /// Whether this node is the leader.
     pub is_self: bool,
@@ -36,7 +36,7 @@ pub(crate) async fn watch<A: RaftApplication, R: AsyncRuntime>(
     drop(raft);
     loop {
         let leadership = {
-            // Holding the borrow blocks openraft's core, so clone and release it.
+            // Clone the metrics and release the borrow at once, because holding it blocks openraft's core task.
             let current_metrics = metrics.borrow_and_update().clone();
             let term = current_metrics.vote.leader_id.term;
             let is_self = current_metrics.state == ServerState::Leader;

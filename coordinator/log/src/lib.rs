@@ -61,4 +61,6 @@ pub use crate::raft::{RaftNode, RaftRuntime};
 pub use crate::receiver::{AuthorizePeerFn, RaftPeerService, RaftServer};
 pub use crate::routes::PeerConnector;
 pub use crate::status::{MembershipVersion, RaftMember, RaftRole, RaftStatus};
-pub use crate::store::{ArchivedProposal, FsyncTimes, LogArchive, RecoverySeed, read_archive, write_recovery_log};
+pub use crate::store::{
+    FsyncLatencyStats, LoggedProposal, OfflineRaftLog, RecoveredClusterSeed, read_archive, write_recovery_log,
+};

@@ -23,20 +23,20 @@ use crate::peer_guard::{PeerQuarantineReason, RaftPeerFilter};
 use crate::peers::RaftClientFactory;
 use crate::quorum_freshness::{self, QuorumConfirmationTracker};
 use crate::raft::{ProposalBytes, RaftNode, RaftRuntime, RaftTypes};
-use crate::reads::ReadBatcher;
+use crate::reads::LinearizableReadBatcher;
 use crate::receiver::{AuthorizePeerFn, RaftPeerService, RaftServer};
 use crate::routes::PeerConnector;
 use crate::status::RaftStatus;
-use crate::store::{DiskOrLineageId, FsyncTimes, LogStore};
+use crate::store::{DiskOrClusterId, FsyncLatencyStats, LogStore};
 
 /// A committed and applied proposal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommittedProposal {
-    /// The entry's log index.
+    /// The Raft log index of the committed entry.
     pub index: u64,
-    /// The term it was written in.
+    /// The Raft term in which the entry was written.
     pub term: u64,
-    /// The application's response.
+    /// The bytes that the state machine returned when it applied the entry.
     pub response: Vec<u8>,
 }
 
@@ -54,7 +54,7 @@ pub(crate) struct RaftLogInner<A: RaftApplication, R: AsyncRuntime> {
     peers: RaftClientFactory<R::Instant>,
     leadership: watch::Receiver<LeadershipState>,
     majority: Arc<QuorumConfirmationTracker<R::Instant>>,
-    reads: ReadBatcher<Result<(), ProposeError>>,
+    reads: LinearizableReadBatcher<Result<(), ProposeError>>,
 }
 
 impl<A: RaftApplication, R: AsyncRuntime> Clone for RaftLog<A, R> {
@@ -87,22 +87,22 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftLog<A, R> {
     ) -> Result<Self, RaftLogError> {
         let config = Arc::new(options.raft_config()?);
         let store = LogStore::open(storage)?;
-        options.node_id = store.claim(&options.cluster, options.node_id, DiskOrLineageId::new::<R>())?;
+        options.node_id = store.claim(&options.cluster, options.node_id, DiskOrClusterId::new::<R>())?;
         let machine = StateMachine::new(application, store.clone());
         let state = machine.clone();
         let guard = RaftPeerFilter::new(store.clone(), options.node_id, move || state.with(A::is_provisional));
         let applied_term = machine.applied_term();
         let majority = Arc::new(QuorumConfirmationTracker::new(machine.applied()));
         let peers = RaftClientFactory::new(Arc::new(peers), &options, guard.clone(), majority.clone());
-        // Prefer the application's error message to openraft's.
+        // If the application rejected an entry or snapshot, report its error message instead of openraft's.
         let with_cause = |error: RaftLogError| {
             machine.refusal().map_or(error, |reason| RaftLogError::NotUnderstood(reason.to_owned()))
         };
         let raft = Raft::new(options.node_id, config, peers.clone(), store.clone(), machine.clone())
             .await
             .map_err(|e| with_cause(RaftLogError::Storage(e.to_string())))?;
-        // A round trip through openraft's core ensures that the handle reflects the node's loaded state rather than an
-        // empty one.
+        // Wait for a reply from openraft's core task, so that the returned handle shows the state loaded from disk and
+        // not an empty state.
         raft.is_initialized().await.map_err(|e| with_cause(RaftLogError::from_fatal(e)))?;
         let (sender, leadership) = watch::channel(LeadershipState::default());
         let interval = Duration::from_millis(options.heartbeat_ms);
@@ -113,7 +113,7 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftLog<A, R> {
             interval,
         )));
         drop(R::spawn(leadership::watch(raft.clone(), applied_term, sender)));
-        let reads = ReadBatcher::new();
+        let reads = LinearizableReadBatcher::new();
         Ok(Self {
             inner: Arc::new(RaftLogInner { options, raft, machine, store, guard, peers, leadership, majority, reads }),
         })
@@ -156,7 +156,7 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftLog<A, R> {
         if self.is_initialized().await? {
             return Err(RaftLogError::AlreadyInitialized);
         }
-        let saved = self.inner.store.set_lineage(DiskOrLineageId::new::<R>()).await;
+        let saved = self.inner.store.set_lineage(DiskOrClusterId::new::<R>()).await;
         saved.map_err(|error| RaftLogError::Storage(error.to_string()))?;
         self.inner.raft.initialize(members).await.map_err(|e| match e {
             RaftError::APIError(InitializeError::NotAllowed(_)) => RaftLogError::AlreadyInitialized,
@@ -197,7 +197,7 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftLog<A, R> {
     /// node's leadership, so a deposed leader cannot serve the read.
     pub async fn read_index(&self) -> Result<(), ProposeError> {
         let deadline = self.inner.options.read_deadline();
-        // Maximum age zero: the quorum confirmation must be newer than the read request.
+        // A maximum age of zero forces the leader to get a new quorum confirmation after this read request arrives.
         let confirmed = LinearizerOption::new(Some(Duration::ZERO), true).with_wait_timeout(deadline);
         let confirm = || async {
             let read = self.inner.raft.ensure_linearizable(confirmed).await;
@@ -217,8 +217,11 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftLog<A, R> {
         self.inner.leadership.clone()
     }
 
-    /// Time since a quorum last confirmed the state that [`RaftLog::with`] sees, or `None` if none has since startup. This
-    /// is the only way to detect a partitioned node, which keeps its stale state. Cheap and non-blocking.
+    /// Returns the time since a quorum last confirmed this node's state, or `None` if that has not happened since
+    /// startup. Does not block.
+    ///
+    /// This is the only way to detect that the node is partitioned, because [`RaftLog::with`] keeps returning the stale
+    /// state.
     pub fn quorum_confirmation_age(&self) -> Option<Duration> {
         self.inner.majority.ago()
     }
@@ -238,8 +241,8 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftLog<A, R> {
         self.inner.guard.disk()
     }
 
-    /// Returns the lineages (random history ids) of this cluster and of the clusters that it replaced. Disaster
-    /// recovery from this state needs them as [`crate::RecoverySeed::replaced_ids`].
+    /// Returns the random history ids ("lineages") of this cluster and of the clusters that it replaced. Disaster
+    /// recovery passes them in [`crate::RecoveredClusterSeed::replaced_ids`].
     pub fn ids(&self) -> Vec<String> {
         self.inner.store.ids().iter().map(ToString::to_string).collect()
     }
@@ -250,7 +253,8 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftLog<A, R> {
         self.inner.store.lineage().map(|lineage| lineage.to_string())
     }
 
-    /// Whether a coordinator of the replaced cluster has contacted this node within `window`.
+    /// Returns whether a coordinator of the old cluster, which disaster recovery replaced, has contacted this node
+    /// within `window`.
     pub fn former_member_called_within(&self, window: Duration) -> bool {
         self.inner.guard.former_member_called_within(window)
     }
@@ -286,7 +290,8 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftLog<A, R> {
             }
         };
         match (fatal, self.inner.machine.refusal()) {
-            // A requested shutdown or an exited runtime is not a failure, so never resolve.
+            // The node stopped on request or because its runtime exited. That is not a failure, so this future never
+            // resolves.
             (Fatal::Stopped, _) => std::future::pending().await,
             (_, Some(reason)) => RaftNodeFailure::NotUnderstood(reason.to_owned()),
             (Fatal::Panicked, None) => RaftNodeFailure::Panicked,
@@ -302,7 +307,7 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftLog<A, R> {
     }
 
     /// The fsync latencies since this node started.
-    pub fn sync_times(&self) -> FsyncTimes {
+    pub fn sync_times(&self) -> FsyncLatencyStats {
         self.inner.store.sync_times()
     }
 
@@ -320,9 +325,9 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftLog<A, R> {
                 self.check_successor(id).await?;
                 id
             }
-            None => {
-                self.furthest_voter().ok_or_else(|| RaftLogError::Refused("no other voter is reachable".to_owned()))?
-            }
+            None => self
+                .most_up_to_date_voter()
+                .ok_or_else(|| RaftLogError::Refused("no other voter is reachable".to_owned()))?,
         };
         self.inner.raft.trigger().transfer_leader(target).await.map_err(RaftLogError::from_fatal)?;
         let moved = leadership.wait_for(|l| l.term > before.term && l.leader_id.is_some());
@@ -337,12 +342,13 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftLog<A, R> {
         }
     }
 
-    /// Checks that the target can take over immediately. openraft steps down before contacting it, so a failed transfer
-    /// leaves the cluster leaderless until the next election.
+    /// Checks that node `id` can take over leadership immediately. openraft steps down before it contacts the new
+    /// leader, so a failed transfer would leave the cluster without a leader until the next election.
     async fn check_successor(&self, id: u64) -> Result<(), RaftLogError> {
         let status = self.status();
         let Some(member) = status.members.get(&id).filter(|member| member.voter) else {
-            // Reject a non-voter, because openraft would make it the leader anyway and then count one vote too many.
+            // Do not transfer leadership to a non-voter. openraft would make it the leader anyway and then count one
+            // vote too many.
             return Err(RaftLogError::Refused(format!("cannot transfer leadership: node {id} is not a voter")));
         };
         match self.peer_log_position(id, &member.node).await {
@@ -357,7 +363,7 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftLog<A, R> {
 
     /// Returns the most up-to-date voter among those that recently answered a heartbeat. Unresponsive voters are
     /// excluded, because they cannot take over and a shutdown must not wait for them.
-    fn furthest_voter(&self) -> Option<u64> {
+    fn most_up_to_date_voter(&self) -> Option<u64> {
         let alive = Duration::from_millis(2 * self.inner.options.election_max_ms);
         let metrics = self.inner.raft.metrics().borrow_watched().clone();
         let heartbeats = metrics.heartbeat?;

@@ -33,7 +33,7 @@ pub(crate) struct StateMachine<A> {
     state: Arc<RwLock<StateMachineData<A>>>,
     store: LogStore,
     applied: Arc<watch::Sender<u64>>,
-    /// The term of the last applied entry. A new leader waits until it reaches the leader's own term.
+    /// The term of the last applied entry. A new leader is not ready until this value equals its own term.
     applied_term: Arc<watch::Sender<u64>>,
     /// The first error with which the application rejected an entry or snapshot.
     refusal: Arc<OnceLock<String>>,
@@ -110,7 +110,7 @@ struct AppliedEntryBatch<R: AsyncRuntime> {
     last: Option<LogId>,
     /// The responses to send, each with its proposer's responder.
     responses: Vec<(ApplyResponder<RaftTypes<R>>, Vec<u8>)>,
-    /// The error that stopped the chunk early.
+    /// The error, if any, that prevented the rest of the batch from being applied.
     failure: Option<io::Error>,
 }
 
@@ -120,7 +120,7 @@ impl<A: RaftApplication> StateMachine<A> {
         &self,
         chunk: Vec<io::Result<EntryResponder<RaftTypes<R>>>>,
     ) -> AppliedEntryBatch<R> {
-        let mut answers = Vec::with_capacity(chunk.len());
+        let mut responses = Vec::with_capacity(chunk.len());
         let mut failure = None;
         let mut state = self.write();
         for entry in chunk {
@@ -132,19 +132,19 @@ impl<A: RaftApplication> StateMachine<A> {
                 }
             };
             match state.apply(entry.log_id, entry.payload) {
-                Ok(response) => answers.extend(responder.map(|r| (r, response))),
+                Ok(response) => responses.extend(responder.map(|r| (r, response))),
                 Err(reason) => {
                     failure = Some(self.refuse(reason));
                     break;
                 }
             }
         }
-        AppliedEntryBatch { last: state.applied, responses: answers, failure }
+        AppliedEntryBatch { last: state.applied, responses, failure }
     }
 }
 
-/// Converts a panic into an error, which stops the node. Otherwise openraft would not notice and would keep leading
-/// without a state machine. The lock stays poisoned, so the broken state cannot be read.
+/// Converts a panic in `f` into an error, which stops the node. Otherwise openraft would not notice the panic and would
+/// keep leading without a state machine. The state lock stays poisoned, so the broken state cannot be read.
 fn catch_panic<T>(operation: &str, f: impl FnOnce() -> T) -> io::Result<T> {
     catch_unwind(AssertUnwindSafe(f))
         .map_err(|_| io::Error::other(format!("the Raft state machine panicked in {operation}")))
@@ -165,10 +165,9 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftStateMachine<RaftTypes<R>> for Sta
     {
         let mut chunks = entries.ready_chunks(APPLY_CHUNK);
         while let Some(chunk) = chunks.next().await {
-            let AppliedEntryBatch { last, responses: answers, failure } =
-                catch_panic("apply", || self.apply_chunk(chunk))?;
+            let AppliedEntryBatch { last, responses, failure } = catch_panic("apply", || self.apply_chunk(chunk))?;
             self.publish_applied(last);
-            for (responder, response) in answers {
+            for (responder, response) in responses {
                 responder.send(response);
             }
             if let Some(failure) = failure {

@@ -61,8 +61,8 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftLog<A, R> {
         self.change_if(None, change, deadline).await
     }
 
-    /// Applies a conditional membership change. After a timeout the change may still take effect, so the membership
-    /// must be checked.
+    /// Changes the membership. If `based_on` is given, the membership must still have that version. After a timeout the
+    /// change may still take effect, so the caller must check the membership.
     async fn change_if(
         &self,
         based_on: Option<MembershipVersion>,

@@ -10,8 +10,8 @@ use rand::Rng as _;
 
 use crate::raft::RaftRuntime;
 
-/// The bit that marks a generated node id. No member number from the configuration has this bit, because TOML integers
-/// are signed.
+/// The top bit marks a node id as generated. A member number from the configuration never has this bit set, because
+/// TOML integers are signed.
 const GENERATED: u64 = 1 << 63;
 const NUMBER_MASK: u64 = (1 << 31) - 1;
 const RANDOM_BITS: u32 = 32;
@@ -22,7 +22,7 @@ pub fn generate(number: u64) -> u64 {
     GENERATED | (number & NUMBER_MASK) << RANDOM_BITS | u64::from(random)
 }
 
-/// The member's number from the configuration.
+/// Extracts the coordinator's configured member number from a Raft node id.
 pub fn member_number(id: u64) -> u64 {
     (if is_generated(id) { id >> RANDOM_BITS } else { id }) & NUMBER_MASK
 }

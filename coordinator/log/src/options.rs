@@ -28,7 +28,7 @@ pub struct RaftOptions {
     /// A leader failure is detected after this time plus a random delay of up to the same length, about 0.8 s on a LAN.
     /// For distant sites, increase this together with `heartbeat_ms` and `election_min_ms`.
     pub election_max_ms: u64,
-    /// Entries between two snapshots. Default 10,000.
+    /// The number of log entries between two snapshots. Default 10,000.
     pub snapshot_every: u64,
     /// Entries retained after a snapshot, so that a briefly disconnected follower needs no snapshot. Default 5,000.
     pub keep_entries: u64,

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use tonic::Status;
 use tonic::metadata::MetadataValue;
 
-use crate::store::{DiskOrLineageId, LogStore};
+use crate::store::{DiskOrClusterId, LogStore};
 
 /// The reason a coordinator is quarantined, so that no Raft RPCs are exchanged with it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -38,25 +38,26 @@ pub enum PeerQuarantineReason {
     LeftBehind,
 }
 
-/// Which side of an RPC a rejection refers to.
+/// Whether an RPC was rejected because of the calling node or the called node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum RejectedRpcParty {
+enum RpcRejectionSubject {
     Caller,
     Called,
 }
 
-/// The metadata key for the rejection reason. Older callers read only the message.
+/// The gRPC metadata key that carries the reason for a rejected RPC. Older coordinator versions ignore it and read only
+/// the error message.
 const KEY: &str = "baton-estranged";
-const REASONS: [(&str, RejectedRpcParty, PeerQuarantineReason); 6] = [
-    ("called-disk", RejectedRpcParty::Called, PeerQuarantineReason::DiskReplaced),
-    ("called-rolled-back", RejectedRpcParty::Called, PeerQuarantineReason::RolledBack),
-    ("caller-disk", RejectedRpcParty::Caller, PeerQuarantineReason::DiskReplaced),
-    ("caller-removed", RejectedRpcParty::Caller, PeerQuarantineReason::Removed),
-    ("lineage", RejectedRpcParty::Caller, PeerQuarantineReason::ForeignLineage),
-    ("caller-left-behind", RejectedRpcParty::Caller, PeerQuarantineReason::LeftBehind),
+const REASONS: [(&str, RpcRejectionSubject, PeerQuarantineReason); 6] = [
+    ("called-disk", RpcRejectionSubject::Called, PeerQuarantineReason::DiskReplaced),
+    ("called-rolled-back", RpcRejectionSubject::Called, PeerQuarantineReason::RolledBack),
+    ("caller-disk", RpcRejectionSubject::Caller, PeerQuarantineReason::DiskReplaced),
+    ("caller-removed", RpcRejectionSubject::Caller, PeerQuarantineReason::Removed),
+    ("lineage", RpcRejectionSubject::Caller, PeerQuarantineReason::ForeignLineage),
+    ("caller-left-behind", RpcRejectionSubject::Caller, PeerQuarantineReason::LeftBehind),
 ];
 
-/// The Raft role in which a peer calls.
+/// Whether the peer that sent an RPC is acting as the Raft leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RaftCallerRole {
     Leader,
@@ -65,9 +66,10 @@ pub(crate) enum RaftCallerRole {
 
 #[derive(Default)]
 struct RaftPeerObservations {
-    /// For each follower: this node's term as leader, and the highest index that the follower acknowledged in it.
+    /// Maps each follower's id to `(term, index)`: the highest log index that the follower acknowledged while this node
+    /// was leader in that term.
     acknowledged: BTreeMap<u64, (u64, u64)>,
-    /// The last call from a coordinator of the cluster that this one replaces.
+    /// When a coordinator of the old cluster, which disaster recovery replaced, last contacted this node.
     former_member_called: Option<Instant>,
 }
 
@@ -122,16 +124,18 @@ impl RaftPeerFilter {
         })
     }
 
-    /// The id of this node's disk, which older versions check in calls and replies.
+    /// Returns the id of this node's disk. Older coordinator versions check this id in RPC requests and replies.
     pub(crate) fn disk(&self) -> Bytes {
         to_wire(self.store.disk_id())
     }
 
-    /// Accepts or rejects an RPC addressed to this member number. Any resulting state change is durable on return.
+    /// Accepts or rejects an incoming RPC that is addressed to this node's member number. Any resulting state change is
+    /// on disk before this function returns.
     pub(crate) async fn admit(&self, route: &RaftRoute, caller: RaftCallerRole) -> Result<(), Status> {
-        let (theirs, own) = (DiskOrLineageId::from_wire(&route.lineage), self.store.lineage());
-        // A log adopts the lineage (cluster history id) of its first leader if the log has no data to lose or was
-        // created before lineages existed.
+        let (theirs, own) = (DiskOrClusterId::from_wire(&route.lineage), self.store.lineage());
+        // Reject a caller whose cluster history id (lineage) differs from this node's. There are two exceptions: this
+        // node's log has no data to lose, or it was created before these ids existed. Such a log adopts the id of its
+        // first leader.
         let is_foreign = theirs != own
             && !self.store.is_at_most_bootstrapped()
             && own.is_some_and(|own| theirs.is_some() || own.is_recovery_lineage());
@@ -143,21 +147,21 @@ impl RaftPeerFilter {
             if self.store.is_empty() {
                 self.quarantine(self.node_id, PeerQuarantineReason::DiskReplaced);
             }
-            return Err(refusal(RejectedRpcParty::Called, PeerQuarantineReason::DiskReplaced));
+            return Err(refusal(RpcRejectionSubject::Called, PeerQuarantineReason::DiskReplaced));
         }
         if route.to_rolled_back && !self.store.is_rolled_back() {
             self.store.mark_rolled_back().await.map_err(storage_error)?;
             self.quarantine(self.node_id, PeerQuarantineReason::RolledBack);
         }
         if self.store.is_rolled_back() {
-            return Err(refusal(RejectedRpcParty::Called, PeerQuarantineReason::RolledBack));
+            return Err(refusal(RpcRejectionSubject::Called, PeerQuarantineReason::RolledBack));
         }
         if caller == RaftCallerRole::Leader {
             if let Some(lineage) = theirs.filter(|_| theirs != own) {
                 self.store.set_lineage(lineage).await.map_err(storage_error)?;
             }
-            // Observations from this node's time as leader are now stale. A peer that is still quarantined will reject
-            // the next RPC.
+            // Another node is the leader, so forget what this node observed while it was the leader. A peer that is
+            // still quarantined will reject the next RPC and be recorded again.
             self.lock().acknowledged.clear();
             self.retain(|id, reason| {
                 id != self.node_id && id != route.from && reason != PeerQuarantineReason::RolledBack
@@ -166,33 +170,34 @@ impl RaftPeerFilter {
         Ok(())
     }
 
-    fn refuse_foreign(&self, route: &RaftRoute, lineage: Option<DiskOrLineageId>) -> Status {
-        let ids = [DiskOrLineageId::from_wire(&route.from_disk), Some(lineage.unwrap_or(DiskOrLineageId::NO_LINEAGE))];
+    fn refuse_foreign(&self, route: &RaftRoute, lineage: Option<DiskOrClusterId>) -> Status {
+        let ids = [DiskOrClusterId::from_wire(&route.from_disk), Some(lineage.unwrap_or(DiskOrClusterId::NO_LINEAGE))];
         let is_former_member = ids.into_iter().flatten().any(|id| self.store.was_replaced(id));
         if is_former_member {
             self.lock().former_member_called = Some(Instant::now());
-            // While this restored cluster is provisional, the former cluster may still be healthy and see this node as
-            // a member that lost its disk.
+            // This cluster was restored but is still provisional, so the old cluster may still be healthy. Reply to the
+            // old cluster as a member that lost its disk.
             if (self.is_provisional)() {
-                return refusal(RejectedRpcParty::Called, PeerQuarantineReason::DiskReplaced);
+                return refusal(RpcRejectionSubject::Called, PeerQuarantineReason::DiskReplaced);
             }
         }
         let reason =
             if is_former_member { PeerQuarantineReason::LeftBehind } else { PeerQuarantineReason::ForeignLineage };
         self.quarantine(route.from, reason);
-        refusal(RejectedRpcParty::Caller, reason)
+        refusal(RpcRejectionSubject::Caller, reason)
     }
 
-    /// The refusal for a candidate that is no longer a member.
+    /// Builds the error for a vote request from a node that was removed from the cluster.
     pub(crate) fn refuse_removed() -> Status {
-        refusal(RejectedRpcParty::Caller, PeerQuarantineReason::Removed)
+        refusal(RpcRejectionSubject::Caller, PeerQuarantineReason::Removed)
     }
 
     /// Handles a response to an outgoing RPC. If this returns an error, the response must be discarded.
     pub(crate) fn on_response(&self, id: u64) -> Result<(), Status> {
-        // An older version responds even after being notified that its disk was rolled back.
+        // Discard responses from a peer whose disk was rolled back. Older coordinator versions keep responding after
+        // they are notified of the rollback.
         if self.is_rolled_back(id) {
-            return Err(refusal(RejectedRpcParty::Called, PeerQuarantineReason::RolledBack));
+            return Err(refusal(RpcRejectionSubject::Called, PeerQuarantineReason::RolledBack));
         }
         self.retain(|other, _| other != id);
         Ok(())
@@ -202,12 +207,12 @@ impl RaftPeerFilter {
     pub(crate) fn on_rejection(&self, id: u64, status: &Status) {
         let Some(reason) = status.metadata().get(KEY) else { return };
         match REASONS.iter().find(|(key, ..)| reason.as_bytes() == key.as_bytes()) {
-            // A mismatch of lineages (cluster history ids) does not show which of the two nodes is in the wrong
-            // cluster.
-            Some((_, RejectedRpcParty::Called, cause) | (_, _, cause @ PeerQuarantineReason::ForeignLineage)) => {
+            // If the cluster history ids (lineages) differ, either node could be in the wrong cluster. Quarantine the
+            // peer and not this node.
+            Some((_, RpcRejectionSubject::Called, cause) | (_, _, cause @ PeerQuarantineReason::ForeignLineage)) => {
                 self.quarantine(id, *cause)
             }
-            Some((_, RejectedRpcParty::Caller, cause)) => self.quarantine(self.node_id, *cause),
+            Some((_, RpcRejectionSubject::Caller, cause)) => self.quarantine(self.node_id, *cause),
             None => {}
         }
     }
@@ -234,7 +239,7 @@ impl RaftPeerFilter {
             return Ok(());
         }
         self.quarantine(id, PeerQuarantineReason::RolledBack);
-        Err(refusal(RejectedRpcParty::Called, PeerQuarantineReason::RolledBack))
+        Err(refusal(RpcRejectionSubject::Called, PeerQuarantineReason::RolledBack))
     }
 
     fn is_rolled_back(&self, id: u64) -> bool {
@@ -267,10 +272,10 @@ impl RaftPeerFilter {
     }
 }
 
-fn refusal(about: RejectedRpcParty, reason: PeerQuarantineReason) -> Status {
+fn refusal(about: RpcRejectionSubject, reason: PeerQuarantineReason) -> Status {
     let party = match about {
-        RejectedRpcParty::Caller => "the caller",
-        RejectedRpcParty::Called => "the called node",
+        RpcRejectionSubject::Caller => "the caller",
+        RpcRejectionSubject::Called => "the called node",
     };
     let mut status = Status::failed_precondition(format!("{party}: {reason}"));
     if let Some(&(key, ..)) = REASONS.iter().find(|(_, of, known)| (*of, *known) == (about, reason)) {
@@ -279,8 +284,8 @@ fn refusal(about: RejectedRpcParty, reason: PeerQuarantineReason) -> Status {
     status
 }
 
-fn to_wire(id: Option<DiskOrLineageId>) -> Bytes {
-    id.map(DiskOrLineageId::to_wire).unwrap_or_default()
+fn to_wire(id: Option<DiskOrClusterId>) -> Bytes {
+    id.map(DiskOrClusterId::to_wire).unwrap_or_default()
 }
 
 fn storage_error(error: std::io::Error) -> Status {

@@ -35,7 +35,8 @@ use crate::routes::{PeerAddressSelector, PeerConnector};
 /// Wire format version. Peers with a different version are refused.
 pub(crate) const FORMAT: u32 = 1;
 
-/// Largest message between coordinators: one append, which is bounded by bytes unless it is a single large entry.
+/// The maximum size of a message between coordinators. The largest message is an append request, whose size is limited
+/// unless it holds a single large entry.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// Chunk size for sending a snapshot.
@@ -123,7 +124,7 @@ impl<R: AsyncRuntime> RaftClient<R> {
         Ok((address, client))
     }
 
-    /// Records that this address did not respond, or that a different node responded.
+    /// Records that the peer did not respond at `address`, or that a different node responded there.
     fn record_failure(&self, address: &RaftNode) {
         self.peers.routes.record_failure(self.target, &self.node, address);
     }
@@ -144,8 +145,8 @@ impl<R: AsyncRuntime> RaftClient<R> {
         let (address, client) = self.client().map_err(|e| unreachable(&e))?;
         let payload = encode(request).into();
         let answered_ms = self.answered_ms;
-        // Send no quorum confirmation with the first request, because the peer cannot yet tell how long the request was
-        // in transit.
+        // Omit the age of the last quorum confirmation from the first request. The peer cannot use the age yet, because
+        // it cannot tell how long that request was in transit.
         let majority_ago_ms = if answered_ms == 0 { NEVER_MS } else { self.peers.quorum.ago_ms() };
         let route = Some(self.route().map_err(|e| unreachable(&e))?);
         let message = RaftRequest { route, payload, majority_ago_ms, answered_ms, disks: Bytes::new() };
@@ -173,7 +174,8 @@ impl<R: AsyncRuntime> RaftClient<R> {
         decode(&reply.payload).map_err(|e| unreachable(&e).into())
     }
 
-    /// Fetches the peer's last log id. Uses a pre-vote, which returns it in every version and has no side effects.
+    /// Fetches the id of the peer's last log entry. This sends a pre-vote request, because a pre-vote has no side
+    /// effects and every Baton version includes the id in its reply.
     pub(crate) async fn fetch_last_log_id(
         &mut self,
         deadline: Duration,
@@ -291,8 +293,9 @@ impl<R: AsyncRuntime> RaftNetworkV2<RaftTypes<R>> for RaftClient<R> {
     }
 }
 
-/// A snapshot transfer that times out restarts from the beginning, so the timeout must grow with the size, or a
-/// follower on a slow link would never receive it. Keepalives detect a dead connection earlier.
+/// Returns the extra timeout for sending `bytes` over a slow link. A snapshot transfer that times out restarts from the
+/// beginning, so with a fixed timeout a follower on a slow link would never receive a large snapshot. Keepalives detect
+/// a dead connection earlier.
 fn slow_link_transfer_time(bytes: usize) -> Duration {
     Duration::from_millis(bytes as u64 / SNAPSHOT_BYTES_PER_MS_MIN)
 }

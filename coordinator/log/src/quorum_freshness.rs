@@ -15,10 +15,10 @@ use crate::application::RaftApplication;
 use crate::machine::StateMachine;
 use crate::raft::RaftTypes;
 
-/// The quorum confirmation age that a leader sends before any quorum has confirmed it.
+/// The special age value that a leader sends when no quorum has confirmed its state yet.
 pub(crate) const NEVER_MS: u64 = u64::MAX;
 
-/// Evidence that, at some point in time, a quorum had all entries up to an index.
+/// Evidence that, at some point in time, a quorum had all log entries up to the index `committed`.
 #[derive(Debug, Clone, Copy)]
 struct QuorumConfirmation<I> {
     committed: u64,
@@ -34,7 +34,7 @@ impl<I: Instant> QuorumConfirmation<I> {
 }
 
 #[derive(Debug)]
-struct QuorumConfirmations<I> {
+struct LatestQuorumConfirmations<I> {
     /// The latest confirmation whose entries have all been applied.
     applied: Option<QuorumConfirmation<I>>,
     /// A later confirmation whose entries have not all been applied yet.
@@ -46,7 +46,7 @@ struct QuorumConfirmations<I> {
 pub(crate) struct QuorumConfirmationTracker<I> {
     started: I,
     applied: watch::Receiver<u64>,
-    confirmations: Mutex<QuorumConfirmations<I>>,
+    confirmations: Mutex<LatestQuorumConfirmations<I>>,
 }
 
 impl<I: Instant> QuorumConfirmationTracker<I> {
@@ -54,15 +54,15 @@ impl<I: Instant> QuorumConfirmationTracker<I> {
         Self {
             started: I::now(),
             applied,
-            confirmations: Mutex::new(QuorumConfirmations { applied: None, pending: None }),
+            confirmations: Mutex::new(LatestQuorumConfirmations { applied: None, pending: None }),
         }
     }
 
     /// Records that a quorum confirmed all entries up to `committed`. `ago` is the confirmation's age.
     pub(crate) fn record_confirmation(&self, committed: u64, ago: Duration) {
         let mut confirmations = self.lock_and_advance();
-        // On a lagging node, keep the first pending confirmation until it is applied. Replacing it with later ones
-        // would leave it pending forever.
+        // Do not replace a confirmation that is still waiting for its entries to be applied. On a lagging node, a newer
+        // one would always arrive first, and none would ever take effect.
         if confirmations.pending.is_none() {
             confirmations.pending = Some(QuorumConfirmation { committed, received: I::now(), ago });
         }
@@ -74,7 +74,7 @@ impl<I: Instant> QuorumConfirmationTracker<I> {
         let transit_ms = match answered_ms {
             // Zero means that the leader is an older version, which does not echo the reply timestamp.
             0 => Some(0),
-            // `None` if the reply was sent before this node restarted.
+            // The subtraction gives `None` if the echoed timestamp is from before this node restarted.
             _ => self.now_ms().checked_sub(answered_ms),
         };
         if let Some(transit_ms) = transit_ms.filter(|_| ago_ms != NEVER_MS) {
@@ -97,12 +97,13 @@ impl<I: Instant> QuorumConfirmationTracker<I> {
         self.ago().map_or(NEVER_MS, |ago| u64::try_from(ago.as_millis()).unwrap_or(NEVER_MS))
     }
 
-    fn lock_and_advance(&self) -> MutexGuard<'_, QuorumConfirmations<I>> {
+    fn lock_and_advance(&self) -> MutexGuard<'_, LatestQuorumConfirmations<I>> {
         let mut confirmations = self.confirmations.lock().unwrap_or_else(PoisonError::into_inner);
         let applied = *self.applied.borrow();
         if let Some(confirmation) = confirmations.pending.filter(|confirmation| confirmation.committed <= applied) {
             confirmations.pending = None;
-            // A new leader's confirmation may be older than its predecessor's.
+            // Keep the more recent confirmation. The one from a new leader may be older than the one from the previous
+            // leader.
             if confirmations.applied.is_none_or(|current| confirmation.age() < current.age()) {
                 confirmations.applied = Some(confirmation);
             }
@@ -116,14 +117,14 @@ impl<I: Instant> QuorumConfirmationTracker<I> {
 pub(crate) async fn watch<A: RaftApplication, R: AsyncRuntime>(
     raft: Raft<RaftTypes<R>, StateMachine<A>>,
     applied_term: watch::Receiver<u64>,
-    freshness: Weak<QuorumConfirmationTracker<R::Instant>>,
+    tracker: Weak<QuorumConfirmationTracker<R::Instant>>,
     interval: Duration,
 ) {
     let metrics = raft.metrics();
     drop(raft);
     loop {
         R::sleep(interval).await;
-        let Some(freshness) = freshness.upgrade() else { return };
+        let Some(tracker) = tracker.upgrade() else { return };
         let confirmed = {
             // Keep this borrow short, because it blocks openraft's core task.
             let current = metrics.borrow_watched();
@@ -139,7 +140,7 @@ pub(crate) async fn watch<A: RaftApplication, R: AsyncRuntime>(
             ago.filter(|_| is_leader).map(|ago| (committed, ago))
         };
         if let Some((committed, ago)) = confirmed {
-            freshness.record_confirmation(committed, ago);
+            tracker.record_confirmation(committed, ago);
         }
     }
 }
@@ -153,36 +154,36 @@ mod tests {
     #[test]
     fn quorum_confirmation_counts_only_after_its_entries_are_applied() {
         let (applied, receiver) = watch::channel(4);
-        let freshness = QuorumConfirmationTracker::<std::time::Instant>::new(receiver);
-        assert_eq!((freshness.ago(), freshness.ago_ms()), (None, NEVER_MS));
-        freshness.record_from_leader(4, NEVER_MS, 0);
-        assert_eq!(freshness.ago(), None, "an unconfirmed leader provides no confirmation");
-        freshness.record_confirmation(5, 2 * HOUR);
-        assert_eq!(freshness.ago(), None, "entry 5 is not applied yet");
+        let tracker = QuorumConfirmationTracker::<std::time::Instant>::new(receiver);
+        assert_eq!((tracker.ago(), tracker.ago_ms()), (None, NEVER_MS));
+        tracker.record_from_leader(4, NEVER_MS, 0);
+        assert_eq!(tracker.ago(), None, "an unconfirmed leader provides no confirmation");
+        tracker.record_confirmation(5, 2 * HOUR);
+        assert_eq!(tracker.ago(), None, "entry 5 is not applied yet");
         // A later quorum confirmation does not replace the one that is waiting for its entries to be applied.
-        freshness.record_confirmation(9, Duration::ZERO);
+        tracker.record_confirmation(9, Duration::ZERO);
         applied.send_replace(5);
-        assert!(freshness.ago().is_some_and(|ago| ago >= 2 * HOUR && ago < 3 * HOUR), "{freshness:?}");
-        freshness.record_confirmation(5, Duration::ZERO);
-        assert!(freshness.ago().is_some_and(|ago| ago < HOUR), "{freshness:?}");
-        freshness.record_confirmation(5, 2 * HOUR);
+        assert!(tracker.ago().is_some_and(|ago| ago >= 2 * HOUR && ago < 3 * HOUR), "{tracker:?}");
+        tracker.record_confirmation(5, Duration::ZERO);
+        assert!(tracker.ago().is_some_and(|ago| ago < HOUR), "{tracker:?}");
+        tracker.record_confirmation(5, 2 * HOUR);
         assert!(
-            freshness.ago().is_some_and(|ago| ago < HOUR),
-            "an older confirmation must not replace a newer one: {freshness:?}"
+            tracker.ago().is_some_and(|ago| ago < HOUR),
+            "an older confirmation must not replace a newer one: {tracker:?}"
         );
     }
 
     #[test]
-    fn leader_confirmation_age_includes_time_since_last_reply() {
+    fn quorum_confirmation_age_includes_request_transit_time() {
         let (_applied, receiver) = watch::channel(4);
         let started = std::time::Instant::now() - 2 * HOUR;
-        let freshness =
+        let tracker =
             QuorumConfirmationTracker { started, ..QuorumConfirmationTracker::<std::time::Instant>::new(receiver) };
-        freshness.record_from_leader(4, 0, freshness.now_ms() + 1_000_000);
-        assert_eq!(freshness.ago(), None, "the reply predates this process");
-        freshness.record_from_leader(4, 0, 1);
-        assert!(freshness.ago().is_some_and(|ago| ago >= 2 * HOUR), "{freshness:?}");
-        freshness.record_from_leader(4, 0, freshness.now_ms());
-        assert!(freshness.ago().is_some_and(|ago| ago < HOUR), "{freshness:?}");
+        tracker.record_from_leader(4, 0, tracker.now_ms() + 1_000_000);
+        assert_eq!(tracker.ago(), None, "the reply predates this process");
+        tracker.record_from_leader(4, 0, 1);
+        assert!(tracker.ago().is_some_and(|ago| ago >= 2 * HOUR), "{tracker:?}");
+        tracker.record_from_leader(4, 0, tracker.now_ms());
+        assert!(tracker.ago().is_some_and(|ago| ago < HOUR), "{tracker:?}");
     }
 }

@@ -26,9 +26,9 @@ mod openraft_runtime {
 /// A coordinator's name and address in the Raft membership.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RaftNode {
-    /// The name in its certificate.
+    /// The coordinator's name, as it appears in its TLS certificate.
     pub name: String,
-    /// Where peers and clients reach it: `host:port`.
+    /// The `host:port` address at which peers and clients reach the coordinator.
     pub address: String,
 }
 
@@ -62,8 +62,8 @@ impl Serialize for ProposalBytes {
 
 impl<'de> Deserialize<'de> for ProposalBytes {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct ProposalBytesSerdeVisitor;
-        impl serde::de::Visitor<'_> for ProposalBytesSerdeVisitor {
+        struct ProposalBytesVisitor;
+        impl serde::de::Visitor<'_> for ProposalBytesVisitor {
             type Value = ProposalBytes;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -78,7 +78,7 @@ impl<'de> Deserialize<'de> for ProposalBytes {
                 Ok(ProposalBytes(Bytes::from(v)))
             }
         }
-        deserializer.deserialize_bytes(ProposalBytesSerdeVisitor)
+        deserializer.deserialize_bytes(ProposalBytesVisitor)
     }
 }
 
@@ -91,15 +91,14 @@ pub type CommittedLeaderId = <LeaderId as RaftLeaderId>::Committed;
 pub type LogId = openraft::LogId<CommittedLeaderId>;
 /// The candidate that this node voted for, and whether a majority granted the vote.
 pub type Vote = openraft::impls::Vote<LeaderId>;
-/// The contents of an entry: blank, a [`Payload`], or a membership.
+/// The contents of a log entry: blank, a proposal ([`ProposalBytes`]), or a membership change.
 pub type EntryPayload = openraft::EntryPayload<ProposalBytes, u64, RaftNode>;
-/// A log entry.
 pub type RaftLogEntry = openraft::Entry<CommittedLeaderId, EntryPayload>;
-/// A membership and the entry that set it.
+/// A Raft membership, with the id of the log entry that set it.
 pub type StoredMembership = openraft::StoredMembership<CommittedLeaderId, u64, RaftNode>;
 /// The last log id and the membership that a snapshot covers.
 pub type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, u64, RaftNode>;
-/// A snapshot with its bytes.
+/// A snapshot's metadata together with its serialized data.
 pub type Snapshot = openraft::Snapshot<CommittedLeaderId, u64, RaftNode, Bytes>;
 
 /// openraft's type configuration over runtime `R`.

@@ -10,21 +10,22 @@ use tokio::sync::{OnceCell, Semaphore};
 /// Maximum number of leadership confirmations in flight. Up to this many linearizable reads never wait for each other.
 const CONCURRENT_CONFIRMATIONS_MAX: usize = 4;
 
-type ConfirmationRound<T> = Arc<OnceCell<T>>;
+type LeadershipConfirmationRound<T> = Arc<OnceCell<T>>;
 
 /// Lets concurrent linearizable reads share one leadership confirmation. `T` is the confirmation's result.
-pub(crate) struct ReadBatcher<T> {
+pub(crate) struct LinearizableReadBatcher<T> {
     permits: Semaphore,
     /// The next leadership confirmation, which has not started yet and which new reads can still join.
-    next: Mutex<Option<ConfirmationRound<T>>>,
+    next: Mutex<Option<LeadershipConfirmationRound<T>>>,
 }
 
-impl<T: Clone> ReadBatcher<T> {
+impl<T: Clone> LinearizableReadBatcher<T> {
     pub(crate) fn new() -> Self {
         Self { permits: Semaphore::new(CONCURRENT_CONFIRMATIONS_MAX), next: Mutex::new(None) }
     }
 
-    /// Returns the result of `confirm`, or that of another read's confirmation that started after this call.
+    /// Waits for a leadership confirmation that starts after this call, and returns its result. The confirmation is run
+    /// either by `confirm` or by a concurrent read.
     pub(crate) async fn confirmed<F: Future<Output = T>>(&self, confirm: impl FnOnce() -> F) -> T {
         let round = self.next().get_or_insert_default().clone();
         let confirmation = async {
@@ -32,16 +33,16 @@ impl<T: Clone> ReadBatcher<T> {
             self.begin(&round);
             confirm().await
         };
-        // If the read that runs the confirmation is cancelled, the next read in the round runs it again.
+        // If the read that is running the leadership confirmation is cancelled, the next waiting read runs it again.
         round.get_or_init(|| confirmation).await.clone()
     }
 
     /// Marks a leadership confirmation as started, so that no further reads can join it.
-    fn begin(&self, round: &ConfirmationRound<T>) {
+    fn begin(&self, round: &LeadershipConfirmationRound<T>) {
         drop(self.next().take_if(|next| Arc::ptr_eq(next, round)));
     }
 
-    fn next(&self) -> MutexGuard<'_, Option<ConfirmationRound<T>>> {
+    fn next(&self) -> MutexGuard<'_, Option<LeadershipConfirmationRound<T>>> {
         self.next.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -55,16 +56,20 @@ mod tests {
 
     use super::*;
 
-    /// Simulates numbered confirmations, which complete when the gate opens.
+    /// A fake Raft quorum for tests. It numbers each leadership confirmation and blocks it until `gate` is set to true.
     struct FakeQuorum {
-        reads: Arc<ReadBatcher<usize>>,
+        reads: Arc<LinearizableReadBatcher<usize>>,
         started: Arc<AtomicUsize>,
         gate: watch::Sender<bool>,
     }
 
     impl FakeQuorum {
         fn new() -> Self {
-            Self { reads: Arc::new(ReadBatcher::new()), started: Arc::default(), gate: watch::Sender::new(false) }
+            Self {
+                reads: Arc::new(LinearizableReadBatcher::new()),
+                started: Arc::default(),
+                gate: watch::Sender::new(false),
+            }
         }
 
         fn read(&self) -> JoinHandle<usize> {
@@ -72,7 +77,7 @@ mod tests {
             tokio::spawn(async move {
                 let confirm = || async move {
                     let number = started.fetch_add(1, Ordering::Relaxed);
-                    gate.wait_for(|open| *open).await.expect("the cluster is there");
+                    gate.wait_for(|open| *open).await.expect("the gate sender is alive");
                     number
                 };
                 reads.confirmed(confirm).await
@@ -85,7 +90,7 @@ mod tests {
             }
         }
 
-        /// Waits until this many reads have joined the next confirmation.
+        /// Waits until the given number of reads are queued for the next leadership confirmation.
         async fn wait_queued(&self, reads: usize) {
             while self.reads.next().as_ref().map_or(0, |next| Arc::strong_count(next) - 1) < reads {
                 yield_now().await;
@@ -107,13 +112,13 @@ mod tests {
         );
         cluster.gate.send_replace(true);
         for read in unbatched {
-            assert!(read.await.expect("it ends") < CONCURRENT_CONFIRMATIONS_MAX);
+            assert!(read.await.expect("the read task completes") < CONCURRENT_CONFIRMATIONS_MAX);
         }
         for read in batched {
-            assert_eq!(read.await.expect("it ends"), CONCURRENT_CONFIRMATIONS_MAX);
+            assert_eq!(read.await.expect("the read task completes"), CONCURRENT_CONFIRMATIONS_MAX);
         }
         assert_eq!(
-            cluster.read().await.expect("it ends"),
+            cluster.read().await.expect("the read task completes"),
             CONCURRENT_CONFIRMATIONS_MAX + 1,
             "a later read does not reuse an old confirmation"
         );
@@ -128,12 +133,13 @@ mod tests {
         cluster.wait_queued(1).await;
         let second = cluster.read();
         cluster.wait_queued(2).await;
-        // Frees a permit for the first of the two reads, which then starts the confirmation.
+        // Abort one running read to free a semaphore permit. The `first` read takes the permit and starts the next
+        // leadership confirmation.
         busy[0].abort();
         cluster.wait_started(CONCURRENT_CONFIRMATIONS_MAX + 1).await;
         first.abort();
         cluster.wait_started(CONCURRENT_CONFIRMATIONS_MAX + 2).await;
         cluster.gate.send_replace(true);
-        assert_eq!(second.await.expect("it ends"), CONCURRENT_CONFIRMATIONS_MAX + 1);
+        assert_eq!(second.await.expect("the read task completes"), CONCURRENT_CONFIRMATIONS_MAX + 1);
     }
 }

@@ -71,7 +71,7 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftPeerService<A, R> {
         .max_encoding_message_size(MESSAGE_BYTES_MAX)
     }
 
-    /// Checks the caller and the route, and decodes the message.
+    /// Authorizes the caller, checks the request's routing header, and decodes the payload.
     async fn accept<Q: DeserializeOwned>(
         &self,
         request: Request<RaftRequest>,
@@ -86,7 +86,8 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftPeerService<A, R> {
     /// acknowledged entries that the candidate lacks.
     async fn accept_vote(&self, request: Request<RaftRequest>) -> Result<VoteRequest<RaftTypes<R>>, Status> {
         let vote_request: VoteRequest<RaftTypes<R>> = self.accept(request, RaftCallerRole::Other).await?;
-        // A removed candidate would not get the vote anyway. The refusal informs it of its removal.
+        // A candidate that was removed from the cluster would not get the vote anyway. Reject its request explicitly,
+        // so that it learns of its removal.
         let members = self.raft.metrics().borrow_watched().membership_config.clone();
         let missed_the_change = vote_request.last_log_id.is_some() && vote_request.last_log_id < *members.log_id();
         if missed_the_change && members.get_node(&vote_request.vote.leader_id.voted_for).is_none() {
@@ -136,7 +137,8 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftPeer for RaftPeerService<A, R> {
         let request: AppendEntriesRequest<RaftTypes<R>> = self.accept(request, RaftCallerRole::Leader).await?;
         let committed = request.leader_commit.map_or(0, |last| last.index());
         let response = self.raft.append_entries(request).await.map_err(unavailable)?;
-        // A rejected sender is a deposed leader, so its quorum confirmation is stale.
+        // A `HigherVote` response means that the sender is a deposed leader. Ignore its quorum confirmation, which is
+        // stale.
         if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
             self.quorum.record_from_leader(committed, majority_ago_ms, answered_ms);
         }
@@ -175,7 +177,7 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftPeer for RaftPeerService<A, R> {
     }
 }
 
-/// Collects a snapshot that was announced with `length` bytes.
+/// Reassembles a snapshot from a stream of parts. Fails unless the total size equals the declared `length`.
 async fn receive(length: u64, parts: impl Stream<Item = Result<RaftSnapshotPart, Status>>) -> Result<Bytes, Status> {
     let mut snapshot = Vec::new();
     let mut parts = pin!(parts);

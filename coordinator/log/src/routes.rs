@@ -13,11 +13,11 @@ use crate::raft::RaftNode;
 
 /// Creates channels to peers. A channel must connect lazily, and reconnect whenever the connection is lost.
 pub trait PeerConnector: Send + Sync + 'static {
-    /// The channel to node `id`, or an error if the address is invalid.
+    /// Creates a gRPC channel to node `id`. Fails if the address is invalid.
     fn channel(&self, id: u64, node: &RaftNode) -> Result<Channel, String>;
 
-    /// The node's candidate addresses, most likely first; never empty. `node` is its entry in the membership when it
-    /// was first called.
+    /// Returns the addresses at which the peer may be reachable, most likely first. The list is never empty. `node` is
+    /// the peer's entry in the Raft membership at the time of the first call to it.
     fn candidate_addresses(&self, _id: u64, node: &RaftNode) -> Vec<RaftNode> {
         vec![node.clone()]
     }
@@ -57,12 +57,12 @@ impl PeerAddressSelector {
         Self::new(self.connector.clone())
     }
 
-    /// The address for the next call to the node, and the channel.
+    /// Returns the address and gRPC channel to use for the next call to node `id`.
     pub(crate) fn channel_to(&self, id: u64, node: &RaftNode) -> Result<(RaftNode, Channel), String> {
         let candidates = self.connector.candidate_addresses(id, node);
         let mut nodes = self.lock();
         let known = nodes.entry(id).or_default();
-        // An address that the node no longer has is not dialled again.
+        // Drop the cached channels to addresses that the peer no longer has.
         known.channels.retain(|(target, _)| candidates.contains(target));
         let target = known.current.take().filter(|target| candidates.contains(target));
         let target = target.or_else(|| candidates.first().cloned()).unwrap_or_else(|| node.clone());
@@ -78,7 +78,7 @@ impl PeerAddressSelector {
         Ok((target, channel))
     }
 
-    /// The address at which the node is called now, or would be called first.
+    /// Returns the address currently used for node `id`, or its first candidate address if none is in use.
     pub(crate) fn current_address(&self, id: u64, node: &RaftNode) -> RaftNode {
         let candidates = self.connector.candidate_addresses(id, node);
         let nodes = self.lock();
@@ -87,12 +87,12 @@ impl PeerAddressSelector {
         known.or(candidates.first()).unwrap_or(node).clone()
     }
 
-    /// The node was not reached at this address, so the next call tries another one.
+    /// Records that node `id` was not reached at `target`, so that the next call tries another address.
     pub(crate) fn record_failure(&self, id: u64, node: &RaftNode, target: &RaftNode) {
         let candidates = self.connector.candidate_addresses(id, node);
         let mut nodes = self.lock();
         let Some(known) = nodes.get_mut(&id) else { return };
-        // Another call may have changed the address already.
+        // Switch to the next address only if a concurrent call has not already done so.
         if known.current.as_ref() == Some(target) {
             known.current = next_candidate(&candidates, target);
         }
@@ -121,10 +121,10 @@ mod tests {
         RaftNode { name: "c2".to_owned(), address: address.to_owned() }
     }
 
-    /// A test connector for a node that has moved, so that its first address is invalid.
-    struct MovedNodeConnector;
+    /// A test connector that offers three addresses for a peer: an invalid one, a new one and the original one.
+    struct FakeMultiAddressConnector;
 
-    impl PeerConnector for MovedNodeConnector {
+    impl PeerConnector for FakeMultiAddressConnector {
         fn channel(&self, _: u64, node: &RaftNode) -> Result<Channel, String> {
             let address = node.address.strip_prefix("wrong").map_or(Ok(&*node.address), |_| Err("no address"))?;
             Ok(Endpoint::from_shared(format!("http://{address}")).map_err(|error| error.to_string())?.connect_lazy())
@@ -141,7 +141,7 @@ mod tests {
         let count = created.clone();
         let routes = PeerAddressSelector::new(Arc::new(move |_: u64, node: &RaftNode| {
             count.fetch_add(1, Ordering::Relaxed);
-            MovedNodeConnector.channel(2, node)
+            FakeMultiAddressConnector.channel(2, node)
         }));
         for routes in [&routes, &routes, &routes.with_separate_connections()] {
             assert!(routes.channel_to(2, &at("c2:1")).is_ok());
@@ -151,7 +151,7 @@ mod tests {
 
     #[tokio::test]
     async fn peer_address_rotates_only_after_failed_call() {
-        let (routes, old) = (PeerAddressSelector::new(Arc::new(MovedNodeConnector)), at("old:1"));
+        let (routes, old) = (PeerAddressSelector::new(Arc::new(FakeMultiAddressConnector)), at("old:1"));
         let target = || routes.channel_to(2, &old).map(|(target, _)| target.address);
         assert_eq!(target(), Err("no address".to_owned()));
         assert_eq!([target(), target()], [Ok("new:1".to_owned()), Ok("new:1".to_owned())]);

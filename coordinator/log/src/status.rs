@@ -11,22 +11,22 @@ use crate::raft::{LogId, RaftNode, RaftTypes};
 /// A node's current Raft role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RaftRole {
-    /// Replicates the log, but does not vote.
+    /// The node replicates the log, but does not vote.
     Learner,
-    /// Follows a leader, or waits for one.
+    /// The node follows a leader, or is waiting for one.
     Follower,
-    /// Is requesting votes in an election.
+    /// The node is requesting votes in an election.
     Candidate,
-    /// Is the Raft leader.
+    /// The node is the Raft leader.
     Leader,
-    /// Has stopped, on request or because its storage failed.
+    /// The node has stopped, on request or because its storage failed.
     Stopped,
 }
 
 /// A cluster member as seen by this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RaftMember {
-    /// Name and address.
+    /// The member's name and address.
     pub node: RaftNode,
     /// Whether the member counts towards the quorum.
     pub voter: bool,

@@ -24,20 +24,20 @@ use openraft::{AsyncRuntime, LogIdOptionExt};
 use redb::{Database, ReadableDatabase, ReadableTable};
 use tokio::sync::{mpsc, oneshot};
 
-pub use self::archive::{ArchivedProposal, LogArchive, RecoverySeed, read_archive, write_recovery_log};
+pub use self::archive::{LoggedProposal, OfflineRaftLog, RecoveredClusterSeed, read_archive, write_recovery_log};
 use self::committer::{LogStoreChange, LogWriteJob, LogWriter, WriteCallback};
 #[cfg(test)]
 pub(crate) use self::creation::temporary_path;
-pub(crate) use self::identity::DiskOrLineageId;
+pub(crate) use self::identity::DiskOrClusterId;
 use self::identity::LogIdentity;
-pub(crate) use self::snapshot::SnapshotRecord;
+pub(crate) use self::snapshot::StoredSnapshotMetadata;
 use self::syncs::FsyncHistogram;
-pub use self::syncs::FsyncTimes;
+pub use self::syncs::FsyncLatencyStats;
 use self::tail::RecentLogEntryCache;
 use crate::encoding::{decode, encode};
 use crate::error::RaftLogError;
 use crate::node_id::{is_generated, member_number};
-use crate::options::{StorageBackend as Place, StorageOptions};
+use crate::options::{StorageBackend, StorageOptions};
 use crate::raft::{LogId, RaftLogEntry, RaftTypes, Vote};
 
 const ENTRIES: redb::TableDefinition<'static, u64, &'static [u8]> = redb::TableDefinition::new("entries");
@@ -55,7 +55,8 @@ const DISK: &str = "disk";
 const LINEAGE: &str = "lineage";
 const ROLLED_BACK: &str = "rolled_back";
 const REPLACED_IDS: &str = "left";
-/// Set if the file was corrupt and redb rolled back to an older commit. Such a file is refused from then on.
+/// The metadata key that is set if the file was corrupt and redb rolled back to an older commit. The store refuses to
+/// open a file with this key.
 const DAMAGED: &str = "damaged";
 
 /// Version of the file format.
@@ -72,7 +73,7 @@ const QUEUE_JOBS: usize = 1024;
 #[derive(Clone)]
 pub struct LogStore {
     shared: Arc<SharedLogStoreState>,
-    queue: WriteQueue,
+    queue: LogWriteQueue,
 }
 
 /// State shared by the writer and the readers.
@@ -89,17 +90,17 @@ struct LogCache {
     purged: Option<LogId>,
     last: Option<LogId>,
     committed: Option<LogId>,
-    /// `committed` has changed since it was last passed to the writer.
+    /// Whether the `committed` log id has changed since it was last passed to the writer.
     committed_is_dirty: bool,
-    snapshot: Option<SnapshotRecord>,
+    snapshot: Option<StoredSnapshotMetadata>,
     next_generation: u64,
     tail: RecentLogEntryCache,
     identity: LogIdentity,
 }
 
 #[derive(Clone)]
-enum WriteQueue {
-    /// Sends to the writer thread, which exits when the last store is dropped.
+enum LogWriteQueue {
+    /// Sends writes to the writer thread. The thread exits when the last clone of the store is dropped.
     Thread(mpsc::Sender<LogWriteJob>),
     /// Commits synchronously in the caller's task.
     Inline(Arc<Mutex<LogWriter>>),
@@ -111,8 +112,8 @@ impl LogStore {
         let mut builder = redb::Builder::new();
         builder.set_cache_size(CACHE_BYTES);
         let mut database = match storage.backend {
-            Place::File(path) => create_file(&builder, &path)?,
-            Place::Backend(create) => create(&builder).map_err(storage_error)?,
+            StorageBackend::File(path) => create_file(&builder, &path)?,
+            StorageBackend::Backend(create) => create(&builder).map_err(storage_error)?,
         };
         check_integrity(&mut database)?;
         let cache = load(&database, storage.tail_bytes_max)?;
@@ -120,23 +121,24 @@ impl LogStore {
         let shared = Arc::new(SharedLogStoreState { database, cache, syncs: FsyncHistogram::default() });
         let committer = LogWriter::new(shared.clone());
         let queue = if storage.inline_commit {
-            WriteQueue::Inline(Arc::new(Mutex::new(committer)))
+            LogWriteQueue::Inline(Arc::new(Mutex::new(committer)))
         } else {
             let (sender, receiver) = mpsc::channel(QUEUE_JOBS);
             std::thread::Builder::new()
                 .name("baton-log".to_owned())
                 .spawn(move || committer.run(receiver))
                 .map_err(|e| RaftLogError::Storage(format!("cannot start the writer thread: {e}")))?;
-            WriteQueue::Thread(sender)
+            LogWriteQueue::Thread(sender)
         };
         Ok(Self { shared, queue })
     }
 
-    /// Returns the node id of this log. A new log takes `proposed` as its node id and `disk` as its file id.
+    /// Records which node owns this log, and returns that node's id. A new log takes `proposed` as its node id and
+    /// `disk` as its disk id.
     ///
     /// Fails if the log belongs to another member or cluster, because a node must not inherit another node's votes and
     /// acknowledgements.
-    pub(crate) fn claim(&self, cluster: &str, proposed: u64, disk: DiskOrLineageId) -> Result<u64, RaftLogError> {
+    pub(crate) fn claim(&self, cluster: &str, proposed: u64, disk: DiskOrClusterId) -> Result<u64, RaftLogError> {
         let is_unused = self.is_empty() && self.cache().vote.is_none();
         let guard = self.shared.database.read().unwrap_or_else(PoisonError::into_inner);
         let database = guard.as_ref().ok_or_else(|| storage_error(closed_error()))?;
@@ -147,8 +149,8 @@ impl LogStore {
             let number = member_number(proposed);
             let is_own = |(name, id): &(String, u64)| name == cluster && member_number(*id) == number;
             node_id = match read_metadata::<(String, u64)>(&metadata, OWNER)? {
-                // Older versions used the bare member number as the node id. An unused log with such an id gets a new
-                // one, because an earlier disk may have had the same id.
+                // Older versions used the configured member number as the node id. If such a log is still unused, give
+                // it a new generated id, because this member's previous disk may have used the same number.
                 Some(owner) if is_own(&owner) && (is_generated(owner.1) || !is_unused) => owner.1,
                 Some((name, id)) if !is_unused => {
                     return Err(RaftLogError::Storage(format!(
@@ -162,7 +164,7 @@ impl LogStore {
                     proposed
                 }
             };
-            match read_metadata::<DiskOrLineageId>(&metadata, DISK)? {
+            match read_metadata::<DiskOrClusterId>(&metadata, DISK)? {
                 Some(known) => known,
                 None => {
                     metadata.insert(DISK, encode(&disk).as_slice()).map_err(storage_error)?;
@@ -180,7 +182,7 @@ impl LogStore {
         self.write(LogStoreChange::Close).await
     }
 
-    pub(crate) fn sync_times(&self) -> FsyncTimes {
+    pub(crate) fn sync_times(&self) -> FsyncLatencyStats {
         self.shared.syncs.snapshot()
     }
 
@@ -198,8 +200,8 @@ impl LogStore {
     async fn enqueue(&self, change: LogStoreChange, done: Option<WriteCallback>) -> io::Result<()> {
         let job = LogWriteJob { change, committed: self.cache().take_committed_update(), done };
         match &self.queue {
-            WriteQueue::Thread(sender) => sender.send(job).await.map_err(|_| closed_error()),
-            WriteQueue::Inline(committer) => {
+            LogWriteQueue::Thread(sender) => sender.send(job).await.map_err(|_| closed_error()),
+            LogWriteQueue::Inline(committer) => {
                 committer.lock().unwrap_or_else(PoisonError::into_inner).commit(vec![job]);
                 Ok(())
             }
@@ -248,8 +250,11 @@ impl<R: AsyncRuntime> RaftLogStorage<RaftTypes<R>> for LogStore {
         Ok(())
     }
 
-    /// Records the committed log id in memory; it is written with the next change to avoid an extra fsync. After a
-    /// crash the state machine starts slightly behind, and the leader catches it up before any linearizable read.
+    /// Records the committed log id in memory only. It is written to disk with the next change, which avoids an extra
+    /// fsync.
+    ///
+    /// After a crash the state machine therefore starts slightly behind. The leader catches it up before any
+    /// linearizable read.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         let mut cache = self.cache();
         cache.committed = committed;
@@ -281,8 +286,8 @@ impl<R: AsyncRuntime> RaftLogStorage<RaftTypes<R>> for LogStore {
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> io::Result<()> {
         let after = {
             let mut cache = self.cache();
-            // The truncation point may be beyond the end of the log. Then there is nothing to remove, and the end must
-            // not move.
+            // If the truncation point is at or beyond the end of the log, there is nothing to remove. Return early, so
+            // that the last log id does not move forward.
             if last_log_id.next_index() >= cache.last.next_index() {
                 return Ok(());
             }
@@ -291,7 +296,8 @@ impl<R: AsyncRuntime> RaftLogStorage<RaftTypes<R>> for LogStore {
             cache.tail.truncate(after);
             after
         };
-        // Wait for the write, so that old entries still queued in the writer are not mistaken for the new ones.
+        // Wait until the truncation is on disk. Otherwise, old entries still in the write queue could be mistaken for
+        // the entries that replace them.
         self.write(LogStoreChange::Truncate(after)).await
     }
 
@@ -309,14 +315,14 @@ impl<R: AsyncRuntime> RaftLogStorage<RaftTypes<R>> for LogStore {
     }
 }
 
-/// Verifies the checksum of every page. redb does so only after a crash, and a flipped bit in an entry would silently
-/// make this node diverge. Recovery from a power cut happens earlier, when the file is opened.
+/// Verifies the checksum of every database page. redb does this only after a crash, but a flipped bit in a log entry
+/// would silently make this node diverge. Recovery from a power loss has already happened when the file was opened.
 fn check_integrity(database: &mut Database) -> Result<(), RaftLogError> {
     match database.check_integrity() {
         Ok(true) => {}
         Ok(false) => {
-            // redb rolled back to an earlier commit, which lacks acknowledged entries. The next start must also refuse
-            // the file.
+            // redb repaired the file by rolling back to an earlier commit, which lacks acknowledged entries. Mark the
+            // file as damaged, so that the next start also refuses it.
             let transaction = database.begin_write().map_err(storage_error)?;
             transaction
                 .open_table(METADATA)

@@ -13,7 +13,7 @@ use baton_model::{
     runbook::{ADOPT, Runbook},
 };
 
-use crate::drift::{RecordedPrimaryReport, RoleDrift};
+use crate::drift::{PrimaryRoleDrift, RecordedPrimaryStatus};
 
 const REJOIN_STEP: &str = "  - name: Record that ${new.name} has rejoined
     role.rejoined: { member: \"${new.name}\" }
@@ -23,12 +23,12 @@ const DETACH_OLD_PRIMARY: &str = "\n      detach_old: true
 
 /// Builds the `adopt` runbook, which records a change of primary made outside Baton. `is_detached` is whether the new
 /// primary is currently recorded as detached.
-pub fn runbook(drift: &RoleDrift, is_detached: bool) -> Runbook {
+pub fn runbook(drift: &PrimaryRoleDrift, is_detached: bool) -> Runbook {
     let rejoined = if is_detached { REJOIN_STEP } else { "" };
     let transfer = match drift.recorded_report {
         // The old primary is unreachable and its state is unknown, so the runbook detaches it.
-        RecordedPrimaryReport::Unreachable | RecordedPrimaryReport::UnreachableAfterSplitBrain => DETACH_OLD_PRIMARY,
-        RecordedPrimaryReport::NotPrimary | RecordedPrimaryReport::SplitBrain => " {}",
+        RecordedPrimaryStatus::Unreachable | RecordedPrimaryStatus::UnreachableAfterSplitBrain => DETACH_OLD_PRIMARY,
+        RecordedPrimaryStatus::NotPrimary | RecordedPrimaryStatus::SplitBrain => " {}",
     };
     parse_builtin(&format!(
         "runbook: {ADOPT}\ndescription: Record a role change made outside Baton\nsteps:\n{rejoined}  \
@@ -36,7 +36,7 @@ pub fn runbook(drift: &RoleDrift, is_detached: bool) -> Runbook {
     ))
 }
 
-/// Builds a runbook that records members rejoined outside Baton.
+/// Builds the `adopt` runbook variant that records that these members were rejoined as standbys outside Baton.
 pub fn rejoin_runbook(members: &BTreeSet<MemberName>) -> Runbook {
     let step = |member: &MemberName| {
         format!("  - name: Record that {member} is replicating again\n    role.rejoined: {{ member: \"{member}\" }}\n")

@@ -18,16 +18,16 @@ use crate::{
     scope,
 };
 
-/// Returns one role assignment per host. A callback supplies the role of each member's hosts, and the sender fills in
-/// `index` later.
+/// Returns the role assignment for each host in the group. The `part` callback gives the role of a member's hosts. Each
+/// assignment's `index` is left at zero, and the code that sends the assignment fills it in.
 pub fn assignments(
     group: &Group,
-    situation: &GroupPlanningState,
+    state: &GroupPlanningState,
     part: impl Fn(Option<&MemberName>) -> HostRole,
 ) -> BTreeMap<HostName, RoleAssignment> {
     // Share one expression scope between all hosts. The scope lists every host, so copying it per host would take
     // quadratic time.
-    let mut scope = scope::group_scope(group, situation, group.vars.clone().into_iter().collect());
+    let mut scope = scope::group_scope(group, state, group.vars.clone().into_iter().collect());
     let component_hosts: Vec<BTreeSet<&HostName>> = group
         .components
         .values()
@@ -42,7 +42,7 @@ pub fn assignments(
                 group.components.iter().zip(&component_hosts).filter(|(_, hosts)| hosts.contains(host));
             let assignment = RoleAssignment {
                 group: group.name.clone(),
-                epoch: situation.epoch,
+                epoch: state.epoch,
                 index: 0,
                 member: member.cloned(),
                 part: part(member),
@@ -81,11 +81,11 @@ fn monitored_component(
 }
 
 /// Returns the components whose `alert_when` is false. A condition that cannot be evaluated keeps the alert enabled.
-pub fn components_without_alert<'g>(group: &'g Group, situation: &GroupPlanningState) -> BTreeSet<&'g ComponentName> {
+pub fn components_without_alert<'g>(group: &'g Group, state: &GroupPlanningState) -> BTreeSet<&'g ComponentName> {
     let conditions =
         group.components.iter().filter_map(|(name, component)| Some((name, component.alert_when.as_deref()?)));
     let is_false = |(_, text): &(&ComponentName, &str)| {
-        let scope = scope::group_scope(group, situation, group.vars.clone().into_iter().collect());
+        let scope = scope::group_scope(group, state, group.vars.clone().into_iter().collect());
         Expression::parse(text).and_then(|condition| condition.holds(&scope)) == Ok(false)
     };
     conditions.filter(is_false).map(|(name, _)| name).collect()
@@ -101,7 +101,7 @@ pub(crate) fn resolve_probe(
     ComponentProbe::parse(probe).map_err(|message| HostValueResolveError::new(message, "probe"))
 }
 
-/// Resolves the action that the agent uses to stop an exclusive component on the host in `scope`.
+/// Resolves the action that the agent uses to stop an exclusive (primary-only) component on the host in `scope`.
 pub(crate) fn resolve_stop(
     group: &Group,
     component: &MonitoredComponent,
@@ -115,9 +115,10 @@ pub(crate) fn resolve_stop(
     Some(validated.map(|params| StopAction { action, params }))
 }
 
-/// Finds exclusive components that an agent could not reliably stop. Returns the reason and remedy for each.
-pub fn unstoppable_components(group: &Group, situation: &GroupPlanningState) -> BTreeSet<(String, &'static str)> {
-    let all = assignments(group, situation, |_| HostRole::Shared);
+/// Finds the exclusive (primary-only) components that an agent could not reliably stop. Returns the reason and the
+/// remedy for each.
+pub fn unstoppable_components(group: &Group, state: &GroupPlanningState) -> BTreeSet<(String, &'static str)> {
+    let all = assignments(group, state, |_| HostRole::Shared);
     let mut found = BTreeSet::new();
     for (host, assignment) in &all {
         for watched in assignment.components.iter().filter(|watched| watched.exclusive) {
@@ -127,7 +128,8 @@ pub fn unstoppable_components(group: &Group, situation: &GroupPlanningState) -> 
                     format!("the stop action of component {component} cannot be resolved on host {host}"),
                     "define the variable that the component's stop action or probe reads for this host",
                 ),
-                // With a lease, the role moves only after all exclusive components on the host are confirmed stopped.
+                // In a group with a lease, the primary role moves only after every primary-only component on the host
+                // is confirmed stopped. A stop that cannot be verified would therefore block the move.
                 Some(stop)
                     if group.lease.is_some() && is_unchecked_stop(stop) && !probe_proves_stopped(&watched.probe) =>
                 {
@@ -154,7 +156,8 @@ pub fn unstoppable_components(group: &Group, situation: &GroupPlanningState) -> 
     found
 }
 
-/// Whether the probe itself proves that the component is stopped.
+/// Returns whether the probe can prove that the component is stopped. Only a command probe with a `stopped` setting
+/// can.
 fn probe_proves_stopped(probe: &Result<ComponentProbe, Fault>) -> bool {
     matches!(probe, Ok(ComponentProbe::Command(command)) if command.stopped.is_some())
 }
@@ -163,15 +166,16 @@ fn probe_proves_stopped(probe: &Result<ComponentProbe, Fault>) -> bool {
 const ADD_CONDITION_REMEDY: &str =
     "add unless or creates to the exec.run, with a condition that is true once the component's processes have exited";
 
-/// Finds exclusive components of a leased group that could count as stopped while still running.
+/// Finds primary-only components that Baton could consider stopped while they are still running. Only groups with a
+/// lease are checked.
 ///
-/// That can happen if the stop action may return early and has no condition, and the probe only checks a port.
+/// The risk exists when the stop action has no condition and may return early, and the probe only checks a port.
 /// Components that are unchanged from the stored group `before` are not reported.
 pub fn unverifiable_stops(group: &Group, before: Option<&Group>) -> Vec<(String, &'static str)> {
     if group.lease.is_none() {
         return Vec::new();
     }
-    // Only the stop and probe settings are compared.
+    // A component counts as unchanged if its `exclusive`, `probe` and `stop` settings are the same.
     let is_same = |left: &MonitoredComponent, other: &MonitoredComponent| {
         (left.exclusive, &left.probe, &left.stop) == (other.exclusive, &other.probe, &other.stop)
     };
@@ -201,14 +205,15 @@ fn has_unverifiable_stop(component: &MonitoredComponent) -> bool {
     action == "exec.run" && is_repeatable && probes_port && !is_given("unless") && !is_given("creates")
 }
 
-/// Whether the stop action has no condition and cannot safely be repeated.
+/// Returns whether the stop action is an `exec.run` that has no `unless` or `creates` condition and is not safe to
+/// repeat.
 fn is_unchecked_stop(stop: &StopAction) -> bool {
     let action = Action::parse(&stop.action, &stop.params);
     matches!(action, Ok(Action::ExecRun(run)) if run.unless.is_none() && run.creates.is_none() && !run.repeatable)
 }
 
-/// Returns each member's hosts with exclusive components. Their leases must expire or be released before the role
-/// leaves the member.
+/// Returns, for each member, the hosts that run primary-only components. The leases of those hosts must expire or be
+/// released before the primary role moves to another member.
 pub fn lease_holders(group: &Group) -> BTreeMap<MemberName, BTreeSet<HostName>> {
     let exclusive: Vec<&MonitoredComponent> =
         group.components.values().filter(|component| component.exclusive).collect();
@@ -229,7 +234,7 @@ pub fn hosts_of_components(group: &Group, member: &MemberName) -> BTreeMap<Compo
         .iter()
         .map(|(name, component)| {
             let of_member = group.hosts_of(member, &component.on);
-            // A component of a shared role counts for every member.
+            // If the member has no hosts with the component's role, use the group's shared hosts for that role.
             let hosts = match of_member {
                 [] => group.roles.get(&component.on).map_or(Vec::new(), |hosts| hosts.0.clone()),
                 own => own.to_vec(),

@@ -43,15 +43,15 @@ static TIMEOUTS: LazyLock<BTreeMap<&'static str, TimeSpan>> =
 
 /// Turns runbook steps into plan steps. Holds the inputs shared by all steps, and the state accumulated from earlier
 /// steps.
-pub(crate) struct StepBinder<'a> {
+pub(crate) struct RunbookStepBinder<'a> {
     group: &'a Group,
     runbook: &'a Runbook,
-    situation: &'a GroupPlanningState,
+    group_state: &'a GroupPlanningState,
     new: Option<&'a MemberName>,
     /// The variables that expressions can read. All steps share one scope, because a scope per step would copy the
     /// whole group. `item` and `host` are set only while a loop iteration or task is bound.
     scope: ExpressionScope,
-    /// The time of the request. Maintenance window openings are listed from this time.
+    /// The time of the plan request. The upcoming openings of a step's maintenance window are computed from this time.
     now: Moment,
     /// Maps each variable that a step sets with `register` to the hosts of that step. The host list is empty if several
     /// steps register the same variable.
@@ -59,8 +59,8 @@ pub(crate) struct StepBinder<'a> {
     /// Names of the variables that have no value yet. They are either registered by a step during the run, or left
     /// unknown during validation.
     deferred: BTreeSet<String>,
-    /// Maps each host to its class of identically structured hosts, so that validation checks only one host per class.
-    /// `None` outside validation.
+    /// Maps each host to a class key. Hosts with the same structure share a key, so validation needs to check only one
+    /// host per class. `None` outside validation.
     host_classes: Option<&'a BTreeMap<HostName, String>>,
     iterations: usize,
     tasks: usize,
@@ -68,7 +68,7 @@ pub(crate) struct StepBinder<'a> {
     pub(crate) evaluated_tasks: usize,
 }
 
-pub(crate) fn bind_stages(mut binding: StepBinder<'_>) -> Result<Vec<PlanStage>, Fault> {
+pub(crate) fn bind_stages(mut binding: RunbookStepBinder<'_>) -> Result<Vec<PlanStage>, Fault> {
     let runbook = binding.runbook;
     let mut stages = Vec::new();
     for (id, precheck, block) in blocks(runbook) {
@@ -77,7 +77,7 @@ pub(crate) fn bind_stages(mut binding: StepBinder<'_>) -> Result<Vec<PlanStage>,
     Ok(stages)
 }
 
-/// Returns all blocks in order, each with its step id and whether it is a precheck.
+/// Returns the runbook's prechecks and then its steps, as `(step id, is precheck, step group)`.
 pub(crate) fn blocks(runbook: &Runbook) -> impl Iterator<Item = (String, bool, &RunbookStepGroup)> {
     let prechecks =
         runbook.prechecks.iter().enumerate().map(|(number, block)| (format!("p{}", number + 1), true, block));
@@ -102,7 +102,7 @@ pub(crate) fn check_data_loss_is_forced(runbook: &Runbook) -> Result<(), Fault> 
     }
 }
 
-impl<'a> StepBinder<'a> {
+impl<'a> RunbookStepBinder<'a> {
     pub(crate) fn new(
         group: &'a Group,
         runbook: &'a Runbook,
@@ -114,7 +114,7 @@ impl<'a> StepBinder<'a> {
         Self {
             group,
             runbook,
-            situation,
+            group_state: situation,
             new,
             scope: scope.clone(),
             now: request.now,
@@ -147,7 +147,7 @@ impl<'a> StepBinder<'a> {
         stages: &mut Vec<PlanStage>,
     ) -> Result<(), StepBindingError> {
         match block {
-            // Loop iterations run sequentially.
+            // Each iteration of a `for` loop becomes its own stage, so the iterations run one after another.
             RunbookStepGroup::One(step) => {
                 for iteration in self.iterations(step, id)? {
                     let steps = vec![self.bind_step(step, iteration)?];
@@ -182,9 +182,9 @@ impl<'a> StepBinder<'a> {
         &mut self,
         step: &StepDefinition,
         id: &str,
-    ) -> Result<Vec<LoopIteration>, StepBindingError> {
+    ) -> Result<Vec<StepLoopIteration>, StepBindingError> {
         self.clear_item_and_host();
-        let only = |is_open| LoopIteration { id: StepId(id.to_owned()), item: None, label: None, is_unknown: is_open };
+        let only = |is_unknown| StepLoopIteration { id: StepId(id.to_owned()), item: None, label: None, is_unknown };
         let Some(for_each) = &step.for_each else { return Ok(vec![only(false)]) };
         let items = match self.evaluate_now(step, for_each, "for")? {
             Some(Value::Array(items)) => items,
@@ -200,7 +200,7 @@ impl<'a> StepBinder<'a> {
         self.iterations += items.len();
         self.check_task_limit()?;
         let labels = labels(&items);
-        let iteration = |(item, label): (Value, String)| LoopIteration {
+        let iteration = |(item, label): (Value, String)| StepLoopIteration {
             id: StepId(format!("{id}[{label}]")),
             item: Some(item),
             label: Some(label),
@@ -229,7 +229,7 @@ impl<'a> StepBinder<'a> {
     pub(crate) fn bind_step(
         &mut self,
         step: &StepDefinition,
-        iteration: LoopIteration,
+        iteration: StepLoopIteration,
     ) -> Result<PlanStep, StepBindingError> {
         self.clear_item_and_host();
         if iteration.is_unknown {
@@ -237,7 +237,7 @@ impl<'a> StepBinder<'a> {
         }
         self.scope.extend(iteration.item.iter().map(|item| ("item".to_owned(), item.clone())));
         let condition = self.condition(step)?;
-        // A skipped step needs no values, and the variables that it references may not exist.
+        // Do not resolve the hosts of a skipped step, because the variables that the step references may not exist.
         let skipped = matches!(condition, StepCondition::Never(_));
         let all_hosts = if skipped { Vec::new() } else { self.resolve_hosts(step)? };
         let registered = step.register.as_ref().map(|name| (name, all_hosts.clone()));
@@ -248,7 +248,7 @@ impl<'a> StepBinder<'a> {
             Err(_) if skipped => StepOperation::Act { tasks: Vec::new() },
             work => work?,
         };
-        // A step's undo actions may read the result that it registers.
+        // Declare the step's `register` variable before binding its undo actions, because they may read it.
         if let Some((name, hosts)) = registered {
             self.register_variable(name, hosts);
         }
@@ -267,7 +267,8 @@ impl<'a> StepBinder<'a> {
             StepOperationDefinition::Action(action) => {
                 TIMEOUTS.get(action.name.as_str()).copied().unwrap_or(TimeSpan::from_secs(60))
             }
-            // This timeout applies to each connection attempt, not to the whole step.
+            // For `coordinators.unreachable`, the default timeout applies to each connection attempt, not to the whole
+            // step.
             StepOperationDefinition::Unreachable { .. } => TimeSpan::from_secs(5),
             _ => TimeSpan::from_secs(0),
         });
@@ -303,18 +304,19 @@ impl<'a> StepBinder<'a> {
         })
     }
 
-    /// Returns the data that the step overwrites, if any. A condition that depends on earlier steps counts as true,
-    /// because the operator must consent before the run starts.
+    /// Returns the step's `overwrites_data` declaration, or `None` if the step overwrites nothing. A condition that can
+    /// only be evaluated at run time counts as true, because the operator must consent before the run starts.
     fn overwrite(&self, step: &StepDefinition) -> Result<Option<DataOverwriteDeclaration>, StepBindingError> {
         let Some(text) = &step.overwrites_data else { return Ok(None) };
         if matches!(self.evaluate(step, "overwrites_data", text)?, StepCondition::Never(_)) {
             return Ok(None);
         }
         let saved_to = step.saved_to.as_ref().map(|location| self.render_text(step, location)).transpose()?;
-        // An unset variable or `saved_to: false` means that nothing is saved.
-        let is_a_place =
+        // An empty or false-like `saved_to` value, for example from an unset variable, means that no copy of the data
+        // is saved.
+        let is_real_location =
             |location: &String| !["", "false", "no", "null", "~"].contains(&location.trim().to_lowercase().as_str());
-        Ok(Some(DataOverwriteDeclaration { saved_to: saved_to.map(|location| location.text).filter(is_a_place) }))
+        Ok(Some(DataOverwriteDeclaration { saved_to: saved_to.map(|location| location.text).filter(is_real_location) }))
     }
 
     fn bind_work(
@@ -351,7 +353,8 @@ impl<'a> StepBinder<'a> {
         })
     }
 
-    /// Records a registered variable. If several steps register the same name, its hosts are unknown.
+    /// Records the hosts on which a step sets the `register` variable `name`. If steps with different hosts set the
+    /// same variable, the host list is cleared.
     fn register_variable(&mut self, name: &str, hosts: Vec<HostName>) {
         let known = self.registered.entry(name.to_owned()).or_insert_with(|| hosts.clone());
         if *known != hosts {
@@ -417,7 +420,7 @@ fn labels(items: &[Value]) -> Vec<String> {
 }
 
 /// One iteration of a `for` loop, or the single pass of a step without `for`.
-pub(crate) struct LoopIteration {
+pub(crate) struct StepLoopIteration {
     id: StepId,
     item: Option<Value>,
     label: Option<String>,

@@ -17,8 +17,8 @@ use baton_model::{
 
 use crate::{GroupPlanningState, PlanRequest};
 
-/// The header of the built-in `catch-up` runbook. It has no steps: they are copied from the skipped tasks, so that
-/// their parameters are not evaluated twice.
+/// The YAML header of the built-in `catch-up` runbook. Its only step is a placeholder. The real steps are copied from
+/// the skipped tasks, so that their parameters are not evaluated twice.
 const RUNBOOK_HEADER: &str = "runbook: catch-up
 description: Perform the steps that were skipped on unreachable hosts
 inputs: { host: { type: string, description: only this host } }
@@ -42,7 +42,11 @@ pub fn plan(
     if stages.is_empty() {
         let hosts_text = only.map_or_else(|| format!("any host of {}", group.name), |host| format!("host {host:?}"));
         let remedy = format!("Run \"baton status {}\" to list the hosts that need to catch up.", group.name);
-        return Err(Fault::new("BTN-0263", format!("no steps were skipped on {hosts_text}."), remedy));
+        return Err(Fault::new(
+            "BTN-0263",
+            format!("there is nothing to catch up: no steps were skipped on {hosts_text}."),
+            remedy,
+        ));
     }
     Ok(ExecutionPlan { stages, ..plan })
 }

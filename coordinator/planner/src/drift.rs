@@ -11,16 +11,16 @@ use baton_model::{
     view::RoleDriftView,
 };
 
-/// The history of one host's answers to one role check: either "is it primary?" or "does it replicate from the
-/// primary?".
+/// One host's recent answers to a role check. The check asks either whether the host is primary or whether it
+/// replicates from the primary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct HostRoleHistory {
     streak: Option<ConsecutiveRoleReports>,
-    /// The host did not respond to the last query.
+    /// Whether the host failed to respond to the last query.
     unreachable: bool,
 }
 
-/// A series of consecutive identical reports.
+/// A series of consecutive reports in which a host gave the same answer to a role check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct ConsecutiveRoleReports {
     value: bool,
@@ -51,23 +51,25 @@ impl HostRoleHistory {
         self.streak.is_none()
     }
 
-    /// Returns the times of the host's reports if it reported the role twice in a row, both times after `last_change`.
-    fn claim(&self, last_change: Moment) -> Option<RepeatedRoleClaim> {
+    /// Returns the report times if the host's last two reports both confirmed the role and both came after
+    /// `last_change`.
+    fn claim(&self, last_change: Moment) -> Option<ConfirmedRoleReportTimes> {
         let ConsecutiveRoleReports { value, since, previous: before, last } = self.streak?;
         let before = before.filter(|before| value && *before > last_change)?;
-        Some(RepeatedRoleClaim { since, previous: before, last })
+        Some(ConfirmedRoleReportTimes { since, previous: before, last })
     }
 }
 
-struct RepeatedRoleClaim {
+struct ConfirmedRoleReportTimes {
     since: Moment,
     previous: Moment,
     last: Moment,
 }
 
-/// A member other than the recorded primary reports that it is primary.
+/// A mismatch between Baton's record and the hosts: a member other than the recorded primary reports that it is
+/// primary.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RoleDrift {
+pub struct PrimaryRoleDrift {
     pub member: MemberName,
     pub host: HostName,
     /// When the host first reported that it is primary.
@@ -75,14 +77,15 @@ pub struct RoleDrift {
     /// Whether the host responded to the last query.
     pub is_reachable: bool,
     pub recorded: MemberName,
-    pub recorded_report: RecordedPrimaryReport,
-    /// The member is recorded as detached or lost and has not rejoined. It may be unaware of the new primary.
+    pub recorded_report: RecordedPrimaryStatus,
+    /// Whether the member that reports being primary is recorded as detached or lost, and has not rejoined. Such a
+    /// member may not know that it was replaced.
     pub was_detached: bool,
 }
 
-/// The state that the recorded primary reports while another member claims the role.
+/// The state of the member that Baton has recorded as primary, while another member reports being primary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RecordedPrimaryReport {
+pub enum RecordedPrimaryStatus {
     /// The recorded primary reports that it is not primary.
     NotPrimary,
     /// The recorded primary is unreachable.
@@ -93,15 +96,16 @@ pub enum RecordedPrimaryReport {
     SplitBrain,
 }
 
-impl RoleDrift {
+impl PrimaryRoleDrift {
     /// Whether the reports leave it unclear which member has the newer data.
     pub fn is_ambiguous(&self) -> bool {
         match self.recorded_report {
-            RecordedPrimaryReport::SplitBrain | RecordedPrimaryReport::UnreachableAfterSplitBrain => true,
-            // If the recorded primary is unreachable, only a claim from a detached member is ambiguous. A newly elected
-            // leader has no earlier reports from the recorded primary to compare with.
-            RecordedPrimaryReport::Unreachable => self.was_detached,
-            RecordedPrimaryReport::NotPrimary => false,
+            RecordedPrimaryStatus::SplitBrain | RecordedPrimaryStatus::UnreachableAfterSplitBrain => true,
+            // The recorded primary is unreachable. The situation is ambiguous only if the member that now reports being
+            // primary is detached. A newly elected coordinator leader has no earlier reports from the recorded primary
+            // to compare with.
+            RecordedPrimaryStatus::Unreachable => self.was_detached,
+            RecordedPrimaryStatus::NotPrimary => false,
         }
     }
 
@@ -109,16 +113,16 @@ impl RoleDrift {
     pub fn describe(&self) -> String {
         let Self { member, host, recorded, .. } = self;
         match self.recorded_report {
-            RecordedPrimaryReport::NotPrimary => {
+            RecordedPrimaryStatus::NotPrimary => {
                 format!("{host} reports that {member} is primary, and {recorded} reports that it is not primary")
             }
-            RecordedPrimaryReport::Unreachable => {
+            RecordedPrimaryStatus::Unreachable => {
                 format!("{host} reports that {member} is primary, and {recorded} is unreachable")
             }
-            RecordedPrimaryReport::UnreachableAfterSplitBrain => {
+            RecordedPrimaryStatus::UnreachableAfterSplitBrain => {
                 format!("{recorded} and {member} both reported being primary until {recorded} became unreachable")
             }
-            RecordedPrimaryReport::SplitBrain => format!("{recorded} and {member} both report being primary"),
+            RecordedPrimaryStatus::SplitBrain => format!("{recorded} and {member} both report being primary"),
         }
     }
 
@@ -142,7 +146,7 @@ pub fn detect_drift(
     last_change: Moment,
     was_detached: impl Fn(&MemberName) -> bool,
     reports: &[(HostName, HostRoleHistory)],
-) -> Option<RoleDrift> {
+) -> Option<PrimaryRoleDrift> {
     let of_members = reports.iter().filter_map(|(host, reports)| Some((group.member_of(host)?, host, reports)));
     let (own_reports, others): (Vec<_>, Vec<_>) = of_members.partition(|(member, _, _)| *member == recorded);
     let claims = others.into_iter().filter_map(|(member, host, reports)| {
@@ -151,7 +155,7 @@ pub fn detect_drift(
     });
     let (member, host, is_reachable, claim) = claims.max_by_key(|(_, _, _, claim)| claim.last)?;
     let own_reports: Vec<&HostRoleHistory> = own_reports.into_iter().map(|(_, _, reports)| reports).collect();
-    Some(RoleDrift {
+    Some(PrimaryRoleDrift {
         member: member.clone(),
         host: host.clone(),
         since: claim.since,
@@ -182,25 +186,26 @@ pub fn rejoined_members<'m>(
 /// primary. Returns `None` if there are too few reports.
 fn classify_recorded_primary(
     own_reports: &[&HostRoleHistory],
-    claim: &RepeatedRoleClaim,
+    claim: &ConfirmedRoleReportTimes,
     is_reachable: bool,
     last_change: Moment,
-) -> Option<RecordedPrimaryReport> {
+) -> Option<RecordedPrimaryStatus> {
     let streaks = || own_reports.iter().filter_map(|reports| Some((reports.unreachable, reports.streak?)));
     let primary_streak =
         streaks().filter(|(_, streak)| streak.value).max_by_key(|(unreachable, streak)| (!unreachable, streak.last));
     match primary_streak {
-        // The recorded primary last reported before the other member first claimed to be primary.
-        Some((true, streak)) if streak.last < claim.since => Some(RecordedPrimaryReport::Unreachable),
-        Some((true, streak)) => (streak.last < claim.last).then_some(RecordedPrimaryReport::UnreachableAfterSplitBrain),
+        // The recorded primary is unreachable, and its last report came before the other member first reported being
+        // primary.
+        Some((true, streak)) if streak.last < claim.since => Some(RecordedPrimaryStatus::Unreachable),
+        Some((true, streak)) => (streak.last < claim.last).then_some(RecordedPrimaryStatus::UnreachableAfterSplitBrain),
         // The recorded primary is reachable. This is split brain if both members reported being primary twice, in
         // overlapping periods.
         Some((false, streak)) => {
             let overlaps = streak.previous.is_some_and(|before| before < claim.last) && claim.previous < streak.last;
-            (overlaps && is_reachable).then_some(RecordedPrimaryReport::SplitBrain)
+            (overlaps && is_reachable).then_some(RecordedPrimaryStatus::SplitBrain)
         }
-        None if streaks().any(|(_, streak)| streak.last > last_change) => Some(RecordedPrimaryReport::NotPrimary),
+        None if streaks().any(|(_, streak)| streak.last > last_change) => Some(RecordedPrimaryStatus::NotPrimary),
         None => (!own_reports.is_empty() && own_reports.iter().all(|reports| reports.unreachable))
-            .then_some(RecordedPrimaryReport::Unreachable),
+            .then_some(RecordedPrimaryStatus::Unreachable),
     }
 }

@@ -21,7 +21,7 @@ pub mod validate;
 use baton_model::{action::loses_data, group::Group, outcome::Fault, plan::ExecutionPlan, runbook::Runbook};
 use serde_json::Value;
 
-pub use request::{GroupPlanningState, MemberUnavailability, PlanRequest};
+pub use request::{GroupPlanningState, MemberUnavailableReason, PlanRequest};
 
 /// Builds a plan from a runbook and the group's current state.
 pub fn plan(
@@ -38,9 +38,9 @@ pub fn plan(
     let mut scope = scope::runbook_scope(group, runbook, group_state, new.as_ref(), &inputs);
     scope.insert("accepted_data_loss".to_owned(), request.accepted_data_loss.into());
     rule::check_requirements(runbook, request, &scope)?;
-    let binding = bind::StepBinder::new(group, runbook, group_state, new.as_ref(), &scope, request);
+    let binding = bind::RunbookStepBinder::new(group, runbook, group_state, new.as_ref(), &scope, request);
     let stages = bind::bind_stages(binding)?;
-    // A skipped step registers nothing, so expressions that reference its variable read null.
+    // Default every `register` variable to null, so that expressions can read it even if its step is skipped.
     for name in runbook.all_steps().filter_map(|step| step.register.as_ref()) {
         scope.entry(name.clone()).or_insert(Value::Null);
     }

@@ -12,8 +12,8 @@ use baton_model::{
 
 /// Name prefixes of the actions that query a database server. A dry run cannot predict their results, because the run
 /// stops, starts and promotes servers.
-const SERVER_FAMILIES: [&str; 5] = ["mssql", "pg", "slony", "sql", "wait"];
-/// Parameters that name the file, program or service which an action needs.
+const DATABASE_ACTION_PREFIXES: [&str; 5] = ["mssql", "pg", "slony", "sql", "wait"];
+/// JSON pointers to the action parameters that name a file, program or service which the action needs.
 const RESOURCE_POINTERS: [&str; 6] = ["/path", "/from", "/name", "/argv/0", "/directory", "/shell"];
 
 /// Returns one line for each task after the role transfer that would currently halt the run.
@@ -22,15 +22,15 @@ pub fn failures_after_transfer(plan: &ExecutionPlan, observations: &[TaskDryRunR
         observations.iter().filter(move |observed| observed.step == step.id).filter_map(move |observed| {
             let fault = observed.fault.as_ref()?;
             let task = step.tasks().iter().find(|task| task.host == observed.host)?;
-            persists(plan, step, task, fault)
+            error_would_persist(plan, step, task, fault)
                 .then(|| format!("step {} \"{}\" on {}: {fault}", step.id, step.name, task.host))
         })
     });
     failures.collect()
 }
 
-/// Whether the error will still occur when the run reaches the step.
-fn persists(plan: &ExecutionPlan, step: &PlanStep, task: &PlannedTask, fault: &Fault) -> bool {
+/// Returns whether an error seen in the dry run would still occur when the real run reaches the step.
+fn error_would_persist(plan: &ExecutionPlan, step: &PlanStep, task: &PlannedTask, fault: &Fault) -> bool {
     if fault.is_unreachable() {
         return step.unreachable == UnreachableHostPolicy::Fail;
     }
@@ -43,26 +43,27 @@ fn persists(plan: &ExecutionPlan, step: &PlanStep, task: &PlannedTask, fault: &F
     let earlier = plan.stages.iter().take_while(|stage| stage.steps.iter().all(|other| other.id != step.id));
     let earlier =
         earlier.flat_map(|stage| &stage.steps).filter(|step| !matches!(step.condition, StepCondition::Never(_)));
-    !earlier.flat_map(PlanStep::tasks).any(|earlier| may_provide(earlier, task, fault))
+    !earlier.flat_map(PlanStep::tasks).any(|earlier| may_create_missing_resource(earlier, task, fault))
 }
 
 fn family(task: &PlannedTask) -> &str {
     task.action.split('.').next().unwrap_or_default()
 }
 
-fn may_provide(earlier: &PlannedTask, task: &PlannedTask, fault: &Fault) -> bool {
+fn may_create_missing_resource(earlier: &PlannedTask, task: &PlannedTask, fault: &Fault) -> bool {
     if is_read_only(&earlier.action) {
         return false;
     }
     let lacks_program = fault.is_unstartable_program() && task.params.pointer("/argv/0").is_some();
-    if SERVER_FAMILIES.contains(&family(task)) && !lacks_program {
+    if DATABASE_ACTION_PREFIXES.contains(&family(task)) && !lacks_program {
         return family(earlier) == family(task) || (earlier.host == task.host && family(earlier) != "file");
     }
     // Ignore earlier `service` actions, because stopping or starting a service cannot install a missing one.
     earlier.host == task.host && family(earlier) != "service" && mentions_resource(earlier, task)
 }
 
-/// Whether the earlier task names the resource, or a directory that contains it.
+/// Returns whether the parameters of `earlier` mention the file, program or service that `task` needs, or a directory
+/// that contains it.
 fn mentions_resource(earlier: &PlannedTask, task: &PlannedTask) -> bool {
     let mut texts = Vec::new();
     collect_strings(&earlier.params, &mut texts);

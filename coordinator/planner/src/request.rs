@@ -17,7 +17,7 @@ pub const INPUTS_BYTES_MAX: usize = 64 * 1024;
 /// An unvalidated request for a plan.
 #[derive(Debug, Clone, PartialEq)]
 pub struct PlanRequest {
-    /// The runbook's name in the group.
+    /// The name under which the group refers to the runbook.
     pub runbook: RunbookName,
     pub to: Option<MemberName>,
     /// The inputs as typed by the operator. Each is parsed according to its declared type.
@@ -27,7 +27,7 @@ pub struct PlanRequest {
     pub overrides: BTreeMap<String, String>,
     /// Whether the operator accepts data loss in this run. Available to steps as `accepted_data_loss`.
     pub accepted_data_loss: bool,
-    /// The proposer's timestamp, used to check maintenance windows.
+    /// The time at which the coordinator received the request. It is used to check maintenance windows.
     pub now: Moment,
 }
 
@@ -39,7 +39,7 @@ pub struct GroupPlanningState {
     pub revision: u64,
     pub facts: BTreeMap<String, Value>,
     /// Members that are not usable standbys, with their status: `detached` or `lost`.
-    pub member_statuses: BTreeMap<MemberName, MemberUnavailability>,
+    pub member_statuses: BTreeMap<MemberName, MemberUnavailableReason>,
 }
 
 /// Parses the inputs according to their declared types. Reports all errors at once.
@@ -182,21 +182,21 @@ pub(crate) fn named_window<'a>(
     })
 }
 
-/// Why a member cannot become primary. Each variant holds the description that a plan shows.
+/// The reason why a member cannot become primary. Each variant holds the description that is shown in a plan.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum MemberUnavailability {
-    /// The member can rejoin.
+pub enum MemberUnavailableReason {
+    /// The member is detached from replication, but can rejoin as a standby.
     Detached(String),
     Lost(String),
 }
 
-impl MemberUnavailability {
+impl MemberUnavailableReason {
     pub fn can_rejoin(&self) -> bool {
         matches!(self, Self::Detached(_))
     }
 }
 
-impl std::fmt::Display for MemberUnavailability {
+impl std::fmt::Display for MemberUnavailableReason {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let (Self::Detached(description) | Self::Lost(description)) = self;
         f.write_str(description)

@@ -108,7 +108,7 @@ fn violation_message(rule: &RunbookRule, scope: &ExpressionScope) -> String {
 /// Formats a rule with its observed values, such as `hosts[s].site == new.site; new.site is "east"`.
 fn format_with_values(rule: &RunbookRule, scope: &ExpressionScope) -> String {
     let Ok(expression) = Expression::parse(&rule.expect) else { return rule.expect.clone() };
-    // Skip top-level variables, which would print the whole group or all its hosts.
+    // Do not print the values of top-level variables, because they hold the whole group or all of its hosts.
     let paths = expression.paths().into_iter().filter(|path| path.len() > 1);
     let values: Vec<String> = paths
         .filter_map(|path| {

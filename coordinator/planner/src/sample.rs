@@ -10,6 +10,7 @@ use baton_model::{
     group::{Group, HostSampleDefinition},
     ids::{HostName, MemberName, SampleName},
     outcome::Fault,
+    parse::format_names,
     plan::ExecutionPlan,
     replication::{ReplicationRole, ReplicationStatusSource, output_scope},
     time::TimeSpan,
@@ -22,32 +23,33 @@ use crate::{GroupPlanningState, bind::render_expectations, scope};
 const DATA_LOSS_ACTIONS: [&str; 2] = ["mssql.ag.sample", POSTGRESQL_STATE_ACTION];
 const POSTGRESQL_STATE_ACTION: &str = "pg.state";
 
-/// A query for one host. All values except secrets are resolved.
+/// A periodic status query for one host. All of its parameters except secrets are already resolved.
 #[derive(Debug, Clone, PartialEq)]
-pub struct HostQuery {
+pub struct HostStatusQuery {
     pub sample: SampleName,
     pub host: HostName,
     pub every: TimeSpan,
     pub action: Result<ResolvedSampleAction, Fault>,
-    /// Evaluates to whether the host is primary, given the query result. `None` if the sample does not report this.
+    /// The expression that decides from the query result whether the host is primary. `None` if the sample definition
+    /// has none.
     pub role: Option<Expression>,
-    /// Evaluates to whether the host replicates from the primary, given the query result. `None` if the sample does not
-    /// report this.
+    /// The expression that decides from the query result whether the host replicates from the primary. `None` if the
+    /// sample definition has none.
     pub follows: Option<Expression>,
     /// Present only if this query samples the replication status of a member's host.
-    pub replication: Option<ReplicationQuery>,
+    pub replication: Option<ReplicationStatusQuery>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub struct ReplicationQuery {
+pub struct ReplicationStatusQuery {
     pub source: ReplicationStatusSource,
     pub max_lag: Option<TimeSpan>,
     pub member: MemberName,
-    /// The member is the group's recorded primary.
+    /// Whether `member` is the group's recorded primary.
     pub of_primary: bool,
 }
 
-impl HostQuery {
+impl HostStatusQuery {
     /// Whether the host reports that it is primary. `None` if this sample does not report the role.
     pub fn is_primary(&self, result: &Value) -> Option<Result<bool, ExpressionError>> {
         if let Some(role) = &self.role {
@@ -86,28 +88,29 @@ pub struct ResolvedSampleAction {
     pub params: Value,
 }
 
-/// Returns the queries for all of a group's samples. A query that cannot be built is included with its error.
-pub fn sample_queries(group: &Group, situation: &GroupPlanningState) -> Vec<HostQuery> {
-    build_queries(group, situation, "sample", &group.samples)
+/// Returns one status query per host for each sample (periodic query) that the group defines. A query that cannot be
+/// built is included with its error.
+pub fn sample_queries(group: &Group, group_state: &GroupPlanningState) -> Vec<HostStatusQuery> {
+    build_queries(group, group_state, "sample", &group.samples)
 }
 
 /// Returns the queries used to detect configuration drift between a group's hosts.
-pub fn comparison_queries(group: &Group, situation: &GroupPlanningState) -> Vec<HostQuery> {
+pub fn comparison_queries(group: &Group, group_state: &GroupPlanningState) -> Vec<HostStatusQuery> {
     let alike = group.alike.iter().map(|(name, comparison)| (name.clone(), comparison.sample())).collect();
-    build_queries(group, situation, "comparison", &alike)
+    build_queries(group, group_state, "comparison", &alike)
 }
 
 fn build_queries(
     group: &Group,
-    situation: &GroupPlanningState,
+    group_state: &GroupPlanningState,
     kind_label: &str,
     samples: &BTreeMap<SampleName, HostSampleDefinition>,
-) -> Vec<HostQuery> {
+) -> Vec<HostStatusQuery> {
     if samples.is_empty() {
         return Vec::new();
     }
     // Build one expression scope and reuse it for all hosts.
-    let mut scope = scope::group_scope(group, situation, group.vars.clone().into_iter().collect());
+    let mut scope = scope::group_scope(group, group_state, group.vars.clone().into_iter().collect());
     let mut queries = Vec::new();
     for (name, sample) in samples {
         // Enable numeric coercion, because a database may return numbers as text.
@@ -125,14 +128,15 @@ fn build_queries(
                 );
                 Fault::new("BTN-0174", message, "Fix the group file and apply it again.")
             });
-            let replication = source.clone().zip(group.member_of(host)).map(|(source, member)| ReplicationQuery {
-                source,
-                max_lag: sample.max_lag,
-                member: member.clone(),
-                of_primary: *member == situation.primary,
-            });
+            let replication =
+                source.clone().zip(group.member_of(host)).map(|(source, member)| ReplicationStatusQuery {
+                    source,
+                    max_lag: sample.max_lag,
+                    member: member.clone(),
+                    of_primary: *member == group_state.primary,
+                });
             let (sample, host, every) = (name.clone(), host.clone(), sample.every);
-            queries.push(HostQuery {
+            queries.push(HostStatusQuery {
                 sample,
                 host,
                 every,
@@ -146,7 +150,7 @@ fn build_queries(
     queries
 }
 
-/// Binds a sample's action for the host in `scope`.
+/// Resolves the action and parameters of a sample (periodic status query) for the host in `scope`.
 pub(crate) fn bind_sample(
     group: &Group,
     sample: &HostSampleDefinition,
@@ -160,7 +164,7 @@ pub(crate) fn bind_sample(
     Ok(ResolvedSampleAction { action: action.to_owned(), params })
 }
 
-/// A value in a group file cannot be resolved for a host.
+/// The error returned when a value in a group file cannot be resolved for a specific host.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct HostValueResolveError {
     message: String,
@@ -196,7 +200,7 @@ pub(crate) fn resolve(group: &Group, params: &Value, scope: &ExpressionScope) ->
         let connection = group.connections.get(name).ok_or_else(|| {
             let known: Vec<&str> = group.connections.keys().map(String::as_str).collect();
             HostValueResolveError::new(
-                format!("unknown connection {name:?} (defined connections: {})", known.join(", ")),
+                format!("unknown connection {name:?} (defined connections: {})", format_names(&known)),
                 name,
             )
         })?;
@@ -219,28 +223,28 @@ pub(crate) fn resolve(group: &Group, params: &Value, scope: &ExpressionScope) ->
 /// Returns the old and new primary hosts for the data-loss estimate of a plan.
 pub fn data_loss_hosts_for_plan(group: &Group, plan: &ExecutionPlan) -> FailoverHosts {
     let forced_hosts = plan.losing_hosts();
-    let mut parties = data_loss_hosts(group, &plan.old, plan.new.as_ref());
-    // A forced PostgreSQL promotion runs on the database server's own host. PostgreSQL samples from other hosts
-    // describe unrelated databases, so they are excluded.
+    let mut failover_hosts = data_loss_hosts(group, &plan.old, plan.new.as_ref());
+    // A forced PostgreSQL promotion runs on the database server's own host. Ignore PostgreSQL status samples that are
+    // not taken on such a host, because they describe unrelated databases.
     let is_postgresql = |name: &SampleName| {
         group.samples[name].action_and_params().is_some_and(|(action, _)| action == POSTGRESQL_STATE_ACTION)
     };
-    parties
+    failover_hosts
         .sampled_hosts
         .retain(|name, hosts| !is_postgresql(name) || hosts.iter().any(|host| forced_hosts.contains(host)));
-    // The hosts that run the forced action count as the failover target only if they are sampled. Otherwise the action
-    // may be managing a database on another machine.
+    // Use the hosts that run the forced action as the failover target only if Baton samples the status of at least one
+    // of them. Otherwise the action may be managing a database on another machine.
     let mut sampled_hosts = group.samples.values().flat_map(|sample| group.hosts_with_role(&sample.on));
     match sampled_hosts.any(|host| forced_hosts.contains(host)) {
-        true => FailoverHosts { target: forced_hosts, ..parties },
-        false => parties,
+        true => FailoverHosts { target: forced_hosts, ..failover_hosts },
+        false => failover_hosts,
     }
 }
 
 /// Returns the hosts for a data-loss estimate if `new` took over from `old` now.
 pub fn data_loss_hosts(group: &Group, old: &MemberName, new: Option<&MemberName>) -> FailoverHosts {
     let hosts_of = |member| group.members.get(member).into_iter().flat_map(|member| member.hosts.values());
-    // Only samples of the WAL or transaction log position count for the estimate. A group may have other samples.
+    // The data-loss estimate uses only the status samples that report the WAL or transaction log position.
     let is_relevant = |sample: &HostSampleDefinition| {
         sample.action_and_params().is_some_and(|(action, _)| DATA_LOSS_ACTIONS.contains(&action))
     };

@@ -26,14 +26,14 @@ use crate::request::GroupPlanningState;
 pub(crate) fn runbook_scope(
     group: &Group,
     runbook: &Runbook,
-    situation: &GroupPlanningState,
+    group_state: &GroupPlanningState,
     new: Option<&MemberName>,
     inputs: &BTreeMap<String, Value>,
 ) -> ExpressionScope {
     let mut vars: Map<String, Value> = runbook.vars.clone().into_iter().collect();
     vars.extend(group.vars.clone());
-    let mut scope = group_scope(group, situation, vars);
-    scope.insert("old".to_owned(), member(group, &situation.primary));
+    let mut scope = group_scope(group, group_state, vars);
+    scope.insert("old".to_owned(), member(group, &group_state.primary));
     if let Some(new) = new {
         scope.insert("new".to_owned(), member(group, new));
     }
@@ -46,21 +46,25 @@ pub(crate) fn runbook_scope(
         _ => (name.clone(), value.clone()),
     });
     scope.insert("input".to_owned(), input.collect());
-    scope.insert("facts".to_owned(), Value::Object(situation.facts.clone().into_iter().collect()));
+    scope.insert("facts".to_owned(), Value::Object(group_state.facts.clone().into_iter().collect()));
     scope
 }
 
 /// Builds the variables that do not depend on the target member: `group` and `vars`.
-pub(crate) fn group_scope(group: &Group, situation: &GroupPlanningState, vars: Map<String, Value>) -> ExpressionScope {
+pub(crate) fn group_scope(
+    group: &Group,
+    group_state: &GroupPlanningState,
+    vars: Map<String, Value>,
+) -> ExpressionScope {
     let members: Map<String, Value> =
         group.members.keys().map(|name| (name.to_string(), member(group, name))).collect();
     let others: Vec<Value> =
-        group.members.keys().filter(|name| **name != situation.primary).map(|name| member(group, name)).collect();
+        group.members.keys().filter(|name| **name != group_state.primary).map(|name| member(group, name)).collect();
     let mut scope = ExpressionScope::new();
     scope.insert(
         "group".to_owned(),
         json!({
-            "name": group.name, "primary": situation.primary, "epoch": situation.epoch,
+            "name": group.name, "primary": group_state.primary, "epoch": group_state.epoch,
             "members": members, "others": others,
         }),
     );

@@ -55,7 +55,7 @@ pub fn summarize(plan: &ExecutionPlan) -> String {
 /// Returns one sentence per member or shared host whose data a step overwrites.
 fn describe_overwrites(plan: &ExecutionPlan) -> String {
     let mut data = plan.overwritten_data();
-    // If several steps overwrite the same data, the summary reports the step that saves no backup copy.
+    // Sort so that, if several steps overwrite the same data, `dedup_by_key` keeps a step that saves no backup copy.
     let is_saved =
         |entry: &OverwrittenData<'_>| entry.step.overwrite.as_ref().map(|declared| declared.saved_to.is_some());
     data.sort_by_key(|entry| (entry.owner.clone(), is_saved(entry).is_none(), is_saved(entry)));
@@ -80,7 +80,7 @@ fn describe_detached(plan: &ExecutionPlan) -> String {
     let steps = plan.steps().filter(|step| !matches!(step.condition, StepCondition::Never(_)));
     steps
         .filter_map(|step| match &step.work {
-            // Omit a reason that is only evaluated at run time.
+            // Leave the reason out of the summary if it can only be evaluated at run time.
             StepOperation::Detach { member, because } if because.deferred => {
                 Some(format!(" {member} is left detached until it has rejoined."))
             }

@@ -11,7 +11,8 @@ use crate::{
     scope,
 };
 
-/// Returns `None` if the runbook does not move the primary role and no member was requested.
+/// Chooses the run's target member. Returns `None` if the runbook does not move the primary role and no member was
+/// requested.
 pub(crate) fn choose_target(
     group: &Group,
     runbook: &Runbook,
@@ -22,7 +23,7 @@ pub(crate) fn choose_target(
     let candidates = NewPrimaryCandidates {
         group,
         runbook,
-        situation,
+        group_state: situation,
         request,
         scope: scope::runbook_scope(group, runbook, situation, None, inputs),
     };
@@ -63,11 +64,11 @@ pub(crate) fn choose_target(
     }
 }
 
-/// Evaluates a group's members as targets for one request.
+/// Decides which of a group's members are eligible to become primary for one plan request.
 struct NewPrimaryCandidates<'a> {
     group: &'a Group,
     runbook: &'a Runbook,
-    situation: &'a GroupPlanningState,
+    group_state: &'a GroupPlanningState,
     request: &'a PlanRequest,
     /// The variables for expressions, except `new`, which differs for each candidate.
     scope: ExpressionScope,
@@ -78,11 +79,11 @@ impl NewPrimaryCandidates<'_> {
     fn ineligibility_reason(&self, member: &MemberName) -> Option<String> {
         let mut reasons = Vec::new();
         if self.runbook.has_transfer() {
-            if *member == self.situation.primary {
+            if *member == self.group_state.primary {
                 // The member is already primary, so no other reason needs to be listed.
-                return Some(format!("it is already primary (epoch {})", self.situation.epoch));
+                return Some(format!("it is already primary (epoch {})", self.group_state.epoch));
             }
-            let status = self.situation.member_statuses.get(member);
+            let status = self.group_state.member_statuses.get(member);
             // A detached member is eligible if the runbook rejoins it first. A lost member is not.
             let status = status.filter(|status| !(self.runbook.rejoins_target() && status.can_rejoin()));
             reasons.extend(status.map(|status| format!("it is {status}")));
@@ -91,7 +92,8 @@ impl NewPrimaryCandidates<'_> {
         (!reasons.is_empty()).then(|| reasons.join("; "))
     }
 
-    /// Returns the rules that the member violates, each with the name of its override.
+    /// Returns the runbook's `target` rules that the member violates. Each item holds the rule's `--override` name, if
+    /// it has one, and its message.
     fn violations(&self, member: &MemberName) -> Vec<(Option<&str>, String)> {
         if self.runbook.target.is_empty() {
             return Vec::new();
@@ -118,14 +120,15 @@ impl NewPrimaryCandidates<'_> {
         entries.join(", ")
     }
 
-    /// Builds the remedy text for the error. If only overridable rules exclude the requested member, the text lists the
-    /// required overrides. Without a requested member, all candidates are considered.
+    /// Builds the remedy text for a target selection error. If a member is excluded only by rules that can be
+    /// overridden, the text lists the `--override` options needed. Only `requested` is considered if it is given;
+    /// otherwise all members are.
     fn remedy(&self, default_remedy: &str, requested: Option<&MemberName>) -> String {
         let is_usable = |member: &&MemberName| {
-            let status = self.situation.member_statuses.get(*member);
+            let status = self.group_state.member_statuses.get(*member);
             let rejoins = self.runbook.rejoins_target();
             let is_unusable = status.is_some_and(|status| !(rejoins && status.can_rejoin()));
-            !(self.runbook.has_transfer() && (is_unusable || **member == self.situation.primary))
+            !(self.runbook.has_transfer() && (is_unusable || **member == self.group_state.primary))
         };
         let members =
             self.group.members.keys().filter(|member| requested.is_none_or(|only| only == *member)).filter(is_usable);

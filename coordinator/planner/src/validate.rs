@@ -28,20 +28,20 @@ mod scenario;
 
 pub use direction::has_target;
 use direction::{directions, host_classes};
-pub use file::SourceFile;
-use scenario::{ScenarioError, ScenarioFacts, ValidationScenario};
+pub use file::ConfigSourceFile;
+use scenario::{StoredFactsAssumption, ValidationScenario, ValidationScenarioError};
 
 /// Maximum number of tasks evaluated when a group is validated. Evaluating this many takes a few hundred milliseconds.
 const TASK_BUDGET: usize = 10_000;
 
 /// An error or warning in a group's files.
 #[derive(Debug, Clone, PartialEq)]
-pub struct ValidationFinding {
+pub struct ConfigValidationFinding {
     pub diagnostic: ConfigDiagnostic,
     /// True if the runbook cannot be planned in any scenario, or the definition is invalid on every host. Otherwise the
     /// finding is a warning.
     pub is_fatal: bool,
-    /// A stable key for the finding. It changes when the runbook is edited.
+    /// A key that identifies the same finding across validations. It changes when the runbook is edited.
     pub key: String,
 }
 
@@ -49,12 +49,12 @@ pub struct ValidationFinding {
 /// if they are unknown.
 pub fn validate_group(
     group: &Group,
-    file: SourceFile<'_>,
-    runbooks: &[(&RunbookName, SourceFile<'_>)],
+    file: ConfigSourceFile<'_>,
+    runbooks: &[(&RunbookName, ConfigSourceFile<'_>)],
     facts: Option<&BTreeMap<String, Value>>,
-) -> Vec<ValidationFinding> {
+) -> Vec<ConfigValidationFinding> {
     let classes = host_classes(group);
-    let parsed: Vec<(&RunbookName, SourceFile<'_>, Runbook)> = runbooks
+    let parsed: Vec<(&RunbookName, ConfigSourceFile<'_>, Runbook)> = runbooks
         .iter()
         .filter_map(|(name, file)| Some((*name, *file, parse_runbook(file.path, file.text).ok()?)))
         .collect();
@@ -70,9 +70,9 @@ pub fn validate_group(
 }
 
 /// Validates the files collected by `baton check`: groups with their runbooks, and standalone runbooks.
-pub fn validate_files(files: &[(String, String)]) -> Vec<ValidationFinding> {
-    let by_path: BTreeMap<String, SourceFile<'_>> =
-        files.iter().map(|(path, text)| (lint::normalize_path(path), SourceFile { path, text })).collect();
+pub fn validate_files(files: &[(String, String)]) -> Vec<ConfigValidationFinding> {
+    let by_path: BTreeMap<String, ConfigSourceFile<'_>> =
+        files.iter().map(|(path, text)| (lint::normalize_path(path), ConfigSourceFile { path, text })).collect();
     let mut findings = Vec::new();
     let mut named = BTreeSet::new();
     for (path, text) in
@@ -85,7 +85,7 @@ pub fn validate_files(files: &[(String, String)]) -> Vec<ValidationFinding> {
             runbooks.extend(by_path.get(&resolved_path).map(|file| (name, *file)));
             named.insert(resolved_path);
         }
-        findings.extend(validate_group(&group, SourceFile { path, text }, &runbooks, None));
+        findings.extend(validate_group(&group, ConfigSourceFile { path, text }, &runbooks, None));
     }
     for (_, file) in by_path.iter().filter(|(resolved_path, _)| !named.contains(*resolved_path)) {
         if let (Ok(ConfigFileKind::Runbook), Ok(runbook)) =
@@ -98,12 +98,16 @@ pub fn validate_files(files: &[(String, String)]) -> Vec<ValidationFinding> {
 }
 
 /// Validates a runbook without a group. Only invalid action parameters can be detected.
-fn validate_standalone(file: SourceFile<'_>, runbook: &Runbook) -> Vec<ValidationFinding> {
+fn validate_standalone(file: ConfigSourceFile<'_>, runbook: &Runbook) -> Vec<ConfigValidationFinding> {
     let fixed = runbook.all_actions().filter(|(_, action)| !action.params.to_string().contains("${"));
     let invalid = fixed.filter_map(|(step, action)| {
         let (message, remedy) = Action::parse(&action.name, &action.params).ok()?.find_invalid_params()?;
         let at = in_step(&file.root()?, step.line, &action.name);
-        Some(ValidationFinding { diagnostic: file.diagnostic(at, message, remedy), is_fatal: true, key: String::new() })
+        Some(ConfigValidationFinding {
+            diagnostic: file.diagnostic(at, message, remedy),
+            is_fatal: true,
+            key: String::new(),
+        })
     });
     invalid.collect()
 }
@@ -112,36 +116,36 @@ fn validate_standalone(file: SourceFile<'_>, runbook: &Runbook) -> Vec<Validatio
 struct RunbookValidator<'a> {
     group: &'a Group,
     name: &'a RunbookName,
-    file: SourceFile<'a>,
+    file: ConfigSourceFile<'a>,
     runbook: &'a Runbook,
-    /// Facts stored by the group's other runbooks.
+    /// The names of the facts (values saved with `keep`) that the group's other runbooks store.
     stored_facts: BTreeSet<&'a str>,
     host_classes: &'a BTreeMap<HostName, String>,
 }
 
-/// The first error found at one position in a file.
-struct ErrorAtFilePosition {
-    fault: ScenarioError,
+/// The first validation error found at one position in a runbook file, and the number of scenarios that fail there.
+struct ValidationErrorAtPosition {
+    fault: ValidationScenarioError,
     /// Number of scenarios that fail at this position.
     count: usize,
     scenario: String,
 }
 
 impl RunbookValidator<'_> {
-    fn findings(&self, facts: Option<&BTreeMap<String, Value>>, budget: &mut usize) -> Vec<ValidationFinding> {
+    fn findings(&self, facts: Option<&BTreeMap<String, Value>>, budget: &mut usize) -> Vec<ConfigValidationFinding> {
         let Some(root) = self.file.root() else { return Vec::new() };
         let (directions, mut skipped) = directions(self.group, self.runbook);
         let none = BTreeMap::new();
         let reads_facts = self.file.text.contains("facts");
         let fact_variants = match facts {
             Some(facts) if reads_facts && !facts.is_empty() => {
-                vec![ScenarioFacts::Known(&none), ScenarioFacts::Known(facts)]
+                vec![StoredFactsAssumption::Known(&none), StoredFactsAssumption::Known(facts)]
             }
-            Some(_) => vec![ScenarioFacts::Known(&none)],
-            None if reads_facts => vec![ScenarioFacts::AssumedEmpty, ScenarioFacts::Unknown],
-            None => vec![ScenarioFacts::AssumedEmpty],
+            Some(_) => vec![StoredFactsAssumption::Known(&none)],
+            None if reads_facts => vec![StoredFactsAssumption::AssumedEmpty, StoredFactsAssumption::Unknown],
+            None => vec![StoredFactsAssumption::AssumedEmpty],
         };
-        let mut sites: BTreeMap<SourcePosition, ErrorAtFilePosition> = BTreeMap::new();
+        let mut sites: BTreeMap<SourcePosition, ValidationErrorAtPosition> = BTreeMap::new();
         let (mut tried, mut is_plannable) = (0, false);
         for (old, new) in directions {
             for &facts in &fact_variants {
@@ -150,14 +154,16 @@ impl RunbookValidator<'_> {
                     continue;
                 }
                 let scenario = ValidationScenario { validator: self, old, new, facts, are_inputs_given: false };
-                // The runbook's own rules reject this scenario, so it never runs.
+                // `errors` returns `None` if the runbook's own rules reject this scenario. Skip it, because it can
+                // never run.
                 let Some(faults) = scenario.errors(budget) else { continue };
                 tried += 1;
                 skipped += usize::from(*budget == 0);
                 let is_valid = match facts {
-                    // This scenario assumes that no facts are stored, but they may exist at run time. A separate
-                    // scenario with unknown facts checks the rest of the runbook.
-                    ScenarioFacts::AssumedEmpty if reads_facts => faults.is_empty(),
+                    // This scenario assumes that no earlier run has stored any facts, which may be false at run time.
+                    // Count it as valid only if it has no errors. A separate scenario with unknown facts checks the
+                    // rest of the runbook.
+                    StoredFactsAssumption::AssumedEmpty if reads_facts => faults.is_empty(),
                     _ => !faults.iter().any(|fault| fault.is_certain),
                 };
                 is_plannable = is_plannable || is_valid || self.works_with_inputs(scenario, budget);
@@ -167,15 +173,16 @@ impl RunbookValidator<'_> {
                         true => "until another run has stored the fact".to_owned(),
                         false => scenario.describe(),
                     };
-                    let first = || ErrorAtFilePosition { fault, count: 0, scenario: description };
+                    let first = || ValidationErrorAtPosition { fault, count: 0, scenario: description };
                     let site = sites.entry(at).or_insert_with(first);
                     site.count += 1;
                     site.fault.is_certain |= is_certain;
                 }
             }
         }
-        let finding = |(at, site): (SourcePosition, ErrorAtFilePosition)| self.finding(at, site, tried, is_plannable);
-        let mut results: Vec<ValidationFinding> = sites.into_iter().map(finding).collect();
+        let finding =
+            |(at, site): (SourcePosition, ValidationErrorAtPosition)| self.finding(at, site, tried, is_plannable);
+        let mut results: Vec<ConfigValidationFinding> = sites.into_iter().map(finding).collect();
         if skipped > 0 {
             let (group, runbook) = (&self.group.name, self.name);
             let message = format!(
@@ -184,7 +191,7 @@ impl RunbookValidator<'_> {
             let remedy = format!("check the important ones with \"baton plan {group} {runbook}\"");
             let mut diagnostic = self.file.diagnostic(SourcePosition { line: 1, column: 1 }, message, &remedy);
             diagnostic.code = code::NOT_FULLY_VALIDATED;
-            results.push(ValidationFinding { diagnostic, is_fatal: false, key: self.name.to_string() });
+            results.push(ConfigValidationFinding { diagnostic, is_fatal: false, key: self.name.to_string() });
         }
         results
     }
@@ -195,18 +202,18 @@ impl RunbookValidator<'_> {
         faults.is_some_and(|faults| !faults.iter().any(|fault| fault.is_certain))
     }
 
-    fn position(&self, root: &YamlNode, fault: &ScenarioError) -> SourcePosition {
+    fn position(&self, root: &YamlNode, fault: &ValidationScenarioError) -> SourcePosition {
         fault.line.map_or(SourcePosition { line: 1, column: 1 }, |line| in_step(root, line, &fault.subject))
     }
 
     fn finding(
         &self,
         at: SourcePosition,
-        site: ErrorAtFilePosition,
+        site: ValidationErrorAtPosition,
         tried: usize,
         is_plannable: bool,
-    ) -> ValidationFinding {
-        let ErrorAtFilePosition { fault, count: times, scenario } = site;
+    ) -> ConfigValidationFinding {
+        let ValidationErrorAtPosition { fault, count: times, scenario } = site;
         let is_fatal = fault.is_certain && !is_plannable;
         let verdict = match (is_fatal, times < tried) {
             (true, _) => "this runbook can never be planned".to_owned(),
@@ -219,7 +226,7 @@ impl RunbookValidator<'_> {
             _ => format!("{verdict}: {}", fault.message),
         };
         let diagnostic = ConfigDiagnostic { code: fault.code, ..self.file.diagnostic(at, message, &fault.remedy) };
-        let of = format!("{} {} {}:{}", self.name, self.runbook.digest, at.line, at.column);
-        ValidationFinding { diagnostic, is_fatal, key: of }
+        let key = format!("{} {} {}:{}", self.name, self.runbook.digest, at.line, at.column);
+        ConfigValidationFinding { diagnostic, is_fatal, key }
     }
 }

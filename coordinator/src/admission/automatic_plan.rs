@@ -15,8 +15,8 @@ use baton_planner::PlanRequest;
 
 use crate::state::definitions;
 
-/// Builds the plan that the automatic failover policy would start now. `evidence` describes what has failed, and for
-/// how long.
+/// Builds the plan that the automatic failover policy would start now. `evidence` says what has failed and for how
+/// long, and becomes the run's reason.
 pub fn plan(
     group: &state::Group,
     definition: &Group,
@@ -54,10 +54,10 @@ pub fn warning(group: &state::Group, definition: &Group, now: Moment) -> Option<
     Some(format!("automatic failover is on, but blocked: {reason}"))
 }
 
-/// Returns the reason why the group would not fail over automatically, or `None` if it would for any failure.
+/// Returns the reason why the group would not fail over automatically, or `None` if nothing prevents it.
 ///
-/// `unproven` explains why an unreachable primary host would prevent the failover. `refusal` is the admission check, as
-/// in [`find_blocker`].
+/// `unproven` is the reason, if any, why an unreachable primary host would prevent the failover. `refusal` checks
+/// whether a plan may start, as in [`find_blocker`].
 pub fn inactive_reason(
     group: &state::Group,
     definition: &Group,
@@ -85,13 +85,15 @@ pub fn inactive_reason(
     }
 }
 
-/// The text recorded for a policy in observe mode, including any reason why the run could not have started.
+/// Describes the failover that a policy in observe mode would have started, and any reason why it could not have
+/// started.
 pub fn describe_observed(policy: &FailoverPolicy, evidence: &str, blocker: Option<&str>) -> String {
     let suffix = blocker.map(|reason| format!("; but it was blocked: {reason}")).unwrap_or_default();
     format!("would have started {}: {evidence}{suffix}", policy.runbook)
 }
 
-/// The reason why the policy's run would be refused if it were due now. `refusal` is the admission check.
+/// Returns the reason why an automatic failover could not start now, if any. The `refusal` callback checks whether the
+/// plan may start.
 pub fn find_blocker(
     group: &state::Group,
     definition: &Group,

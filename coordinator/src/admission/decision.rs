@@ -30,43 +30,44 @@ pub enum RunTrigger {
 }
 
 #[derive(Default)]
-pub(super) struct AdmissionEvidence<'a> {
-    /// Why the replicated state refuses the plan.
+pub(super) struct RunAdmissionEvidence<'a> {
+    /// The error, if the cluster's replicated state does not allow this plan to start.
     pub state_refusal: Option<Fault>,
-    /// Set if the role was moved outside Baton and the plan assumes the recorded primary.
+    /// The error, if the primary role was moved outside Baton and the plan still assumes the recorded primary.
     pub drift_refusal: Option<Fault>,
-    /// The target is already the only primary, and the run only completes the move.
+    /// Whether the target member is already the only primary, so that the run only completes the switchover.
     pub target_has_taken_over: bool,
     /// Whether an earlier run to the same target member was aborted and left changes behind.
     pub continues_aborted_run: bool,
     pub replication: BTreeMap<MemberName, MemberReplicationStatus>,
     /// Members that may hold acknowledged writes which the primary lacks.
     pub with_unreplicated_writes: BTreeSet<MemberName>,
-    /// The timeout, if the target did not catch up with the primary within it.
+    /// Set to the catch-up timeout if the target member did not catch up with the primary in time.
     pub missed_catch_up: Option<Duration>,
-    /// A host of the target that the run needs after the role transfer, and whose agent is not connected.
+    /// A host of the target member whose agent is not connected, although the run needs it after the role transfer.
     pub unreachable_target_host: Option<HostName>,
-    /// The run can kill a hung primary and read its WAL, because the agent of its host is connected.
+    /// Whether the run can kill a hung primary and read its WAL. This requires a connected agent on the primary's host.
     pub can_stop_old_primary: bool,
     /// Dry-run results. Empty if no host was queried.
     pub observations: &'a [TaskDryRunResult],
 }
 
 #[derive(Debug, Default)]
-pub struct AdmissionDecision {
-    /// Why the run must not start, most fundamental first.
+pub struct RunAdmissionDecision {
+    /// The errors that prevent the run from starting, most fundamental first.
     pub blockers: Vec<Fault>,
     /// The error to report if the target member is not ready to become primary. The problem also appears in `blockers`
     /// or in `data_at_risk`.
     pub unready_target: Option<Fault>,
-    /// Why an operator must accept a loss of data, apart from the plan's own actions.
+    /// The reasons why an operator must accept data loss for this run, other than the plan's own data-losing actions.
     pub data_at_risk: Vec<String>,
-    /// Steps that would fail after the role transfer. An operator gets past them with `--anyway`.
+    /// The steps that are predicted to fail after the role transfer. An operator can start the run despite them with
+    /// `--anyway`.
     pub failures_after_transfer: Vec<String>,
     pub warnings: Vec<String>,
 }
 
-impl AdmissionDecision {
+impl RunAdmissionDecision {
     /// Whether the only blocker is the prediction that a step will fail after the role transfer.
     pub fn only_predicts_failure(&self) -> bool {
         self.blockers.len() == 1 && !self.failures_after_transfer.is_empty()
@@ -82,22 +83,27 @@ impl AdmissionDecision {
     }
 }
 
-pub(super) fn decide(plan: &ExecutionPlan, trigger: RunTrigger, evidence: &AdmissionEvidence<'_>) -> AdmissionDecision {
-    let mut decision = AdmissionDecision {
+pub(super) fn decide(
+    plan: &ExecutionPlan,
+    trigger: RunTrigger,
+    evidence: &RunAdmissionEvidence<'_>,
+) -> RunAdmissionDecision {
+    let mut decision = RunAdmissionDecision {
         failures_after_transfer: failures_after_transfer(plan, evidence.observations),
         data_at_risk: unsaved_overwrites(plan, evidence),
         warnings: warnings(plan, evidence),
-        ..AdmissionDecision::default()
+        ..RunAdmissionDecision::default()
     };
     decision.blockers.extend(evidence.state_refusal.clone());
-    // An operator may force a run despite role drift. An automatic run might stop the actual primary.
+    // If the primary role was moved outside Baton, an automatic run is always blocked, because it might stop the actual
+    // primary. An operator may still force a run.
     let heeds_drift = trigger == RunTrigger::Automatic || role_drift::is_blocked_by_drift(plan);
     decision.blockers.extend(evidence.drift_refusal.clone().filter(|_| heeds_drift));
     if !evidence.observations.is_empty() {
         decision.blockers.extend(dry_run::precheck_refusal(plan, evidence.observations));
     }
-    // Only an automatic failover is refused if a target host is unreachable, so that it does not stop the primary in
-    // vain. An operator sees such a host in the plan.
+    // Only an automatic failover is refused if a host of the target member is unreachable. Otherwise it would stop the
+    // primary and then fail to replace it. An operator sees the unreachable host in the plan and can decide.
     let unreachable = || unreachable_target(plan, evidence).filter(|_| trigger == RunTrigger::Automatic);
     let target = target_problem(plan, evidence).or_else(unreachable);
     decision.unready_target = target.as_ref().map(|target| target.refusal(plan, trigger));
@@ -123,21 +129,21 @@ pub(super) fn decide(plan: &ExecutionPlan, trigger: RunTrigger, evidence: &Admis
 
 /// Whether the target member must be ready before the run starts. This is not required if the run itself first restores
 /// replication to the target.
-pub(super) fn needs_ready_target(plan: &ExecutionPlan, evidence: &AdmissionEvidence<'_>) -> bool {
+pub(super) fn needs_ready_target(plan: &ExecutionPlan, evidence: &RunAdmissionEvidence<'_>) -> bool {
     let is_overridden = [STANDBY_GUARD, MOVED_GUARD].iter().any(|guard| plan.overrides.contains_key(*guard));
     let is_rejoined = plan.new.as_ref().is_none_or(|target| plan.rejoins_before_transfer(target));
     let only_records = plan.runbook.as_str() == ADOPT || evidence.target_has_taken_over;
     plan.transfer_stage().is_some() && !is_overridden && !is_rejoined && !only_records
 }
 
-struct UnreadyTarget<'a> {
+struct UnreadyFailoverTarget<'a> {
     member: &'a MemberName,
     role: ReplicationRole,
     problem: StandbyProblem,
     reason: String,
 }
 
-impl UnreadyTarget<'_> {
+impl UnreadyFailoverTarget<'_> {
     fn refusal(&self, plan: &ExecutionPlan, trigger: RunTrigger) -> Fault {
         let Self { member, reason, .. } = self;
         let message = format!("{member} is not ready to become primary of {}: {reason}.", plan.group);
@@ -152,9 +158,12 @@ impl UnreadyTarget<'_> {
     }
 }
 
-fn unreachable_target<'a>(plan: &'a ExecutionPlan, evidence: &AdmissionEvidence<'_>) -> Option<UnreadyTarget<'a>> {
+fn unreachable_target<'a>(
+    plan: &'a ExecutionPlan,
+    evidence: &RunAdmissionEvidence<'_>,
+) -> Option<UnreadyFailoverTarget<'a>> {
     let reason = format!("the agent on {} is not connected", evidence.unreachable_target_host.as_ref()?);
-    Some(UnreadyTarget {
+    Some(UnreadyFailoverTarget {
         member: plan.new.as_ref()?,
         role: ReplicationRole::Unknown,
         problem: StandbyProblem::NoAnswer,
@@ -162,11 +171,14 @@ fn unreachable_target<'a>(plan: &'a ExecutionPlan, evidence: &AdmissionEvidence<
     })
 }
 
-fn target_problem<'a>(plan: &'a ExecutionPlan, evidence: &AdmissionEvidence<'_>) -> Option<UnreadyTarget<'a>> {
+fn target_problem<'a>(
+    plan: &'a ExecutionPlan,
+    evidence: &RunAdmissionEvidence<'_>,
+) -> Option<UnreadyFailoverTarget<'a>> {
     let member = plan.new.as_ref().filter(|_| needs_ready_target(plan, evidence))?;
     let target = evidence.replication.get(member)?;
     let primary_role = evidence.replication.get(&plan.old).map(|primary| primary.status.role);
-    let unready = |problem, reason| Some(UnreadyTarget { member, role: target.status.role, problem, reason });
+    let unready = |problem, reason| Some(UnreadyFailoverTarget { member, role: target.status.role, problem, reason });
     let Some(problem) = target.problem else {
         let reason = format!("it did not reach the primary's current position within {:?}", evidence.missed_catch_up?);
         return unready(StandbyProblem::Lagging, reason);
@@ -174,8 +186,8 @@ fn target_problem<'a>(plan: &'a ExecutionPlan, evidence: &AdmissionEvidence<'_>)
     let is_harmless = match problem {
         StandbyProblem::NotSampled => true,
         StandbyProblem::Disconnected => plan.kind == RunbookKind::Forced,
-        // A lagging standby is acceptable if the run verifies that no data is lost. The missing WAL must already be on
-        // the standby, or be readable from the stopped primary.
+        // A lagging standby is acceptable if the run verifies that no data is lost. The WAL that it has not applied
+        // must either be on the standby already, or be readable from the stopped primary.
         StandbyProblem::Stale | StandbyProblem::Lagging => {
             let is_hung = primary_role == Some(ReplicationRole::Unknown) && evidence.can_stop_old_primary;
             let is_available = is_hung
@@ -183,14 +195,14 @@ fn target_problem<'a>(plan: &'a ExecutionPlan, evidence: &AdmissionEvidence<'_>)
                 || target.status.mode == Some(ReplicationMode::Synchronous);
             plan.kind == RunbookKind::Forced && plan.verifies_no_loss() && is_available
         }
-        // A writable target is acceptable if the run completes a role move that an aborted run or the database itself
-        // has begun.
+        // A target that already accepts writes is acceptable if this run completes a change of primary. An aborted run
+        // or the database itself must have started that change.
         StandbyProblem::Writable => {
             evidence.continues_aborted_run
                 || (target.status.role, primary_role) == (ReplicationRole::Primary, Some(ReplicationRole::Standby))
         }
-        // A stopped target is acceptable if the run starts it. This happens when the role returns to a server that a
-        // halted switchover stopped.
+        // A stopped target is acceptable if the run starts it. This happens when the primary role moves back to a
+        // server that was stopped by an incomplete switchover.
         StandbyProblem::Down => {
             let starts_it = plan
                 .steps()
@@ -209,13 +221,13 @@ fn target_problem<'a>(plan: &'a ExecutionPlan, evidence: &AdmissionEvidence<'_>)
 
 /// Whether an operator can start the run despite the unready target by accepting data loss. This is false if the target
 /// could not be promoted anyway, or if its data was changed outside replication.
-fn is_acceptable_loss(plan: &ExecutionPlan, target: &UnreadyTarget<'_>) -> bool {
+fn is_acceptable_loss(plan: &ExecutionPlan, target: &UnreadyFailoverTarget<'_>) -> bool {
     let can_be_promoted = target.problem != StandbyProblem::Down && target.role != ReplicationRole::Standalone;
     plan.kind == RunbookKind::Forced && !plan.verifies_no_loss() && can_be_promoted
 }
 
 /// Returns an error if the old primary could not become a standby after the switchover.
-fn old_primary_refusal(plan: &ExecutionPlan, evidence: &AdmissionEvidence<'_>) -> Option<Fault> {
+fn old_primary_refusal(plan: &ExecutionPlan, evidence: &RunAdmissionEvidence<'_>) -> Option<Fault> {
     let stays_standby = plan.steps().any(|step| matches!(step.work, StepOperation::Transfer { detach_old: false, .. }));
     let primary =
         evidence.replication.get(&plan.old).filter(|_| stays_standby && needs_ready_target(plan, evidence))?;
@@ -228,13 +240,13 @@ fn old_primary_refusal(plan: &ExecutionPlan, evidence: &AdmissionEvidence<'_>) -
     ))
 }
 
-fn unsaved_overwrites(plan: &ExecutionPlan, evidence: &AdmissionEvidence<'_>) -> Vec<String> {
+fn unsaved_overwrites(plan: &ExecutionPlan, evidence: &RunAdmissionEvidence<'_>) -> Vec<String> {
     let risk = |owner: &OverwrittenDataOwner| match owner {
         OverwrittenDataOwner::Member(member) if evidence.with_unreplicated_writes.contains(member) => {
             Some(format!("which may hold the only copy of writes missing on {}", plan.old))
         }
-        // A catch-up run repeats a step that was planned earlier. The member's data may have changed since, and it may
-        // even be the primary now.
+        // The `catch-up` runbook repeats a step that an earlier run skipped. The member's data may have changed since
+        // then, and the member may even be the primary now.
         OverwrittenDataOwner::Member(_) if plan.runbook.as_str() == CATCH_UP => {
             Some("whose data may have changed since the step was skipped".to_owned())
         }
@@ -249,7 +261,7 @@ fn unsaved_overwrites(plan: &ExecutionPlan, evidence: &AdmissionEvidence<'_>) ->
     unsaved.into_iter().filter_map(describe).collect()
 }
 
-fn warnings(plan: &ExecutionPlan, evidence: &AdmissionEvidence<'_>) -> Vec<String> {
+fn warnings(plan: &ExecutionPlan, evidence: &RunAdmissionEvidence<'_>) -> Vec<String> {
     let Some(member) = plan.new.as_ref().filter(|_| plan.transfer_stage().is_some() && plan.runbook.as_str() != ADOPT)
     else {
         return Vec::new();

@@ -18,7 +18,7 @@ use futures::{StreamExt as _, stream};
 
 use crate::agents::sessions::AgentSessionRegistry;
 
-/// Timeout for one host's observation.
+/// The timeout for dry-running one task on a host.
 const OBSERVE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum number of concurrent host queries.
 const CONCURRENT_QUERIES_MAX: usize = 64;
@@ -30,7 +30,8 @@ pub async fn all_steps(sessions: &AgentSessionRegistry, plan: &ExecutionPlan) ->
     observe_steps(sessions, plan.steps()).await
 }
 
-/// Dry-runs the prechecks that can refuse the start, and with `after_transfer` also the steps after the role transfer.
+/// Dry-runs the prechecks that can prevent the run from starting. If `after_transfer` is true, also dry-runs the steps
+/// after the role transfer.
 pub async fn before_start(
     sessions: &AgentSessionRegistry,
     plan: &ExecutionPlan,
@@ -84,7 +85,7 @@ fn reason_to_skip(step: &PlanStep, task: &PlannedTask) -> Option<String> {
     if step.refusal.is_some() { None } else { sql::dry_run_skip_reason(&task.action, &task.params) }
 }
 
-/// The steps that can refuse a start, except for those that the operator has overridden.
+/// Returns the prechecks that can prevent the run from starting, except those that the operator has overridden.
 fn blocking_prechecks(plan: &ExecutionPlan) -> impl Iterator<Item = (&PlanStep, &BlockingPrecheck)> {
     let is_enforced =
         |refusal: &BlockingPrecheck| refusal.guard.as_ref().is_none_or(|guard| !plan.overrides.contains_key(guard));
@@ -94,7 +95,8 @@ fn blocking_prechecks(plan: &ExecutionPlan) -> impl Iterator<Item = (&PlanStep, 
         .filter(move |(_, refusal)| is_enforced(refusal))
 }
 
-/// The error for the first precheck that has not certainly passed, with each host's result.
+/// Returns an error for the first blocking precheck that failed or has an unknown result. The error lists the hosts
+/// that did not pass.
 pub fn precheck_refusal(plan: &ExecutionPlan, observations: &[TaskDryRunResult]) -> Option<Fault> {
     blocking_prechecks(plan).find_map(|(step, refusal)| {
         let failures: Vec<String> = step.tasks().iter().filter_map(|task| host_failure(step, &task.host, observations)).collect();
@@ -125,8 +127,8 @@ pub fn precheck_refusal(plan: &ExecutionPlan, observations: &[TaskDryRunResult])
     })
 }
 
-/// Returns the first error if the precheck could not run only because of host policy or a missing secret. That error's
-/// remedy is then more useful than the runbook's.
+/// If a host's policy or a missing secret was the only reason why the precheck failed, returns the first such error.
+/// Its remedy is then more useful than the one in the runbook.
 fn policy_fault<'a>(step: &PlanStep, observations: &'a [TaskDryRunResult]) -> Option<&'a Fault> {
     let is_failure =
         |observed: &&TaskDryRunResult| !matches!(observed.observation, Some(DryRunObservation::InPlace { .. }));

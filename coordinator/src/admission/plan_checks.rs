@@ -18,8 +18,8 @@ use baton_model::{
 };
 use serde_json::Value;
 
-/// Checks the operator's acceptance of possible data loss. It covers only the estimate that was shown, so a worse one
-/// is rejected.
+/// Checks that the operator has accepted the possible data loss. The acceptance covers only the estimate that the
+/// operator was shown, so the check fails if the estimate has worsened since.
 pub fn check_data_loss_acceptance(
     plan: &ExecutionPlan,
     estimate: &DataLossEstimate,
@@ -53,7 +53,7 @@ pub fn check_data_loss_acceptance(
     Ok(DataLossAcceptance { typed: typed.to_owned(), bill: estimate.clone() })
 }
 
-/// Indexes the steps by id, because a plan may have thousands.
+/// Builds a map from step id to step. A plan may have thousands of steps, so a linear search would be slow.
 fn steps_by_id(plan: &ExecutionPlan) -> HashMap<&StepId, &PlanStep> {
     plan.steps().map(|step| (&step.id, step)).collect()
 }
@@ -89,13 +89,14 @@ pub fn warnings(plan: &ExecutionPlan, observations: &[TaskDryRunResult]) -> Vec<
             Some(UnreachableHostPolicy::Skip) if fault.is_unreachable() => "would be skipped",
             _ => "would fail now",
         };
-        // The error itself is shown with its step, so its code is enough here.
+        // The warning includes only the error code, because the full error is already shown next to its step.
         warnings.push(format!("step {} \"{name}\" {effect} on {} ({})", observed.step, observed.host, fault.code));
     }
     warnings
 }
 
-/// The error for a shown plan that is no longer current. `shown` is `None` if it cannot be read.
+/// Builds the error for a plan that has changed since it was shown to the operator. `shown` is `None` if the earlier
+/// plan cannot be decoded.
 pub fn out_of_date(shown: Option<&ExecutionPlan>, now: &ExecutionPlan) -> Fault {
     let difference =
         shown.map_or_else(|| "the plan that was shown cannot be read".to_owned(), |shown| difference(shown, now));
@@ -221,7 +222,7 @@ mod tests {
         let (_, shown) = planned(UNFENCED, &step("db", ", window: noon"));
         let mut later = shown.clone();
         (later.epoch.0, later.group_revision) = (7, 9);
-        let window = later.stages[0].steps[0].window.as_mut().expect("it has one");
+        let window = later.stages[0].steps[0].window.as_mut().expect("the step has a maintenance window");
         window.openings.remove(0);
         assert_eq!(scheduled_plan_difference(&shown, &later), None);
         assert!(
@@ -238,10 +239,12 @@ mod tests {
     }
 
     #[test]
-    fn scheduled_plan_comparison_detects_changed_deferred_value() {
+    fn scheduled_plan_comparison_detects_changed_run_time_variable() {
         let (_, mut shown) =
             planned(UNFENCED, "steps:\n  - { on: new.database, service.start: { name: db } }\n  - role.transfer: {}\n");
-        let StepOperation::Act { tasks } = &mut shown.stages[0].steps[0].work else { panic!("it acts") };
+        let StepOperation::Act { tasks } = &mut shown.stages[0].steps[0].work else {
+            panic!("the step must have tasks")
+        };
         tasks[0].deferred = true;
         tasks[0].params = json!({ "name": "${found + vars.unit}" });
         let unlike = |unit: &str, other: u8| {

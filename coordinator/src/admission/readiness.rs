@@ -26,13 +26,13 @@ use baton_planner::{PlanRequest, validate::has_target};
 
 use crate::state::definitions;
 
-/// Limit on the target members for which one runbook is planned.
+/// The maximum number of target members for which a readiness check plans one runbook.
 const MAX_TARGETS: usize = 12;
-/// Limit on the characters of a host's response that are quoted in a reason.
+/// The maximum number of characters of a host's response to quote in a "not ready" message.
 const MAX_QUOTED_CHARS: usize = 300;
 /// Actions whose dry run only queries the service manager.
 const SERVICE_ACTIONS: [&str; 3] = ["service.restart", "service.start", "service.stop"];
-/// Limit on the differences that are named in a reason.
+/// The maximum number of configuration differences to list in a "not ready" message.
 const MAX_LISTED_DIFFERENCES: usize = 3;
 
 /// Identifies a host check by its host, action, and parameters as JSON.
@@ -48,44 +48,45 @@ pub struct HostTaskDryRun {
     is_precheck: bool,
     pub task: PlannedTask,
     unreachable: UnreachableHostPolicy,
-    /// The remedy to show if this precheck rejects the start.
+    /// The remedy to show if this precheck fails and blocks the run from starting.
     remedy: Option<String>,
 }
 
-/// A runbook planned for each member that could become primary now.
+/// The plans for one runbook's readiness check, merged over every member that could become primary now.
 #[derive(Debug, Default, PartialEq)]
-pub struct PlannedRunbook {
+pub struct RunbookReadinessPlan {
     /// Planning errors, and reasons why a plan would not start.
     faults: Vec<Fault>,
     pub checks: Vec<HostTaskDryRun>,
-    /// Skipped prechecks: those that hold only during an incident, or that an operator confirms.
+    /// The names of the prechecks that a readiness check skips, such as those that pass only during an incident or that
+    /// an operator confirms.
     pub skipped: BTreeSet<String>,
     /// The hosts of the members that would become primary.
     successors: BTreeSet<HostName>,
 }
 
-impl PlannedRunbook {
+impl RunbookReadinessPlan {
     fn rejected(fault: Fault) -> Self {
         Self { faults: vec![fault], ..Self::default() }
     }
 }
 
-/// Plans a runbook as `baton plan` does, for a runbook readiness check. `refusal` returns the reason why a plan could
-/// not start. An error explains why the runbook cannot be checked at present.
+/// Plans a runbook for a readiness check, in the same way as `baton plan`. The `refusal` callback returns the reason
+/// why a plan could not start. Returns `Err` with an explanation if the runbook cannot be checked at present.
 pub fn plan(
     state: &ReplicatedState,
     definition: &Group,
     name: &RunbookName,
     refusal: impl Fn(&ExecutionPlan) -> Option<Fault>,
     now: Moment,
-) -> Result<PlannedRunbook, String> {
+) -> Result<RunbookReadinessPlan, String> {
     let Some(group) = state.groups.get(&definition.name) else { return Err("its group no longer exists".to_owned()) };
     if name.as_str() == ADOPT {
         return Err("it only applies after the role was moved outside of Baton".to_owned());
     }
     let runbook = match definitions::runbook_of(group, definition.name.as_str(), name) {
         Ok(runbook) => runbook,
-        Err(fault) => return Ok(PlannedRunbook::rejected(fault)),
+        Err(fault) => return Ok(RunbookReadinessPlan::rejected(fault)),
     };
     let is_needed = |(name, input): &(&String, &RunbookInput)| {
         input.required && input.default.is_none() && !runbook.tried_with.contains_key(*name)
@@ -95,7 +96,7 @@ pub fn plan(
         return Err(format!("it requires inputs: {}", missing_inputs.join(", ")));
     }
     let deferred_prechecks = incident_only_prechecks(&runbook);
-    let (mut planned, mut not_applicable, mut plans) = (PlannedRunbook::default(), Vec::new(), 0);
+    let (mut planned, mut not_applicable, mut plans) = (RunbookReadinessPlan::default(), Vec::new(), 0);
     for to in targets(group, definition, &runbook) {
         let request = PlanRequest {
             runbook: name.clone(),
@@ -123,7 +124,8 @@ pub fn plan(
     }
 }
 
-/// The members that could become primary. A lost member is not a target. If there are none, the planner reports that.
+/// Returns the target members to plan for: all members except the primary and lost members. Returns a single `None` if
+/// the runbook takes no target, or if no member qualifies, in which case the planner reports the error.
 fn targets<'a>(group: &state::Group, definition: &'a Group, runbook: &Runbook) -> Vec<Option<&'a MemberName>> {
     let is_lost = |member: &MemberName| matches!(group.standings.get(member), Some(MemberUnavailability::Lost { .. }));
     let others = definition.members.keys().filter(|member| **member != group.primary && !is_lost(member));
@@ -131,7 +133,8 @@ fn targets<'a>(group: &state::Group, definition: &'a Group, runbook: &Runbook) -
     if has_target(runbook) && !others.is_empty() { others } else { vec![None] }
 }
 
-/// The ids of prechecks that hold only when the runbook is needed, without the `for` iteration suffix.
+/// Returns the ids of the prechecks that are expected to pass only during an incident (`holds: later`). The ids have no
+/// `for` iteration suffix.
 fn incident_only_prechecks(runbook: &Runbook) -> BTreeSet<String> {
     let blocks = runbook.prechecks.iter().zip(1..);
     let steps = blocks.flat_map(|(block, number)| match block {
@@ -143,7 +146,8 @@ fn incident_only_prechecks(runbook: &Runbook) -> BTreeSet<String> {
     steps.filter(|(_, step)| step.holds_later).map(|(id, _)| id).collect()
 }
 
-/// Whether the runbook's own rules reject this target, because it is meant for another primary or another situation.
+/// Returns whether planning failed only because the runbook's own rules reject this target. The runbook is then meant
+/// for another primary or another situation.
 fn is_not_applicable(fault: &Fault, to: Option<&MemberName>, group: &state::Group) -> bool {
     match fault.code.as_str() {
         error_code::REQUIREMENTS_NOT_MET => true,
@@ -152,8 +156,9 @@ fn is_not_applicable(fault: &Fault, to: Option<&MemberName>, group: &state::Grou
     }
 }
 
-impl PlannedRunbook {
-    /// Adds the checks of one plan, skipping the prechecks that hold only when the runbook is needed.
+impl RunbookReadinessPlan {
+    /// Adds the host checks that one plan needs. Prechecks that are expected to pass only during an incident are
+    /// skipped.
     fn add_plan(&mut self, plan: &ExecutionPlan, definition: &Group, deferred_prechecks: &BTreeSet<String>) {
         if let Some(member) = plan.new.as_ref().and_then(|new| definition.members.get(new)) {
             self.successors.extend(member.hosts.values().flat_map(|hosts| hosts.0.iter().cloned()));
@@ -162,7 +167,8 @@ impl PlannedRunbook {
         let is_on_lost_host = |task: &&PlannedTask| {
             plan.kind == RunbookKind::Forced && definition.member_of(&task.host) == Some(&plan.old)
         };
-        // A step that depends on earlier steps can only be evaluated during the run.
+        // Check only unconditional steps. A condition that depends on earlier steps can only be evaluated during the
+        // run.
         let steps = |precheck: bool| {
             let stages = plan.stages.iter().filter(move |stage| stage.precheck == precheck);
             stages.flat_map(|stage| &stage.steps).filter(|step| step.condition == StepCondition::Always)
@@ -237,7 +243,7 @@ impl HostTaskDryRun {
         (self.task.host.clone(), self.task.action.clone(), self.task.params.to_string())
     }
 
-    /// The reason why this result makes the runbook not ready, if any.
+    /// Returns an error if this dry-run result means that the runbook is not ready to run.
     fn problem(&self, result: &Result<DryRunObservation, Fault>) -> Option<Fault> {
         let (step, host) = (&self.step, &self.task.host);
         let kind = if self.is_precheck { "precheck" } else { "step" };
@@ -251,7 +257,7 @@ impl HostTaskDryRun {
             Ok(DryRunObservation::CannotTell { .. }) => return None,
             // An unreachable host is no problem if the step is configured to skip unreachable hosts.
             Err(fault) if fault.is_unreachable() && self.unreachable == UnreachableHostPolicy::Skip => return None,
-            // An agent that was too busy to answer does not make the runbook not ready.
+            // If the agent was too busy to answer, do not report the runbook as not ready.
             Err(fault) if fault.is_busy() => return None,
             Err(fault) if fault.is_no_response() => return Some(fault.clone()),
             Err(fault) if !self.is_precheck && !is_permanent(fault) => return None,
@@ -277,7 +283,7 @@ fn is_permanent(fault: &Fault) -> bool {
     fault.is_permanent_refusal() || fault.code == error_code::NO_SUCH_SERVICE
 }
 
-/// The error for a target host that lacks items which the primary's host has.
+/// Returns an error if a host of the target member lacks configuration items that the primary's host has.
 fn drift_error(view: &ConfigDriftView) -> Option<Fault> {
     let ConfigDriftView { name, host, with, differences, only_told, .. } = view;
     let is_lacking = !only_told && !differences.missing.is_empty();

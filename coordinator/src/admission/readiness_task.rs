@@ -30,11 +30,11 @@ use futures::{StreamExt as _, stream};
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
-use crate::monitoring::{config_drift::ConfigDriftChecker, sampler::HostSampleCollector};
+use crate::monitoring::{config_drift::ConfigDriftChecker, sampler::HostStatusSampler};
 use crate::{
     admission::{
         RunAdmissionChecker, RunTrigger,
-        readiness::{self, HostCheckKey, HostCheckResults, PlannedRunbook},
+        readiness::{self, HostCheckKey, HostCheckResults, RunbookReadinessPlan},
     },
     agents::sessions::{AgentSessionRegistry, SessionId},
     blocking,
@@ -43,19 +43,19 @@ use crate::{
     state::{definitions, replica::StateReplica},
 };
 
-/// Interval between scans for groups that are due.
+/// How often to look for groups whose runbook readiness check is due.
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
 /// Delay between a change to a group and its readiness check, so that a burst of changes needs only one check.
 const DEBOUNCE_DELAY: TimeSpan = TimeSpan::from_secs(30);
 /// Minimum interval between checks of a group. A runbook that was not ready is rechecked after this time.
 const MIN_CHECK_INTERVAL: TimeSpan = TimeSpan::from_secs(60);
-/// Delay between the end of a run and the extra check of a group with a runbook that is not ready.
+/// The delay before a group is checked again after a run ends, if one of its runbooks was not ready.
 const RECHECK_DELAY: TimeSpan = TimeSpan::from_secs(3);
 /// Limit on groups that are checked concurrently.
 const MAX_CONCURRENT_GROUPS: usize = 4;
 /// Limit on concurrent host queries, across all groups.
 const MAX_CONCURRENT_QUERIES: usize = 8;
-/// Limit on host queries in one check of a group. The rest are skipped.
+/// The maximum number of host queries in one readiness check of a group. Further queries are skipped.
 const MAX_QUERIES_PER_CHECK: usize = 256;
 /// Timeout for one host's response.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(15);
@@ -66,26 +66,26 @@ pub struct RunbookReadinessChecker {
     log: RaftLog<StateReplica>,
     proposer: RaftProposer,
     sessions: AgentSessionRegistry,
-    sampler: HostSampleCollector,
+    sampler: HostStatusSampler,
     drift_checker: ConfigDriftChecker,
-    term_state: Arc<Mutex<RunbookReadinessTermState>>,
+    term_state: Arc<Mutex<ReadinessCheckerState>>,
     permits: Arc<Semaphore>,
 }
 
-/// The readiness checker's state for one leader term.
+/// The readiness checker's in-memory state. It is reset whenever the Raft leader changes.
 #[derive(Default)]
-struct RunbookReadinessTermState {
+struct ReadinessCheckerState {
     initialized: bool,
     groups: BTreeMap<GroupName, RunbookReadinessSchedule>,
     /// The agents that were connected at the last tick.
     connected: BTreeMap<HostName, SessionId>,
 }
 
-/// Detects changes to a group: its revision, its last run, and whether that run is open.
-type GroupVersion = (u64, u64, bool);
+/// A value that changes whenever a group does: `(group revision, last run number, whether a run is open)`.
+type GroupChangeMarker = (u64, u64, bool);
 
 struct RunbookReadinessSchedule {
-    version: GroupVersion,
+    version: GroupChangeMarker,
     /// The check interval from the group file. `None` if checks are disabled.
     interval: Option<TimeSpan>,
     next: Moment,
@@ -93,24 +93,25 @@ struct RunbookReadinessSchedule {
     recheck: Option<Moment>,
     last_checked: Moment,
     busy: bool,
-    verdicts: BTreeMap<RunbookName, LastRunbookReadiness>,
+    verdicts: BTreeMap<RunbookName, CachedRunbookReadiness>,
     /// Runbooks that have failed exactly one readiness check. They count as not ready only if they also fail the next
     /// one.
     failed_once: BTreeSet<RunbookName>,
 }
 
-struct LastRunbookReadiness {
+struct CachedRunbookReadiness {
     verdict: LatestRunbookReadiness,
     skipped: Vec<String>,
 }
 
 /// The result of one readiness check of a runbook.
-struct RunbookCheckResult {
+struct ReadinessCheckResult {
     readiness: RunbookReadiness,
     skipped: Vec<String>,
 }
 
-/// The group's next check time after `after`. Its offset within the interval is derived from its name.
+/// Returns the time of the group's first regular readiness check after `after`. The offset within the interval is a
+/// hash of the group's name, so that checks are spread out and every leader computes the same times.
 fn next_check_time(name: &GroupName, interval: TimeSpan, after: Moment) -> Moment {
     let digest = Digest::of_bytes(name.as_str().as_bytes());
     let offset = u64::from_str_radix(&digest.short()[..8], 16).unwrap_or_default() % interval.0;
@@ -121,7 +122,7 @@ fn next_check_time(name: &GroupName, interval: TimeSpan, after: Moment) -> Momen
 impl RunbookReadinessSchedule {
     fn new() -> Self {
         Self {
-            version: GroupVersion::default(),
+            version: GroupChangeMarker::default(),
             interval: None,
             next: Moment(u64::MAX),
             recheck: None,
@@ -144,7 +145,7 @@ impl RunbookReadinessSchedule {
     /// alert should clear promptly.
     fn recheck_if_not_ready(&mut self, now: Moment) {
         let is_not_ready =
-            |known: &LastRunbookReadiness| matches!(known.verdict.readiness, RunbookReadiness::NotReady { .. });
+            |known: &CachedRunbookReadiness| matches!(known.verdict.readiness, RunbookReadiness::NotReady { .. });
         self.recheck = self.verdicts.values().any(is_not_ready).then(|| now.plus(RECHECK_DELAY));
     }
 
@@ -157,16 +158,16 @@ impl RunbookReadinessSchedule {
         }
     }
 
-    /// Stores the results of a check. `recorded` holds the verdicts from the Raft log.
+    /// Stores the results of a group's readiness check. `recorded` holds the results that are already in the Raft log.
     fn apply_results(
         &mut self,
-        results: BTreeMap<RunbookName, RunbookCheckResult>,
+        results: BTreeMap<RunbookName, ReadinessCheckResult>,
         recorded: &BTreeMap<RunbookName, LatestRunbookReadiness>,
         now: Moment,
     ) {
         self.last_checked = now;
         self.verdicts.retain(|runbook, _| results.contains_key(runbook));
-        for (runbook, RunbookCheckResult { readiness, skipped }) in results {
+        for (runbook, ReadinessCheckResult { readiness, skipped }) in results {
             let before = self.verdicts.get(&runbook).map(|known| &known.verdict).or_else(|| recorded.get(&runbook));
             let is_broken = |readiness: &RunbookReadiness| matches!(readiness, RunbookReadiness::NotReady { .. });
             let is_change = is_broken(&readiness) && before.is_none_or(|before| !is_broken(&before.readiness));
@@ -179,7 +180,7 @@ impl RunbookReadinessSchedule {
                 before.filter(|before| before.readiness.has_same_state(&readiness)).map_or(now, |before| before.since);
             self.verdicts.insert(
                 runbook,
-                LastRunbookReadiness { verdict: LatestRunbookReadiness { since, readiness }, skipped },
+                CachedRunbookReadiness { verdict: LatestRunbookReadiness { since, readiness }, skipped },
             );
         }
     }
@@ -201,7 +202,7 @@ impl RunbookReadinessSchedule {
 impl LeaderTask for RunbookReadinessChecker {
     const NAME: &'static str = "readiness check";
     const INTERVAL: Duration = TICK_INTERVAL;
-    type LeaseHolderDisconnectTimes = ();
+    type TermState = ();
 
     async fn tick(&mut self, _: LeaderTaskActivation, _: &mut ()) -> Duration {
         let now = self.proposer.now();
@@ -214,7 +215,7 @@ impl LeaderTask for RunbookReadinessChecker {
     }
 
     fn reset(&mut self, _: Option<u64>) {
-        *self.lock() = RunbookReadinessTermState::default();
+        *self.lock() = ReadinessCheckerState::default();
     }
 }
 
@@ -223,14 +224,14 @@ impl RunbookReadinessChecker {
         log: RaftLog<StateReplica>,
         proposer: RaftProposer,
         sessions: AgentSessionRegistry,
-        sampler: HostSampleCollector,
+        sampler: HostStatusSampler,
         drift_checker: ConfigDriftChecker,
     ) -> Self {
         let permits = Arc::new(Semaphore::new(MAX_CONCURRENT_QUERIES));
         Self { log, proposer, sessions, sampler, drift_checker, term_state: Arc::default(), permits }
     }
 
-    fn lock(&self) -> MutexGuard<'_, RunbookReadinessTermState> {
+    fn lock(&self) -> MutexGuard<'_, ReadinessCheckerState> {
         self.term_state.lock().expect("the term state lock is not poisoned")
     }
 
@@ -269,7 +270,8 @@ impl RunbookReadinessChecker {
         if changed.is_empty() {
             return;
         }
-        // Parse outside the locks: there may be a thousand group files. Parse errors are reported elsewhere.
+        // Parse the changed group files without holding a lock, because there may be a thousand of them. Parse errors
+        // are reported elsewhere.
         let read = |(name, group): (GroupName, state::Group)| {
             let interval = definitions::group_of(&group).ok().and_then(|definition| definition.readiness_interval());
             (name, interval)
@@ -287,7 +289,7 @@ impl RunbookReadinessChecker {
         }
     }
 
-    /// Returns the groups that are due and marks them as being checked.
+    /// Returns the groups whose readiness check is due, and marks them as being checked.
     fn take_due_groups(&self, now: Moment) -> Vec<GroupName> {
         let mut term_state = self.lock();
         let free =
@@ -316,7 +318,7 @@ impl RunbookReadinessChecker {
         });
         let changes = {
             let mut term_state = self.lock();
-            // Leadership may have moved, or the group may have been removed.
+            // The schedule is gone if the Raft leader changed or the group was removed during the check.
             let Some(schedule) = term_state.groups.get_mut(name) else { return };
             schedule.busy = false;
             let (Some(results), Some((is_persisted, recorded))) = (results, recorded) else { return };
@@ -335,14 +337,14 @@ impl RunbookReadinessChecker {
 
     /// Checks the readiness of the group's runbooks. Returns `None` if the group changed during the check, or if its
     /// file does not parse.
-    async fn check_runbooks(&self, name: &GroupName) -> Option<BTreeMap<RunbookName, RunbookCheckResult>> {
+    async fn check_runbooks(&self, name: &GroupName) -> Option<BTreeMap<RunbookName, ReadinessCheckResult>> {
         let state = self.log.with(|replica| replica.group(name));
         let group = state.groups.get(name)?;
         let definition = definitions::group_of(group).ok()?;
         let admission = RunAdmissionChecker { log: &self.log, sampler: &self.sampler, sessions: &self.sessions };
         let refusal =
             |plan: &ExecutionPlan| admission.check_cached(plan, RunTrigger::Operator).first_blocker_or_unready_target();
-        let mut dry_runs: BTreeMap<&RunbookName, Result<PlannedRunbook, String>> = BTreeMap::new();
+        let mut dry_runs: BTreeMap<&RunbookName, Result<RunbookReadinessPlan, String>> = BTreeMap::new();
         for runbook in group.definition.runbooks.keys() {
             let plan = || readiness::plan(&state, &definition, runbook, refusal, self.proposer.now());
             dry_runs.insert(runbook, blocking::run_queued(plan).await);
@@ -358,12 +360,12 @@ impl RunbookReadinessChecker {
         let drift = self.drift_checker.differences(&definition, &group.primary);
         let results = dry_runs.into_iter().map(|(runbook, dry_run)| {
             let results = match dry_run {
-                Ok(dry_run) => RunbookCheckResult {
+                Ok(dry_run) => ReadinessCheckResult {
                     readiness: dry_run.verdict(&responses, &drift),
                     skipped: dry_run.skipped.into_iter().chain(skipped_queries.clone()).collect(),
                 },
                 Err(because) => {
-                    RunbookCheckResult { readiness: RunbookReadiness::NotTried { because }, skipped: Vec::new() }
+                    ReadinessCheckResult { readiness: RunbookReadiness::NotTried { because }, skipped: Vec::new() }
                 }
             };
             (runbook.clone(), results)

@@ -16,14 +16,14 @@ use baton_model::{
 };
 use baton_planner::{
     PlanRequest, adoption,
-    drift::{RecordedPrimaryReport, RoleDrift},
+    drift::{PrimaryRoleDrift, RecordedPrimaryStatus},
 };
 
 use crate::state::definitions;
 
-/// Refuses a plan that relies on the recorded primary although the role was moved outside Baton. The plan is not
-/// refused if it is unclear which member is primary, because the record may be right.
-pub fn drift_refusal(state: &ReplicatedState, drift: &RoleDrift, plan: &ExecutionPlan) -> Option<Fault> {
+/// Returns an error if the primary role was moved outside Baton and the plan still assumes the recorded primary.
+/// Returns `None` if it is unclear which member is primary, because the record may be right.
+pub fn drift_refusal(state: &ReplicatedState, drift: &PrimaryRoleDrift, plan: &ExecutionPlan) -> Option<Fault> {
     let group = &plan.group;
     let message = format!("the primary of {group} was changed outside Baton: {}.", drift.describe());
     let remedy = format!(
@@ -33,31 +33,33 @@ pub fn drift_refusal(state: &ReplicatedState, drift: &RoleDrift, plan: &Executio
     (!drift.is_ambiguous() && !completes_role_move(state, drift, plan)).then(|| Fault::new("BTN-0178", message, remedy))
 }
 
-/// Whether the plan completes a failover that the database performed by itself, by recording the actual primary and
-/// moving the applications. This is false while the recorded primary still responds, because an operator must then
+/// Returns whether the plan completes a failover that has already happened, by recording the actual primary and moving
+/// the applications.
+///
+/// The recorded primary must be unreachable, or an aborted run must have moved the role. Otherwise an operator must
 /// decide.
-fn completes_role_move(state: &ReplicatedState, drift: &RoleDrift, plan: &ExecutionPlan) -> bool {
-    let is_lost = drift.recorded_report == RecordedPrimaryReport::Unreachable;
+fn completes_role_move(state: &ReplicatedState, drift: &PrimaryRoleDrift, plan: &ExecutionPlan) -> bool {
+    let is_lost = drift.recorded_report == RecordedPrimaryStatus::Unreachable;
     plan.new.as_ref() == Some(&drift.member) && (is_lost || is_from_aborted_run(state, &plan.group, drift))
 }
 
-/// Whether the drift comes from an aborted run to that member, not from a change outside Baton.
-pub fn is_from_aborted_run(state: &ReplicatedState, group: &GroupName, drift: &RoleDrift) -> bool {
+/// Returns whether the unexpected primary is the target of an aborted run, and so was not promoted outside Baton.
+pub fn is_from_aborted_run(state: &ReplicatedState, group: &GroupName, drift: &PrimaryRoleDrift) -> bool {
     state.unresolved_aborted_run(group).is_some_and(|run| run.plan.new.as_ref() == Some(&drift.member))
 }
 
-/// Whether role drift blocks this plan. Forced runs are exempt, because they are for emergencies in which the record
-/// may be wrong.
+/// Returns whether this plan must be refused while the actual primary differs from the recorded one. Forced runs are
+/// exempt, because they are for emergencies in which the record may be wrong.
 pub fn is_blocked_by_drift(plan: &ExecutionPlan) -> bool {
     plan.kind == RunbookKind::Planned && plan.runbook.as_str() != ADOPT && !plan.overrides.contains_key(MOVED_GUARD)
 }
 
 /// Roles reported by hosts that differ from Baton's record.
 #[derive(Debug, Clone, Default)]
-pub struct ObservedRoles {
-    /// Another member is primary.
-    pub drift: Option<RoleDrift>,
-    /// Members that are recorded as detached, but follow the primary again.
+pub struct ObservedRoleChanges {
+    /// Set if a member other than the recorded primary reports that it is primary.
+    pub drift: Option<PrimaryRoleDrift>,
+    /// Members that are recorded as detached, but are replicating from the primary again.
     pub rejoined: BTreeSet<MemberName>,
 }
 
@@ -67,7 +69,7 @@ pub fn resolve_request(
     stored: &state::Group,
     group: &Group,
     request: PlanRequest,
-    observed: impl FnOnce() -> ObservedRoles,
+    observed: impl FnOnce() -> ObservedRoleChanges,
 ) -> Result<(Arc<Runbook>, PlanRequest), Fault> {
     let is_adoption = request.runbook.as_str() == ADOPT;
     if is_adoption && !stored.definition.runbooks.contains_key(&request.runbook) {
@@ -87,7 +89,7 @@ fn resolve_builtin_adoption(
     stored: &state::Group,
     group: &Group,
     mut request: PlanRequest,
-    observed: ObservedRoles,
+    observed: ObservedRoleChanges,
 ) -> Result<(Arc<Runbook>, PlanRequest), Fault> {
     let Some(drift) = observed.drift else {
         if !observed.rejoined.is_empty() {
@@ -101,11 +103,11 @@ fn resolve_builtin_adoption(
         let remedy = format!("To move the role, run \"baton switchover {}\".", group.name);
         return Err(adoption_error(group, &reason, &remedy));
     };
-    // An operator can resolve an uncertain adoption by naming the member with --to. That does not help if two members
-    // are primary: one must be stopped first.
+    // If it is uncertain which member is primary, the operator can decide by naming it with `--to`. That is not allowed
+    // during split brain, because one of the two primaries must be stopped first.
     let is_named = request.to.as_ref() == Some(&drift.member);
     if let Some(fault) = uncertainty_error(group, &drift)
-        .filter(|_| !is_named || drift.recorded_report == RecordedPrimaryReport::SplitBrain)
+        .filter(|_| !is_named || drift.recorded_report == RecordedPrimaryStatus::SplitBrain)
     {
         return Err(fault);
     }
@@ -115,8 +117,8 @@ fn resolve_builtin_adoption(
     }
     let is_detached = |condition: &MemberUnavailability| matches!(condition, MemberUnavailability::Detached { .. });
     let runbook = adoption::runbook(&drift, stored.standings.get(&drift.member).is_some_and(is_detached));
-    // Override the safety check for detached members. The role has already moved without them, so waiting for them to
-    // rejoin would not help.
+    // Override the safety check that blocks a role transfer while other members are detached. The primary role has
+    // already moved, so waiting for them to rejoin would not help.
     if stored.standings.iter().any(|(member, condition)| *member != drift.member && is_detached(condition)) {
         let reason = "the role has moved already".to_owned();
         request.overrides.entry("detached".to_owned()).or_insert(reason);
@@ -126,9 +128,9 @@ fn resolve_builtin_adoption(
 }
 
 /// Returns the error for `baton adopt` if the new primary is uncertain and must be named with `--to`.
-fn uncertainty_error(group: &Group, drift: &RoleDrift) -> Option<Fault> {
-    let RoleDrift { member, host, recorded, .. } = drift;
-    if drift.recorded_report == RecordedPrimaryReport::SplitBrain {
+fn uncertainty_error(group: &Group, drift: &PrimaryRoleDrift) -> Option<Fault> {
+    let PrimaryRoleDrift { member, host, recorded, .. } = drift;
+    if drift.recorded_report == RecordedPrimaryStatus::SplitBrain {
         let remedy = "Determine which member has the newer data, stop the other one, and retry.";
         return Some(adoption_error(group, &drift.describe(), remedy));
     }
@@ -150,15 +152,16 @@ fn adoption_error(group: &Group, reason: &str, remedy: &str) -> Fault {
     Fault::new("BTN-0179", format!("cannot adopt a new primary in {}: {reason}.", group.name), remedy)
 }
 
-/// Suggests a runbook to run instead of `baton adopt` if applications must move with the primary role. `baton adopt`
-/// only corrects the record, and no run can target the new primary afterwards.
-pub fn suggest_alternative(stored: &state::Group, group: &GroupName, drift: &RoleDrift) -> Option<String> {
+/// Suggests a runbook to run instead of `baton adopt`, for groups whose applications must move with the primary role.
+/// `baton adopt` only corrects Baton's record. Afterwards no run can target the new primary, because it is already
+/// primary.
+pub fn suggest_alternative(stored: &state::Group, group: &GroupName, drift: &PrimaryRoleDrift) -> Option<String> {
     let names: Vec<&str> = stored.definition.runbooks.keys().map(|name| name.as_str()).collect();
     let candidates = match drift.recorded_report {
-        RecordedPrimaryReport::NotPrimary => ["switchover", "failover"],
-        RecordedPrimaryReport::Unreachable
-        | RecordedPrimaryReport::UnreachableAfterSplitBrain
-        | RecordedPrimaryReport::SplitBrain => ["failover", "switchover"],
+        RecordedPrimaryStatus::NotPrimary => ["switchover", "failover"],
+        RecordedPrimaryStatus::Unreachable
+        | RecordedPrimaryStatus::UnreachableAfterSplitBrain
+        | RecordedPrimaryStatus::SplitBrain => ["failover", "switchover"],
     };
     let runbook_name =
         candidates.into_iter().find(|runbook_name| names.contains(runbook_name)).filter(|_| !names.contains(&ADOPT))?;

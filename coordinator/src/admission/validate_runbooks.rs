@@ -19,12 +19,13 @@ use baton_model::{
     lint::{check_values, to_diagnostic},
     yaml::{self, YamlEntry, YamlNode},
 };
-use baton_planner::validate::{SourceFile, ValidationFinding, validate_group};
+use baton_planner::validate::{ConfigSourceFile, ConfigValidationFinding, validate_group};
 use serde_json::Value;
 
 use crate::state::definitions;
 
-/// Returns the group's warnings, or the errors for which it is rejected. `stored` is the current version of the group.
+/// Returns the group's validation warnings, or the errors for which it is rejected. `stored` is the version of the
+/// group that is currently applied, if any.
 pub fn validate(
     group: &Group,
     definition: &GroupDefinition,
@@ -38,7 +39,8 @@ pub fn validate(
             .map_or_else(|_| Vec::new(), |group| plan_findings(&group, &stored.definition, facts)),
         _ => Vec::new(),
     };
-    let is_stored = |finding: &ValidationFinding| known.iter().any(|known| known.is_fatal && known.key == finding.key);
+    let is_stored =
+        |finding: &ConfigValidationFinding| known.iter().any(|known| known.is_fatal && known.key == finding.key);
     let refused = found.iter().filter(|finding| finding.is_fatal && !is_stored(finding));
     let refused: Vec<ConfigDiagnostic> = refused.map(|finding| finding.diagnostic.clone()).collect();
     if !refused.is_empty() {
@@ -56,14 +58,14 @@ fn plan_findings(
     group: &Group,
     definition: &GroupDefinition,
     facts: &BTreeMap<String, Value>,
-) -> Vec<ValidationFinding> {
-    let runbooks: Vec<(&RunbookName, SourceFile<'_>)> =
+) -> Vec<ConfigValidationFinding> {
+    let runbooks: Vec<(&RunbookName, ConfigSourceFile<'_>)> =
         definition.runbooks.iter().map(|(name, source)| (name, file(source))).collect();
     validate_group(group, file(&definition.source), &runbooks, Some(facts))
 }
 
-fn file(source: &DefinitionSource) -> SourceFile<'_> {
-    SourceFile { path: &source.path, text: &source.text }
+fn file(source: &DefinitionSource) -> ConfigSourceFile<'_> {
+    ConfigSourceFile { path: &source.path, text: &source.text }
 }
 
 /// Actions that require feature level 4.
@@ -77,13 +79,14 @@ const LEVEL_4_PARAMETERS: [(&str, &[&str]); 5] = [
     ("wait.until", &["environment", "user", "directory", "stdin", "expect"]),
 ];
 
-/// Parameters that check a program's output. They require feature level 5.
+/// The `(action or probe, parameter)` pairs that check a program's output. They require cluster feature level 5.
 const LEVEL_5_OUTPUT_CHECKS: [(&str, &str); 2] = [("exec.run", "expect"), ("command", "stopped")];
 
 /// The prefix of the PostgreSQL replication actions, which all require feature level 5.
 const POSTGRESQL_ACTION_PREFIX: &str = "pg.";
 
-/// The feature level required to read these files. `None` if the first release can read them.
+/// Returns the cluster feature level that the coordinators need to read the group's files. `None` if Baton's first
+/// release can read them.
 pub fn required_level(definition: &GroupDefinition) -> Option<FeatureLevel> {
     let sources = definition.runbooks.values().chain([&definition.source]);
     let roots: Vec<YamlNode> = sources.filter_map(|source| yaml::parse(&source.path, &source.text).ok()).collect();
@@ -136,7 +139,7 @@ fn requires_level_4(root: &YamlNode) -> bool {
     has_newer_key || has_member_input() || reports_role() || has_newer_action(root)
 }
 
-/// Whether a file has readiness keys, which require feature level 5.
+/// Returns whether a file uses the runbook readiness keys `ready` or `holds`, which require feature level 5.
 fn has_readiness_keys(root: &YamlNode) -> bool {
     let has = |step: &YamlNode| step.entry("holds").is_some();
     let prechecks = root.get("prechecks").map_or(&[][..], YamlNode::items);
@@ -161,7 +164,8 @@ fn has_output_check(root: &YamlNode) -> bool {
     contains_entry(root, &|entry| is_output_check(entry) || reads_stderr(entry))
 }
 
-/// Whether an expression reads `stderr`. Older coordinators know the `expect` key, but not that variable.
+/// Returns whether an `expect` expression reads `stderr`. Older coordinators support the `expect` key, but not that
+/// variable.
 fn reads_stderr(entry: &YamlEntry) -> bool {
     let expect = entry.node.get("expect").and_then(YamlNode::text);
     let expect = expect.filter(|_| ["exec.check", "wait.until"].contains(&entry.key.as_str()));
@@ -169,7 +173,7 @@ fn reads_stderr(entry: &YamlEntry) -> bool {
     read.is_some_and(|expression| expression.references().contains("stderr"))
 }
 
-/// Whether any entry at any depth matches the predicate.
+/// Returns whether any YAML mapping entry under `node`, at any depth, matches the predicate.
 fn contains_entry(node: &YamlNode, predicate: &dyn Fn(&YamlEntry) -> bool) -> bool {
     let below = |entry: &YamlEntry| predicate(entry) || contains_entry(&entry.node, predicate);
     node.items().iter().any(|item| contains_entry(item, predicate)) || node.entries().iter().any(below)

@@ -12,8 +12,8 @@ use baton_proto::v1::Confirmation;
 
 use crate::{agents::sessions::AgentSessionRegistry, state::replica::StateReplica};
 
-/// Returns the groups for which the host's last lease report matches the current primary. Epochs are compared, because
-/// each change of primary increments a group's epoch.
+/// Returns the groups for which the host knows the current primary, according to its last lease report. The report's
+/// epoch must equal the group's, because each change of primary increments the epoch.
 pub fn for_host(log: &RaftLog<StateReplica>, sessions: &AgentSessionRegistry, host: &HostName) -> Confirmation {
     // Read the age of the quorum confirmation before reading the state, so that the state is at least that fresh.
     let Some(ago) = log.quorum_confirmation_age() else { return Confirmation::default() };
@@ -21,8 +21,8 @@ pub fn for_host(log: &RaftLog<StateReplica>, sessions: &AgentSessionRegistry, ho
     let groups = log.with(|replica| {
         let current = lease_reports.iter().filter(|lease_report| {
             let group = replica.state.groups.get(&lease_report.group).filter(|group| group.unsettled.is_none());
-            // The report must also be newer than the last disaster recovery, because another member may have been
-            // primary in the same epoch before it.
+            // The lease report must also be newer than the last disaster recovery. Before the recovery, a different
+            // member may have been primary with the same epoch number.
             let is_current =
                 |group: &Group| group.epoch == lease_report.epoch && lease_report.index >= replica.state.begun;
             group.is_some_and(|group| is_current(group) && group.definition.hosts.contains(host))
@@ -32,12 +32,13 @@ pub fn for_host(log: &RaftLog<StateReplica>, sessions: &AgentSessionRegistry, ho
     Confirmation { groups, majority_ago_ms: u64::try_from(ago.as_millis()).unwrap_or(u64::MAX) }
 }
 
-/// Maximum time since the last quorum confirmation for which the coordinator list is still sent to agents. After a
-/// longer partition, the list may be stale.
+/// The list of coordinators is sent to agents only if a quorum has confirmed this node's state within this time. After
+/// a longer network partition, the list may be stale.
 const MEMBERSHIP_AGE_MAX: Duration = Duration::from_secs(15);
 
-/// The addresses of all coordinators, for agents whose configuration is out of date. Empty if no quorum has confirmed
-/// the state recently, or if it is a restored backup that has not taken over.
+/// Returns the addresses of all coordinators, for agents whose configuration is out of date. The list is empty if no
+/// quorum has confirmed this node's state recently, or if the cluster was restored from a backup and has not taken over
+/// yet.
 pub fn coordinators(log: &RaftLog<StateReplica>) -> Vec<String> {
     if log.quorum_confirmation_age().is_none_or(|ago| ago > MEMBERSHIP_AGE_MAX)
         || log.with(|replica| replica.state.is_provisional())

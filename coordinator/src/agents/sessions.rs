@@ -71,7 +71,7 @@ pub enum AgentSessionEvent {
         session: SessionId,
         message: Acknowledged,
     },
-    /// The agent's lease report for one of its groups has changed.
+    /// The agent's report on the primary lease of one of its groups has changed.
     LeaseReportChanged {
         host: HostName,
         session: SessionId,
@@ -99,8 +99,8 @@ pub struct AgentInfo {
 struct AgentSession {
     id: SessionId,
     hello: Hello,
-    /// The queue of messages to the agent. Messages are boxed because the channel preallocates 32 of them, which would
-    /// take 6 KiB per idle session.
+    /// The queue of messages to the agent. Messages are boxed because the channel preallocates 32 slots, which would
+    /// otherwise take 6 KiB per idle session.
     sender: mpsc::Sender<Box<ToAgent>>,
     end: CancellationToken,
     tasks: HashMap<TaskId, TaskProgress>,
@@ -126,8 +126,8 @@ pub type FilePart = Result<(bytes::Bytes, bool), Fault>;
 #[derive(Default)]
 struct SessionRegistryState {
     sessions: BTreeMap<HostName, AgentSession>,
-    /// The latest health of each component on connected hosts, sorted by group and component. Shared with the views,
-    /// because there may be thousands of components and each group's view reads them.
+    /// The latest health of each component on connected hosts, sorted by group and component. The map is shared rather
+    /// than copied, because it may hold thousands of components and every group's status view reads it.
     observations: Arc<BTreeMap<HostName, Vec<ComponentProbeResult>>>,
     last_reports: LastHostReports,
     incarnations: HashMap<HostName, AgentBootHistory>,
@@ -164,8 +164,8 @@ pub struct OpenedAgentSession {
 }
 
 impl AgentSessionRegistry {
-    /// Returns the registry and its event stream for the dispatcher. The channel is unbounded, because every event
-    /// comes from a session and sessions are bounded.
+    /// Returns the registry and the stream of session events that the dispatcher reads. The channel can be unbounded,
+    /// because only sessions produce events and the number of sessions is limited.
     pub fn new() -> (Self, mpsc::UnboundedReceiver<AgentSessionEvent>) {
         let (events, receiver) = mpsc::unbounded_channel();
         let changed = Arc::new(watch::channel(0).0);
@@ -183,10 +183,10 @@ impl AgentSessionRegistry {
     pub fn open(&self, host: &HostName, hello: Hello) -> OpenedAgentSession {
         let (sender, messages) = mpsc::channel(MAX_QUEUED_MESSAGES);
         let end = CancellationToken::new();
-        let mut inner = self.lock();
-        inner.last_id += 1;
-        let id = inner.last_id;
-        inner.incarnations.entry(host.clone()).or_default().open(WARM_UP_PERIOD, Instant::now());
+        let mut state = self.lock();
+        state.last_id += 1;
+        let id = state.last_id;
+        state.incarnations.entry(host.clone()).or_default().open(WARM_UP_PERIOD, Instant::now());
         let session = AgentSession {
             id,
             hello,
@@ -197,28 +197,28 @@ impl AgentSessionRegistry {
             lease_reports_received: None,
             info: AgentInfo::default(),
         };
-        if let Some(old) = inner.sessions.insert(host.clone(), session) {
+        if let Some(old) = state.sessions.insert(host.clone(), session) {
             old.end.cancel();
         }
-        inner.clear_observations(host);
-        drop(inner);
+        state.clear_observations(host);
+        drop(state);
         let _ = self.events.send(AgentSessionEvent::Opened { host: host.clone(), session: id });
         self.notify_changed();
         OpenedAgentSession { id, messages, end }
     }
 
     pub fn close(&self, host: &HostName, id: SessionId) {
-        let mut inner = self.lock();
-        if inner.sessions.get(host).is_some_and(|session| session.id == id) {
-            inner.sessions.remove(host);
-            inner.clear_observations(host);
-            inner.incarnations.entry(host.clone()).or_default().closed = Some(Instant::now());
+        let mut state = self.lock();
+        if state.sessions.get(host).is_some_and(|session| session.id == id) {
+            state.sessions.remove(host);
+            state.clear_observations(host);
+            state.incarnations.entry(host.clone()).or_default().closed = Some(Instant::now());
             // Requests sent in the host's previous session will never be answered, so fail them immediately.
-            inner.observing.retain(|_, (target, _)| target != host);
-            inner.sampling.retain(|_, (target, _)| target != host);
-            inner.reading.retain(|_, (target, _)| target != host);
+            state.observing.retain(|_, (target, _)| target != host);
+            state.sampling.retain(|_, (target, _)| target != host);
+            state.reading.retain(|_, (target, _)| target != host);
         }
-        drop(inner);
+        drop(state);
         let _ = self.events.send(AgentSessionEvent::Closed { host: host.clone(), session: id });
         self.notify_changed();
     }
@@ -252,22 +252,22 @@ impl AgentSessionRegistry {
     }
 
     pub fn record_agent_info(&self, host: &HostName, id: SessionId, info: AgentInfo) {
-        let inner = &mut *self.lock();
-        if let Some(session) = inner.sessions.get_mut(host).filter(|session| session.id == id) {
-            if let Some(incarnations) = inner.incarnations.get_mut(host) {
+        let state = &mut *self.lock();
+        if let Some(session) = state.sessions.get_mut(host).filter(|session| session.id == id) {
+            if let Some(incarnations) = state.incarnations.get_mut(host) {
                 incarnations.certificate_expiry = info.certificate_expiry;
             }
             session.info = info;
         }
     }
 
-    /// What the host's agent last reported about itself. The certificate expiry is kept after the session closes,
-    /// because an expired certificate closes the session.
+    /// Returns the information that the host's agent last reported about itself. The certificate expiry time outlives
+    /// the session, because an expired certificate may be the reason that the session closed.
     pub fn agent_info(&self, host: &HostName) -> AgentInfo {
-        let inner = self.lock();
-        let info = inner.sessions.get(host).map_or_else(AgentInfo::default, |session| session.info.clone());
+        let state = self.lock();
+        let info = state.sessions.get(host).map_or_else(AgentInfo::default, |session| session.info.clone());
         AgentInfo {
-            certificate_expiry: inner.incarnations.get(host).and_then(|incarnations| incarnations.certificate_expiry),
+            certificate_expiry: state.incarnations.get(host).and_then(|incarnations| incarnations.certificate_expiry),
             ..info
         }
     }
@@ -275,16 +275,16 @@ impl AgentSessionRegistry {
     /// Returns the highest epochs and run numbers that each connected agent has seen. Agents that do not report them
     /// are omitted.
     pub fn high_water_marks(&self) -> Vec<(HostName, Arc<HighWaterMarks>)> {
-        let inner = self.lock();
-        let sessions = inner.sessions.iter();
+        let state = self.lock();
+        let sessions = state.sessions.iter();
         sessions.filter_map(|(host, session)| Some((host.clone(), session.info.high_water_marks.clone()?))).collect()
     }
 
     /// Allocates an id for a message that expects a response.
     pub fn next_request(&self) -> u64 {
-        let mut inner = self.lock();
-        inner.last_id += 1;
-        inner.last_id
+        let mut state = self.lock();
+        state.last_id += 1;
+        state.last_id
     }
 
     /// Queues a message for a session. If the queue is full, logs a warning and closes the session.
@@ -293,8 +293,8 @@ impl AgentSessionRegistry {
             tracing::error!(%host, %fault, "message to agent not sent");
             return false;
         }
-        let inner = self.lock();
-        let Some(current) = inner.sessions.get(host).filter(|current| current.id == session) else { return false };
+        let state = self.lock();
+        let Some(current) = state.sessions.get(host).filter(|current| current.id == session) else { return false };
         match current.sender.try_send(Box::new(ToAgent { message: Some(message) })) {
             Ok(()) => true,
             Err(mpsc::error::TrySendError::Full(_)) => {
@@ -335,12 +335,12 @@ impl AgentSessionRegistry {
     /// Records the agent's component observations. Components that are not listed keep their last state.
     pub fn record_observations(&self, host: &HostName, id: SessionId, observations: Vec<ComponentProbeResult>) {
         let mut locked = self.lock();
-        let inner = &mut *locked;
-        if observations.is_empty() || inner.sessions.get(host).is_none_or(|session| session.id != id) {
+        let state = &mut *locked;
+        if observations.is_empty() || state.sessions.get(host).is_none_or(|session| session.id != id) {
             return;
         }
-        inner.last_reports.record_observations(host, &observations, Instant::now());
-        let known = Arc::make_mut(&mut inner.observations).entry(host.clone()).or_default();
+        state.last_reports.record_observations(host, &observations, Instant::now());
+        let known = Arc::make_mut(&mut state.observations).entry(host.clone()).or_default();
         let (mut changed, mut has_failed) = (false, false);
         for observation in observations {
             let fails = observation.health == ComponentHealth::Failed;
@@ -384,18 +384,19 @@ impl AgentSessionRegistry {
         self.lock().observations.clone()
     }
 
-    /// Records an agent's lease reports as of now.
+    /// Stores an agent's latest lease reports, with the current time as their arrival time.
     pub fn record_lease_reports(&self, host: &HostName, id: SessionId, lease_reports: Vec<LeaseReport>) {
         let mut locked = self.lock();
-        let inner = &mut *locked;
-        let Some(session) = inner.sessions.get_mut(host).filter(|session| session.id == id) else { return };
+        let state = &mut *locked;
+        let Some(session) = state.sessions.get_mut(host).filter(|session| session.id == id) else { return };
         let now = Instant::now();
-        // Detect duplicate agents before the heartbeat is answered and a lease is renewed.
-        let is_duplicate = inner
+        // Check whether two agents use this host name. This must happen before the heartbeat is answered, because the
+        // answer renews the lease.
+        let is_duplicate = state
             .incarnations
             .get_mut(host)
             .is_some_and(|incarnations| incarnations.record_heartbeat(&session.hello.boot));
-        inner.last_reports.record_lease_reports(host, &lease_reports, now);
+        state.last_reports.record_lease_reports(host, &lease_reports, now);
         let changed = session.lease_reports.len() != lease_reports.len()
             || session.lease_reports.iter().zip(&lease_reports).any(|(old, new)| {
                 let summary = |lease_report: &LeaseReport| {
@@ -432,8 +433,8 @@ impl AgentSessionRegistry {
 
     /// The last lease report of a connected host for one group, and its age.
     pub fn lease_report(&self, host: &HostName, group: &GroupName) -> Option<(LeaseReport, Duration)> {
-        let inner = self.lock();
-        let session = inner.sessions.get(host)?;
+        let state = self.lock();
+        let session = state.sessions.get(host)?;
         let lease_report = session.lease_reports.iter().find(|lease_report| lease_report.group == *group)?;
         Some((lease_report.clone(), session.lease_reports_received?.elapsed()))
     }
@@ -445,17 +446,17 @@ impl AgentSessionRegistry {
 
     /// Whether the host has no session, and has had time to reconnect after a brief interruption.
     pub fn is_unreachable(&self, host: &HostName) -> bool {
-        let inner = self.lock();
-        let closed = inner.incarnations.get(host).and_then(|incarnations| incarnations.closed);
+        let state = self.lock();
+        let closed = state.incarnations.get(host).and_then(|incarnations| incarnations.closed);
         let grace_elapsed = closed.is_none_or(|closed| closed.elapsed() >= RECONNECT_GRACE);
-        self.is_warmed_up() && grace_elapsed && !inner.sessions.contains_key(host)
+        self.is_warmed_up() && grace_elapsed && !state.sessions.contains_key(host)
     }
 
     /// How long ago the host's last session closed. `None` if it has a session now, or never had one.
     pub fn disconnected_for(&self, host: &HostName) -> Option<Duration> {
-        let inner = self.lock();
-        let closed = inner.incarnations.get(host).and_then(|incarnations| incarnations.closed);
-        closed.filter(|_| !inner.sessions.contains_key(host)).map(|closed| closed.elapsed())
+        let state = self.lock();
+        let closed = state.incarnations.get(host).and_then(|incarnations| incarnations.closed);
+        closed.filter(|_| !state.sessions.contains_key(host)).map(|closed| closed.elapsed())
     }
 
     /// Whether two running agents keep taking over this host's session from each other.
@@ -466,7 +467,7 @@ impl AgentSessionRegistry {
             .is_some_and(|incarnations| incarnations.has_duplicate(WARM_UP_PERIOD, Instant::now()))
     }
 
-    /// A counter that changes whenever session data shown in a view changes.
+    /// Subscribes to a counter that increases whenever session data that the status views display has changed.
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.changed.subscribe()
     }

@@ -1,4 +1,4 @@
-//! An agent's session. The host's name comes from the certificate, never from a message.
+//! The gRPC service that handles agent sessions. An agent's host name comes from its certificate, never from a message.
 
 use std::{pin::Pin, sync::Arc, time::Duration};
 
@@ -32,10 +32,10 @@ use crate::{
 /// An agent counts as disconnected after missing this many heartbeats. A network partition does not close the
 /// connection.
 const HEARTBEATS_MISSED_MAX: u32 = 5;
-/// Maximum number of connected coordinators that an agent may report. No cluster has as many.
+/// Maximum number of coordinator names accepted in an agent's heartbeat. This is more than any cluster has.
 const CONNECTED_COORDINATORS_MAX: usize = 64;
-/// If the heartbeat timeout fires this much too late, the coordinator process itself was stalled. It then spends this
-/// long reading pending messages before it disconnects the agent.
+/// A heartbeat timer that fires later than this shows that the coordinator process itself was stalled. The coordinator
+/// then gets the same amount of time to read pending messages before it disconnects the agent.
 const STALL_THRESHOLD: Duration = Duration::from_millis(100);
 /// How long an agent may take for its first message.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
@@ -93,8 +93,8 @@ impl AgentSessions for AgentApi {
             Ok(Ok(_)) => return Err(reject_session(&host, malformed("the first message of a session must be Hello"))),
             Err(_) => return Err(Status::deadline_exceeded("timed out waiting for the agent's Hello message")),
         };
-        // A cluster name mismatch only causes a warning. The agent's certificate is valid, and its host may depend on
-        // this coordinator.
+        // Only warn if the agent is configured with another cluster name. Its certificate is valid, and rejecting it
+        // could cut off a host that depends on this coordinator.
         if !hello.cluster.is_empty() && hello.cluster != self.cluster {
             let (own, configured) = (&self.cluster, &hello.cluster);
             tracing::warn!(%host, "cluster name mismatch: this coordinator belongs to {own:?}, but the host's agent.toml has \
@@ -115,11 +115,11 @@ impl AgentSessions for AgentApi {
                 // The heartbeat timeout starts with the agent's first heartbeat.
                 let mut last_heard: Option<Instant> = None;
                 loop {
-                    let silence = context.lease_renewal.heartbeat_timeout(&host, heartbeat_ms, HEARTBEATS_MISSED_MAX);
-                    let timeout_at = last_heard.map(|last_heard| last_heard + silence);
+                    let timeout = context.lease_renewal.heartbeat_timeout(&host, heartbeat_ms, HEARTBEATS_MISSED_MAX);
+                    let timeout_at = last_heard.map(|last_heard| last_heard + timeout);
                     tokio::select! {
                         () = heartbeat_timeout(timeout_at) => {
-                            tracing::warn!(%host, session, "no heartbeat for {silence:?}: closing the agent session");
+                            tracing::warn!(%host, session, "no heartbeat for {timeout:?}: closing the agent session");
                             let _ = sender.try_send(Box::new(Err(Status::deadline_exceeded("timed out waiting for the agent's heartbeat"))));
                             break;
                         }
@@ -192,9 +192,9 @@ async fn handle_message(
             let lease_reports = assignment::parse_lease_reports(&heartbeat.tenures).map_err(malformed)?;
             context.sessions.record_lease_reports(host, session, lease_reports);
             let certificate_ends = certificate_expiry(heartbeat.certificate_ends_unix_s);
-            let room = host_resources::parse(&heartbeat);
+            let free_resources = host_resources::parse(&heartbeat);
             // Limit the reported coordinator names, because they are untrusted input that is kept in memory.
-            let hears =
+            let connected_coordinators =
                 heartbeat.hears.into_iter().filter(|name| name.len() < 256).take(CONNECTED_COORDINATORS_MAX).collect();
             let high_water_marks = heartbeat
                 .high_water_marks
@@ -206,8 +206,8 @@ async fn handle_message(
                 session,
                 AgentInfo {
                     certificate_expiry: certificate_ends,
-                    free_resources: room,
-                    connected_coordinators: hears,
+                    free_resources,
+                    connected_coordinators,
                     high_water_marks,
                 },
             );
@@ -311,15 +311,15 @@ fn require_own_task(host: &HostName, task: TaskId) -> Result<TaskId, Status> {
     )))
 }
 
-/// Returns the Raft log command that records a task order which an agent declined. Returns `None` if the refusal says
+/// Builds the Raft log command which records that an agent declined to run a task. Returns `None` if the refusal says
 /// nothing about the task's outcome.
 fn command_for_declined_order(task: TaskId, fault: Fault, now: Moment) -> Option<LogCommand> {
     match fault.code.as_str() {
-        // Record nothing: the agent follows a newer leader or has a newer task order. The task may be running under
-        // that order, and otherwise it times out.
+        // Record nothing: the agent follows a newer leader, or has received a newer command for this task. The task
+        // either runs under that newer command or times out.
         error_code::STALE_LEADER | error_code::UNANNOUNCED_LEADER | error_code::STALE_ORDER => None,
-        // The host has already finished this task, but the cluster was recovered from an older state that still waits
-        // for it. The outcome is unknown, so an abort must undo the task.
+        // The host has already finished this task, but the cluster was recovered from an older state in which the task
+        // is still pending. Record the outcome as unknown, so that aborting the run undoes the task.
         error_code::RUN_FINISHED | error_code::TASK_FINISHED => {
             let remedy = "Check on the host what the step did. Then retry or skip it.".to_owned();
             let report = TaskReport {
@@ -338,9 +338,9 @@ fn command_for_declined_order(task: TaskId, fault: Fault, now: Moment) -> Option
     }
 }
 
-/// Commits a report in the background, then lets the agent forget the task.
+/// Commits a task report to the Raft log in the background, then tells the agent that it may discard the task.
 ///
-/// If too many reports are in flight, this blocks the session, so a host that floods reports only delays itself.
+/// If too many reports are in flight, this call blocks the session, so a host that floods reports only delays itself.
 async fn spawn_report(
     context: &Arc<AgentApiContext>,
     host: &HostName,
@@ -391,11 +391,12 @@ async fn record_interventions(
     });
 }
 
-/// Commits a host's report unless it is a no-op, which would waste space on every disk.
+/// Commits a host's report to the Raft log. A report that would change nothing is skipped, to save disk space on every
+/// coordinator.
 async fn record(context: &AgentApiContext, host: &HostName, command: LogCommand) -> Result<(), ProposalError> {
     let is_no_op = || context.log.with(|replica| is_redundant(&replica.state, &command));
-    // Before a report is dropped as a no-op, a quorum must confirm that the local state is current. The agent discards
-    // an acknowledged report, so a deposed leader's mistake would lose it.
+    // Before skipping a report as redundant, confirm with a quorum that the local state is current. A deposed leader
+    // could otherwise acknowledge a report that is still needed, and the agent would discard it.
     if is_no_op() && context.log.read_index().await.is_ok() && is_no_op() {
         return Ok(());
     }
@@ -449,12 +450,12 @@ mod tests {
             // Polled first, so that the heartbeat also wins if both are ready on a busy machine.
             biased;
             () = heartbeat => {}
-            () = heartbeat_timeout(Some(at)) => panic!("its heartbeat was not read"),
+            () = heartbeat_timeout(Some(at)) => panic!("timed out before the pending heartbeat was read"),
         }
     }
 
-    /// After disaster recovery, the Raft log may still wait for a task that ran long ago. If it were recorded as
-    /// declined, an abort would not undo it.
+    /// After disaster recovery, the restored state may still wait for a task that ran long ago. If that task were
+    /// recorded as declined, aborting the run would not undo it.
     #[test]
     fn task_declined_as_already_finished_gets_unknown_outcome() {
         let task = TaskId {
@@ -474,7 +475,8 @@ mod tests {
         assert_eq!(codes.map(entry), entries);
     }
 
-    /// If such reports were logged, one agent could fill every coordinator's disk and delay all lease renewals.
+    /// If reports for unknown runs were written to the Raft log, one agent could fill every coordinator's disk and
+    /// delay all lease renewals.
     #[tokio::test]
     async fn report_for_unknown_run_writes_no_log_entry() {
         let directory = tempfile::tempdir().expect("a directory");

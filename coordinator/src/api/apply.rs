@@ -1,7 +1,8 @@
-//! The second half of `baton apply`, after the files are parsed. The engine tries all changes on a copy of the state,
-//! and they are written only if it accepts every one.
+//! Implements `baton apply` once the files are parsed. All changes are first tried on a copy of the replicated state,
+//! and are written only if every one is accepted.
 //!
-//! So either all groups change or none. Otherwise one busy group could be refused after the others had changed.
+//! This makes the command all-or-nothing. Without the trial, a busy group could be refused after other groups had
+//! already changed.
 
 use baton_engine::{
     apply::{LogPosition, apply},
@@ -34,7 +35,7 @@ use crate::{
 
 /// Maximum number of group definitions proposed concurrently. Each waits for its own commit.
 const CONCURRENT_DEFINITIONS_MAX: usize = 16;
-/// Why automatic failover is paused in a group whose newer file turns it on.
+/// The reason recorded for pausing automatic failover when a group file enables it after disaster recovery.
 const UNCONFIRMED_PRIMARY_REASON: &str = "the primary has not been confirmed since disaster recovery";
 
 /// A group definition to apply, with the request id that makes it idempotent.
@@ -43,7 +44,8 @@ pub(super) struct GroupDefinitionUpdate {
     pub command: LogCommand,
 }
 
-/// Tries a definition on `state`. Returns the kind of change and the group's resulting revision.
+/// Applies a proposed group definition to `state`, as a trial. Returns "created", "changed" or "unchanged", and the
+/// group's resulting revision.
 pub(super) fn try_definition(state: &mut ReplicatedState, proposal: &Proposal) -> Result<(&'static str, u64), Fault> {
     let before = match &proposal.command {
         LogCommand::DefineGroup { group, .. } => state.groups.get(group).map(|group| group.revision),
@@ -96,7 +98,7 @@ pub(super) fn rejected_before_write(fault: Fault, groups: usize) -> Status {
 }
 
 impl OperatorApi {
-    /// The access file among these files, if there is one and the caller may apply it.
+    /// Returns the access rules from the access file, if `files` contains one. Fails if the caller may not apply them.
     pub(super) fn new_access(
         &self,
         actor: &ChangeActor,
@@ -120,7 +122,8 @@ impl OperatorApi {
         }
     }
 
-    /// Applies the access file after the groups are accepted. Returns the kind of change.
+    /// Applies the new access rules, after the group definitions have been accepted. Returns "created", "changed" or
+    /// "unchanged".
     pub(super) async fn define_access(
         &self,
         author: ChangeAuthor,
@@ -176,8 +179,8 @@ impl OperatorApi {
         }
         match error {
             None => Ok(()),
-            // The change passed the trial run but was refused when proposed, so report which groups were already
-            // changed.
+            // A definition passed the trial on a copy of the state, but was refused when proposed. Tell the operator
+            // which other groups have already been changed.
             Some(ProposalError::Refused(fault)) if !changed.is_empty() => {
                 let message = format!("{} These groups were still changed: {}.", fault.message, changed.join(", "));
                 Err(to_status(&Fault { message, ..fault }))
@@ -209,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn apply_command_refuses_to_change_busy_group() {
+    fn apply_command_refuses_to_change_group_with_active_run() {
         let (group, shop) = stored(UNFENCED, FAILOVER);
         let mut state = ReplicatedState {
             index: 1,
@@ -231,7 +234,9 @@ mod tests {
         assert_eq!(define(&mut state, "ci-123", UNFENCED), Ok(("unchanged", 1)));
         let edited = UNFENCED.replace("10.0.0.2", "10.0.0.3");
         assert_eq!(define(&mut state.clone(), "ci-123", &edited), Ok(("changed", 2)));
-        let Some(AutomaticFailoverSetting::Policy(policy)) = &group.automatic else { panic!("it has a policy") };
+        let Some(AutomaticFailoverSetting::Policy(policy)) = &group.automatic else {
+            panic!("the group has no automatic failover policy")
+        };
         let plan = automatic_plan::plan(&shop, &group, policy, "", Moment(1)).expect("a plan");
         let digest = plan.digest();
         let start =

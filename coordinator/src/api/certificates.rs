@@ -1,9 +1,9 @@
-//! Relays certificate requests to the CA, and its responses to the requesters. During a CA rotation, also tracks which
-//! CAs each identity trusts.
+//! Relays certificate requests to the CA, and the CA's responses to the requesters. During a CA rotation, also tracks
+//! which CAs each identity trusts.
 //!
-//! A coordinator only stores these messages. Each is signed by its author, so both sides would detect a swap. They are
-//! kept in memory only, because a requester retries until it gets a response. The CA rotation is also stored in the
-//! data directory, because `baton ca replace` announces its completion only once.
+//! A coordinator only stores and forwards these messages. Each is signed by its author, so the recipient would detect
+//! tampering. The messages are kept in memory only, because a requester retries until it gets a response. The CA
+//! rotation is also stored in the data directory, because `baton ca replace` announces its completion only once.
 
 use std::{
     collections::BTreeMap,
@@ -34,11 +34,12 @@ use crate::{
     state::replica::StateReplica,
 };
 
-/// A requester is dropped after this long without polling. Older versions poll once an hour.
+/// A certificate requester is forgotten after this long without polling. Requesters on older versions poll only once an
+/// hour.
 const REQUESTER_TTL: Duration = Duration::from_secs(3 * 3_600);
 /// Maximum number of requesters, one per identity. Enough for all hosts of an installation.
 const REQUESTERS_MAX: usize = 8_192;
-/// Maximum number of requests returned per fetch.
+/// Maximum number of pending certificate requests that the CA receives in one response.
 const FETCHED_MAX: usize = 256;
 /// Maximum size of a certificate, request or signature, so that a full fetch fits into one message.
 const PART_BYTES_MAX: usize = 4 * 1024;
@@ -128,15 +129,15 @@ pub struct CertificatesApi {
 
 impl CertificatesApi {
     pub fn new(log: RaftLog<StateReplica>, data: Option<&Path>) -> Self {
-        let succession_file = data.map(|data| data.join(CA_ROTATION_FILE));
-        let succession = succession_file.as_deref().map(read_ca_rotation).unwrap_or_default();
+        let ca_rotation_file = data.map(|data| data.join(CA_ROTATION_FILE));
+        let succession = ca_rotation_file.as_deref().map(read_ca_rotation).unwrap_or_default();
         Self {
             log,
             queue: Mutex::new(CertificateRequestQueue {
                 ca_rotation: succession,
                 ..CertificateRequestQueue::default()
             }),
-            ca_rotation_file: succession_file,
+            ca_rotation_file,
         }
     }
 
@@ -243,9 +244,9 @@ mod tests {
     fn signed_certificate_is_returned_only_to_its_requester() {
         let (mut queue, now) = (CertificateRequestQueue::default(), Instant::now());
         let [db1, db2] = ["baton://agent/db1", "baton://invited/agent/db2"]
-            .map(|identity| identity.parse::<Identity>().expect("one"));
+            .map(|identity| identity.parse::<Identity>().expect("a valid identity"));
         let ask = |queue: &mut CertificateRequestQueue, identity: &Identity, text| {
-            queue.handle_poll(identity.clone(), poll_request(text), now).expect("there is room").certificate
+            queue.handle_poll(identity.clone(), poll_request(text), now).expect("the queue is not full").certificate
         };
         assert_eq!([ask(&mut queue, &db1, "a"), ask(&mut queue, &db2, "b")], ["", ""]);
         assert_eq!(queue.sign(Vec::new()), [request("b"), request("a")], "the invited host first");
@@ -259,8 +260,8 @@ mod tests {
     #[test]
     fn certificate_request_expires_without_polling() {
         let (mut queue, now) = (CertificateRequestQueue::default(), Instant::now());
-        let [db1, db2] =
-            ["baton://agent/db1", "baton://agent/db2"].map(|identity| identity.parse::<Identity>().expect("one"));
+        let [db1, db2] = ["baton://agent/db1", "baton://agent/db2"]
+            .map(|identity| identity.parse::<Identity>().expect("a valid identity"));
         queue.handle_poll(db1, poll_request("a"), now);
         queue.handle_poll(db2, poll_request("b"), now + REQUESTER_TTL);
         assert_eq!(queue.sign(Vec::new()), [request("b")]);
@@ -269,14 +270,14 @@ mod tests {
     #[test]
     fn certificate_poll_returns_ca_rotation_and_records_trusted_cas() {
         let (mut queue, now) = (CertificateRequestQueue::default(), Instant::now());
-        let db1: Identity = "baton://agent/db1".parse().expect("one");
+        let db1: Identity = "baton://agent/db1".parse().expect("a valid identity");
         let asks = |authorities: &[&str]| AskRequest {
             request: None,
             authorities: authorities.iter().map(|&to_trust| to_trust.to_owned()).collect(),
         };
         assert_eq!(queue.handle_poll(db1.clone(), asks(&["old"]), now), Some(AskReply::default()));
         queue.ca_rotation = Bytes::from_static(b"signed");
-        let reply = queue.handle_poll(db1, asks(&["new", "old"]), now).expect("there is room");
+        let reply = queue.handle_poll(db1, asks(&["new", "old"]), now).expect("the queue is not full");
         assert_eq!(reply.succession, &b"signed"[..]);
         assert!(queue.sign(Vec::new()).is_empty());
         let trust = Trust { identity: "baton://agent/db1".to_owned(), authorities: asks(&["new", "old"]).authorities };

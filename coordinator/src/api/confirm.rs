@@ -24,11 +24,11 @@ impl OperatorApi {
     }
 }
 
-/// Finds the step that `baton confirm` or `baton approve` refers to. If the operator names none, it is the only step
-/// that waits for that kind of response.
+/// Finds the step that `baton confirm` or `baton approve` refers to. If the operator names no step, picks the only step
+/// that is waiting for that command.
 ///
-/// `baton confirm` never approves a step. `baton approve` may also confirm a step, unless it could refer to a later
-/// approval step. The engine checks whether a named step is waiting.
+/// `baton confirm` never answers an approval step. `baton approve` may answer a confirmation step, unless the run still
+/// has an approval step that the operator could mean. For a named step, the engine later checks that it is waiting.
 fn resolve_step(run: &Run, named: &str, approves: bool) -> Result<StepId, Fault> {
     if !named.is_empty() {
         let step = StepId(named.to_owned());
@@ -129,7 +129,7 @@ runbooks: { work: work.yaml }
         apply(state, position, &Proposal { author, request: None, command })
     }
 
-    /// A run that has reached its first step.
+    /// Starts a run whose runbook begins with the steps in `first`.
     fn started_run(first: &str) -> Run {
         let runbook = format!("runbook: work\nsteps:\n{first}");
         let files = [("pom.yaml", GROUP), ("work.yaml", runbook.as_str())];
@@ -153,12 +153,12 @@ runbooks: { work: work.yaml }
         let plan = plan.unwrap_or_else(|fault| panic!("{fault}"));
         let digest = plan.digest();
         let start = LogCommand::StartRun { plan: Box::new(plan), digest, acceptance: None, cause: None };
-        let ProposalResult::Started { run } = apply_command(&mut state, start) else { panic!("it did not start") };
-        state.runs.remove(&run).expect("it runs")
+        let ProposalResult::Started { run } = apply_command(&mut state, start) else { panic!("the run did not start") };
+        state.runs.remove(&run).expect("the run exists")
     }
 
     #[test]
-    fn confirm_command_never_answers_step_that_needs_approval() {
+    fn confirm_command_cannot_approve_step_that_needs_approval() {
         let resolve = |run: &Run, named: &str, approves: bool| match resolve_step(run, named, approves) {
             Ok(step) => step.0,
             Err(fault) => fault.to_string(),

@@ -1,5 +1,5 @@
-//! Request checks that depend on which member the hosts report as primary. The sampler queries them, and
-//! [`crate::admission::role_drift`] decides.
+//! Checks operator requests against role drift: the hosts report a different primary than the one Baton has recorded.
+//! The sampler queries the hosts, and [`crate::admission::role_drift`] evaluates their responses.
 
 use baton_engine::{level::GatedClusterFeature, state};
 use baton_model::{
@@ -11,13 +11,15 @@ use baton_proto::v1::PlanRequest;
 use tonic::Status;
 
 use super::{errors::status_of, operator::OperatorApi};
-use crate::admission::role_drift::{self, ObservedRoles};
+use crate::admission::role_drift::{self, ObservedRoleChanges};
 
-/// Number of sampling rounds for a role refresh. A host's role counts only after two consecutive identical samples.
+/// How many times the hosts are polled to refresh their roles. A host's role counts only after two consecutive polls
+/// agree.
 const SAMPLE_ROUNDS_MAX: usize = 2;
 
 impl OperatorApi {
-    /// Refreshes the members' roles before an adoption is planned.
+    /// Polls the hosts for their current roles before planning the `adopt` runbook, which accepts a primary change made
+    /// outside Baton.
     pub(super) async fn refresh_roles_for_adoption(&self, request: &PlanRequest) {
         let Ok(group) = GroupName::new(&*request.group) else { return };
         if request.runbook != ADOPT {
@@ -31,11 +33,12 @@ impl OperatorApi {
         }
     }
 
-    pub(super) fn observed_roles(&self, group: &GroupName) -> ObservedRoles {
-        ObservedRoles { drift: self.sampler.drift(group), rejoined: self.sampler.reattached_members(group) }
+    pub(super) fn observed_roles(&self, group: &GroupName) -> ObservedRoleChanges {
+        ObservedRoleChanges { drift: self.sampler.drift(group), rejoined: self.sampler.reattached_members(group) }
     }
 
-    /// Requires the feature level for built-in adoption, which older coordinators do not support.
+    /// If the request uses the built-in `adopt` runbook, requires a cluster feature level that supports it. Older
+    /// coordinators do not.
     pub(super) async fn require_adoption_level(&self, request: &PlanRequest) -> Result<(), Status> {
         if request.runbook != ADOPT {
             return Ok(());
@@ -51,7 +54,8 @@ impl OperatorApi {
         }
     }
 
-    /// A role drift warning for forced runs and adoptions, which drift does not block.
+    /// Returns a warning if the hosts report a different primary than the recorded one. Only forced runs and `adopt`
+    /// runs get the warning, because the mismatch does not block them.
     pub(super) fn role_drift_warning(&self, plan: &ExecutionPlan) -> Option<String> {
         if plan.kind == RunbookKind::Planned && plan.runbook.as_str() != ADOPT {
             return None;
@@ -100,7 +104,7 @@ mod tests {
             }
         }
         assert_eq!(refused("failover"), None, "drift is ignored below the required feature level");
-        api.require_adoption_level(&request("adopt")).await.expect("every coordinator knows it");
+        api.require_adoption_level(&request("adopt")).await.expect("every coordinator supports adoption");
         assert_eq!(refused("failover").map(|fault| fault.code).as_deref(), Some("BTN-0178"));
         let status: SystemStatusView =
             serde_json::from_slice(&api.status(&VisibleGroups::default()).await.expect("a status"))
@@ -112,7 +116,7 @@ mod tests {
         let warning = api.role_drift_warning(&plan).expect("the applications are still there");
         assert!(warning.contains("\"baton run shop failover --to b --override moved=REASON\""), "{warning}");
         let start = LogCommand::StartRun { digest: plan.digest(), plan: Box::new(plan), acceptance: None, cause: None };
-        api.proposer.propose(api.proposer.local_actor(), "by hand", None, start).await.expect("it starts");
+        api.proposer.propose(api.proposer.local_actor(), "by hand", None, start).await.expect("the run starts");
         assert_eq!(api.log.with(|replica| replica.state.groups[&shop].primary.to_string()), "b");
         assert_eq!(refused("failover"), None);
     }

@@ -17,9 +17,11 @@ pub(super) fn error_status(code: &str, message: impl Into<String>, remedy: &str)
     fault::to_status(&Fault::new(code, message, remedy))
 }
 
-/// Parses a name of any kind.
+/// Parses the name of a group, host, run or similar. Returns a gRPC error if the name is invalid.
 pub(super) fn parse_name<T: FromStr<Err: Display>>(text: &str) -> Result<T, Status> {
-    text.parse().map_err(|error: T::Err| error_status("BTN-0145", format!("{error}."), "Check the spelling."))
+    text.parse().map_err(|error: T::Err| {
+        error_status("BTN-0145", format!("cannot parse a name in the request: {error}."), "Check the spelling.")
+    })
 }
 
 pub(super) fn invalid_files(diagnostics: &[ConfigDiagnostic]) -> Status {
@@ -31,7 +33,8 @@ pub(super) fn invalid_files(diagnostics: &[ConfigDiagnostic]) -> Status {
     )
 }
 
-/// The error for a run that is not in this state.
+/// Builds the error for an unknown run. The message says whether the run was lost in a disaster recovery, was pruned,
+/// or never existed.
 pub(super) fn run_not_found(state: &ReplicatedState, id: &RunId) -> Status {
     if let Some(recovery) = lost_in_recovery(state, id) {
         let message = format!(
@@ -50,8 +53,8 @@ pub(super) fn run_not_found(state: &ReplicatedState, id: &RunId) -> Status {
 
 /// Returns the time of the disaster recovery in which the run may have been lost, if any.
 ///
-/// Recovery advances run numbers to a multiple of 1000, so such a multiple lies between a lost run and the next known
-/// run.
+/// Recovery advances the run counter to a multiple of 1000. A run may therefore be lost if a multiple of 1000 lies
+/// between its number and the next known run.
 fn lost_in_recovery(state: &ReplicatedState, id: &RunId) -> Option<Moment> {
     let (recovery, group) = (state.last_recovery?, state.groups.get(&id.group)?);
     let retained = state.runs.keys().filter(|run| run.group == id.group).map(|run| run.number);
@@ -124,7 +127,7 @@ mod tests {
         assert_eq!(redirect(&status_of_read(ProposeError::NoQuorum, 3)), Some(LeaderRedirect::Unknown));
     }
 
-    /// A state with a group that has had this many runs.
+    /// Builds a replicated state with one group that has had `runs` runs.
     fn state_after_runs(runs: u64) -> ReplicatedState {
         let (group, mut shop) = stored(UNFENCED, "runbook: failover\nsteps:\n  - role.transfer: {}\n");
         shop.last_run = runs;
@@ -149,7 +152,7 @@ mod tests {
         }
     }
 
-    /// The backup contains 17 runs. Run 18 was in progress when the coordinators were lost.
+    /// The restored backup contains runs 1 to 17. Run 18 was in progress when all coordinators were lost.
     #[test]
     fn run_lost_in_recovery_is_not_reported_as_finished() {
         let mut state = state_after_runs(1040);

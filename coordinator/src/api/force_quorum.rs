@@ -1,11 +1,12 @@
-//! `baton cluster force-quorum`: after permanent loss of the quorum, this coordinator continues alone.
+//! Implements `baton cluster force-quorum`, which lets one coordinator continue alone after the quorum is permanently
+//! lost.
 //!
-//! There is no leader to decide this, so the request goes to the surviving coordinator. A working quorum must not be
-//! abandoned, so every peer and host that could reach it is checked first.
+//! The request goes to the surviving coordinator, because there is no leader. To avoid abandoning a quorum that still
+//! works, the survivor first checks with every peer and host that it can reach.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use baton_log::{PeerQuarantineReason, RaftStatus as Standing};
+use baton_log::{PeerQuarantineReason, RaftStatus};
 use baton_model::{
     author::{ChangeActor, ChangeAuthor},
     outcome::Fault,
@@ -17,7 +18,7 @@ use baton_wire::fault::{not_leader, to_status};
 use tonic::Status;
 
 use super::{errors::error_status, operator::OperatorApi};
-use crate::{cluster::recovery::AgentSessionSurvey, peers::reachability::ReachabilitySnapshot, views};
+use crate::{cluster::recovery::AgentConnectionSurvey, peers::reachability::ReachabilitySnapshot, views};
 
 /// This coordinator's evidence on whether a quorum still exists.
 #[derive(Debug, Clone)]
@@ -25,12 +26,13 @@ struct QuorumEvidence {
     /// This coordinator's name.
     own_name: String,
     is_voter: bool,
-    /// Set if a reachable peer refuses this coordinator.
+    /// The reason why a reachable peer has quarantined this coordinator, if one has.
     quarantined: Option<PeerQuarantineReason>,
     last_position: (u64, u64),
-    /// The other members: whether each is a voter, and its last log term and index if it is reachable.
+    /// The other coordinators by name. Each entry says whether the coordinator is a voter and, if it is reachable,
+    /// gives its last log term and index.
     others: BTreeMap<String, (bool, Option<(u64, u64)>)>,
-    witnesses: AgentSessionSurvey,
+    witnesses: AgentConnectionSurvey,
 }
 
 impl OperatorApi {
@@ -63,7 +65,7 @@ impl OperatorApi {
         Ok(MembershipChangeView { plan, done, waits: None, cluster })
     }
 
-    async fn gather_quorum_evidence(&self, status: &Standing) -> QuorumEvidence {
+    async fn gather_quorum_evidence(&self, status: &RaftStatus) -> QuorumEvidence {
         let positions = self.log.peer_log_positions().await;
         let others = status.members.iter().filter(|(id, _)| **id != status.node_id);
         let others = others.map(|(id, member)| (member.node.name.clone(), (member.voter, positions.get(id).copied())));
@@ -76,7 +78,7 @@ impl OperatorApi {
             quarantined,
             last_position: self.log.last_log_position(),
             others: others.collect(),
-            witnesses: AgentSessionSurvey::gather(
+            witnesses: AgentConnectionSurvey::gather(
                 &self.log,
                 &self.sessions,
                 &self.greetings,
@@ -85,7 +87,7 @@ impl OperatorApi {
         }
     }
 
-    /// Describes the consequences, for the operator to confirm.
+    /// Describes the consequences of forcing the quorum, for the operator to confirm.
     fn describe_force_quorum(&self, evidence: &QuorumEvidence) -> Vec<String> {
         let (latest, groups, runs) = self.log.with(|replica| {
             let state = &replica.state;
@@ -117,7 +119,7 @@ impl OperatorApi {
 }
 
 /// The node id and address of the named coordinator.
-fn find_survivor(status: &Standing, name: &str) -> Result<(u64, String), Status> {
+fn find_survivor(status: &RaftStatus, name: &str) -> Result<(u64, String), Status> {
     let found = status.members.iter().find(|(_, member)| member.node.name == name);
     found.map(|(id, member)| (*id, member.node.address.clone())).ok_or_else(|| {
         let known: Vec<&str> = status.members.values().map(|member| member.node.name.as_str()).collect();
@@ -125,7 +127,8 @@ fn find_survivor(status: &Standing, name: &str) -> Result<(u64, String), Status>
     })
 }
 
-/// Describes what happens to the other coordinators. Reachable ones are excluded too, because only one continues.
+/// Describes how forcing the quorum excludes the other coordinators. Reachable coordinators are excluded too, because
+/// only one coordinator continues.
 fn describe_excluded(evidence: &QuorumEvidence) -> Vec<String> {
     let names = |matches: fn(&Option<(u64, u64)>) -> bool| -> Vec<&str> {
         evidence.others.iter().filter(|(_, (_, end))| matches(end)).map(|(name, _)| name.as_str()).collect()
@@ -193,8 +196,8 @@ fn check_force_quorum(evidence: &QuorumEvidence, gone: &[String], unheard: u32) 
              because it could restore the old quorum.";
         return refused("BTN-0295", message, remedy);
     }
-    let further = others.iter().filter_map(|(name, (_, end))| Some((name, (*end)?))).filter(|(_, other)| other > end);
-    if let Some((name, (_, index))) = further.max_by_key(|(_, end)| *end) {
+    let ahead = others.iter().filter_map(|(name, (_, end))| Some((name, (*end)?))).filter(|(_, other)| other > end);
+    if let Some((name, (_, index))) = ahead.max_by_key(|(_, end)| *end) {
         let message = format!(
             "cannot force quorum on {own}: {name} has a newer Raft log (last entry {index}, compared with {}).",
             end.1
@@ -208,7 +211,7 @@ fn check_force_quorum(evidence: &QuorumEvidence, gone: &[String], unheard: u32) 
 mod tests {
     use super::*;
 
-    /// Three voters, of which only this one is reachable.
+    /// Builds the evidence for a cluster of three voters in which only the local coordinator is reachable.
     fn lone_voter() -> QuorumEvidence {
         QuorumEvidence {
             own_name: "c3".to_owned(),
@@ -216,7 +219,7 @@ mod tests {
             quarantined: None,
             last_position: (4, 108),
             others: [("c1".to_owned(), (true, None)), ("c2".to_owned(), (true, None))].into(),
-            witnesses: AgentSessionSurvey::default(),
+            witnesses: AgentConnectionSurvey::default(),
         }
     }
 
@@ -237,10 +240,10 @@ mod tests {
             check_result(&without_a_vote, &["c1", "c2"], 0)
                 .starts_with("BTN-0295 cannot force quorum on c3: it is not a voter")
         );
-        // The command is retried, because its response was lost.
+        // Simulate a retry after a lost response: the first attempt has already removed the other coordinators.
         let alone = QuorumEvidence { others: BTreeMap::new(), ..lone_voter() };
         assert!(check_result(&alone, &["c1", "c2"], 0).ends_with("is already the only coordinator."));
-        // c1 and c2 are healthy, and correctly refuse this coordinator.
+        // Coordinators c1 and c2 are healthy, and refuse the local coordinator because it was removed from the cluster.
         let removed = QuorumEvidence { quarantined: Some(PeerQuarantineReason::Removed), ..lone_voter() };
         assert!(
             check_result(&removed, &["c1", "c2"], 0).ends_with("has excluded it: it was removed from the cluster.")
@@ -252,7 +255,8 @@ mod tests {
                 .starts_with("BTN-0295 cannot force quorum: 2 of 3 voting coordinators are reachable")
         );
 
-        // Two of five coordinators are reachable, and later the other one has a newer log.
+        // Two of five coordinators are reachable. Forcing the quorum is allowed unless the other one, c4, has a newer
+        // log.
         let mut five = lone_voter();
         five.others.extend([("c4".to_owned(), (true, Some((4, 108)))), ("c5".to_owned(), (true, None))]);
         assert_eq!(check_result(&five, &["c1", "c2", "c5"], 0), "");

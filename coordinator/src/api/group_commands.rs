@@ -1,7 +1,7 @@
-//! Group commands that need more than the engine knows: which agents are connected, and what automatic failover would
-//! do.
+//! Checks operator commands for a group against information that the replicated state lacks: which agents are
+//! connected, and what automatic failover would do.
 //!
-//! The service passes all other commands to the engine unchanged.
+//! The operator API passes all other commands to the engine unchanged.
 
 use baton_engine::{
     command::AutomaticFailoverAction,
@@ -31,12 +31,12 @@ use crate::{
 pub(super) const ANYWAY_GUARD: &str = "anyway";
 
 impl OperatorApi {
-    /// Refuses to declare a connected standby lost: a mistyped name would leave the next failover
-    /// without a target.
+    /// Refuses to declare a standby lost while its agents are connected. The operator has probably mistyped the name,
+    /// and the next failover would have no target.
     pub(super) fn check_declare_lost(&self, group: &GroupName, member: &MemberName) -> Result<(), Status> {
         let stored = self.log.with(|replica| replica.state.groups.get(group).cloned());
         let hosts = stored.and_then(|stored| {
-            // The engine reports all other errors.
+            // Check only a standby of an idle group. The engine reports the errors for all other cases.
             let is_standby = *member != stored.primary && !stored.standings.contains_key(member);
             if stored.open_run.is_some() || !is_standby {
                 return None;
@@ -59,11 +59,11 @@ impl OperatorApi {
         ))
     }
 
-    /// Refuses to confirm a primary while another member is serving: a mistake would stop the real primary. An
-    /// unreachable host may also be serving until its last lease has certainly expired.
+    /// Refuses to confirm a member as primary while another member is serving, because that would stop the real
+    /// primary. An unreachable host counts as serving until its last lease has certainly expired.
     pub(super) fn check_confirm_primary(&self, group: &GroupName, member: &MemberName) -> Result<(), Status> {
         let stored = self.log.with(|replica| replica.state.groups.get(group).cloned());
-        // The engine reports all other errors.
+        // Check only a group whose primary is unconfirmed. The engine reports the errors for all other cases.
         let Some(stored) = stored.filter(|stored| stored.unsettled.is_some()) else { return Ok(()) };
         let Ok(definition) = definitions::group_of(&stored) else { return Ok(()) };
         let components = health::components(group, &definition, &self.sessions);
@@ -109,7 +109,8 @@ impl OperatorApi {
         ))
     }
 
-    /// Warnings for overrides that have no effect. They are not errors, because a script may pass them for every group.
+    /// Returns a warning for each `--override` that has no effect on the plan. These are not errors, because a script
+    /// may pass the same overrides for every group.
     pub(super) fn ineffective_overrides(&self, plan: &ExecutionPlan) -> Vec<String> {
         let group = self.log.with(|replica| replica.state.groups.get(&plan.group).cloned());
         group.map(|group| find_ineffective_overrides(&group, plan)).unwrap_or_default()
@@ -123,8 +124,8 @@ impl OperatorApi {
         })
     }
 
-    /// Builds the response to a group command. After automatic failover is enabled, the response also says why the
-    /// group still cannot fail over, and which aborted run no longer blocks it.
+    /// Builds the response to a group command. If the command enables automatic failover, the response says why the
+    /// group still cannot fail over, if it cannot. It also names an aborted run that no longer blocks failover.
     pub(super) fn group_command_response(&self, request: &ActRequest) -> Value {
         let enables = request.verb == "auto" && request.guard != AutomaticFailoverAction::Pause.as_str();
         let mut response = json!({ "done": true });
@@ -152,7 +153,7 @@ impl OperatorApi {
     }
 }
 
-/// Whether this is an exclusive component that is running on a member's host.
+/// Whether the component is a primary-only (exclusive) service that is running on a member's host.
 fn is_up(view: &ComponentView) -> bool {
     view.exclusive
         && view.member.is_some()
@@ -171,7 +172,8 @@ fn longest_remaining_lease(
     hosts.filter_map(|host| Some((host.clone(), remaining(host)?))).max_by_key(|(_, remaining)| *remaining)
 }
 
-/// An exclusive component running on another member, if none is reported as running on this one.
+/// Finds a primary-only (exclusive) component that is running on a member other than `member`. Returns `None` if
+/// `member` also runs one.
 fn running_on_other_member<'c>(components: &'c [ComponentView], member: &MemberName) -> Option<&'c ComponentView> {
     let up: Vec<&ComponentView> = components.iter().filter(|view| is_up(view)).collect();
     let is_here = up.iter().any(|view| view.member.as_ref() == Some(member));
@@ -187,8 +189,8 @@ pub(super) fn parse_auto_command(command: &str) -> Result<AutomaticFailoverActio
     })
 }
 
-/// A warning for a new group whose name resembles an existing one. Usually the existing group was meant, and its hosts
-/// would belong to both.
+/// Returns a warning if a new group's name resembles that of an existing group. The operator probably meant the
+/// existing group, whose hosts would then belong to both groups.
 pub(super) fn similar_name_warning(new: &GroupName, state: &ReplicatedState) -> Option<String> {
     let known = find_similar_name(new, state.groups.keys())?;
     Some(format!("a group with the similar name {known} already exists: check that {new} is not a misspelling of it"))
@@ -204,8 +206,8 @@ pub(super) fn predates_recovery_warning(name: &GroupName, state: &ReplicatedStat
     ))
 }
 
-/// A warning for an operator who may expect that editing `primary` in the file moves the role. `file` is the new
-/// version.
+/// Returns a warning if the newly applied group file names a different primary than the current one. The operator may
+/// expect that editing `primary` causes a switchover, but it does not.
 pub(super) fn primary_mismatch_warning(file: &Group, stored: Option<&state::Group>) -> Option<String> {
     let primary = &stored.filter(|stored| stored.unsettled.is_none())?.primary;
     let (name, named) = (&file.name, &file.primary);
@@ -260,7 +262,7 @@ mod tests {
                 accepted_data_loss: false,
                 now: Moment(1),
             };
-            let runbook = definitions::runbook_of(&group, "shop", &request.runbook).expect("it was applied");
+            let runbook = definitions::runbook_of(&group, "shop", &request.runbook).expect("the runbook is defined");
             let plan = baton_planner::plan(&definition, &runbook, &definitions::situation_of(&group), &request);
             find_ineffective_overrides(&group, &plan.unwrap_or_else(|fault| panic!("{fault}")))
         };
@@ -323,7 +325,8 @@ mod tests {
         );
     }
 
-    /// The lost coordinators may have renewed the lease just before they failed.
+    /// An unreachable host may still hold its lease, because the lost coordinators may have renewed it just before they
+    /// failed.
     #[test]
     fn unreachable_host_counts_as_serving_until_lease_expires() {
         let runbook = "runbook: failover\nsteps:\n  - role.transfer: {}\n";

@@ -58,7 +58,7 @@ impl OperatorApi {
             MembershipStep::Wait(_, reason) => waits = Some(reason),
             step => {
                 self.record_membership_change(actor, &request).await;
-                // Note the current membership version, so that this step cannot undo a concurrent change by another
+                // Remember the current membership version, so that this step cannot undo a concurrent change by another
                 // operator.
                 let based_on = self.log.status().membership_version;
                 if self.membership(&survey).next_step(&change, true).is_ok_and(|now| now == step) {
@@ -69,8 +69,8 @@ impl OperatorApi {
         Ok(MembershipChangeView { plan: Vec::new(), done, waits, cluster: self.cluster_view().await })
     }
 
-    /// Records the change's author and reason. If the feature level does not allow this entry yet, the change proceeds
-    /// anyway: it must remain possible to remove a dead coordinator.
+    /// Records the author and reason of a membership change in the audit trail. The change proceeds even if the
+    /// cluster's feature level is too old for this record, because removing a dead coordinator must always be possible.
     async fn record_membership_change(&self, actor: ChangeActor, request: &ClusterRequest) {
         let what = format!("{} {}", request.verb, request.names.join(" "));
         tracing::info!(who = %actor, reason = request.reason, "changing cluster membership: {what}");
@@ -97,7 +97,8 @@ impl OperatorApi {
         });
         match task.await.map_err(|error| Status::internal(error.to_string()))? {
             Ok(()) => Ok(()),
-            // The next request continues from the resulting membership.
+            // Leadership has moved. The client repeats the request, and the new leader continues from the current
+            // membership.
             Err(RaftLogError::NotLeader { leader }) => {
                 Err(not_leader(leader.as_ref().map(|node| node.address.as_str())))
             }
@@ -123,13 +124,13 @@ impl OperatorApi {
             (*id, member_state)
         });
         let joining = self.greetings.recent().into_iter().filter(|greeted| greeted.message.empty).map(|greeted| {
-            let announcement = greeted.message;
+            let message = greeted.message;
             (
                 greeted.name,
                 JoiningCoordinator {
-                    node_id: announcement.number,
-                    address: announcement.address,
-                    level: FeatureLevel(announcement.level),
+                    node_id: message.number,
+                    address: message.address,
+                    level: FeatureLevel(message.level),
                 },
             )
         });
@@ -236,7 +237,7 @@ mod tests {
         let others: &[(&str, &[&str])] = &[("c1", &["db1", "db2"]), ("c2", &["db1"]), ("c3", &["db1", "db2", "db3"])];
         assert_eq!(hosts_unreachable_from("c4", &survey(others, &["db1", "db2"])), [""; 0]);
         assert_eq!(hosts_unreachable_from("c4", &survey(others, &["db3"])), ["db1", "db2"]);
-        assert_eq!(hosts_unreachable_from("c5", &survey(others, &[])), ["db1", "db2"], "it does not answer");
+        assert_eq!(hosts_unreachable_from("c5", &survey(others, &[])), ["db1", "db2"], "the learner does not respond");
     }
 
     #[tokio::test]
@@ -268,10 +269,10 @@ mod tests {
         let refused =
             |target: &str| resolve_transfer_target(&members, target).map_err(|status| status.message().to_owned());
         assert_eq!([refused(""), refused("c1")], [Ok(None), Ok(Some(1))]);
-        assert!(refused("c4").is_err_and(|announcement| {
-            announcement.starts_with("BTN-0150 cannot transfer leadership to c4: it is not a voter.")
+        assert!(refused("c4").is_err_and(|message| {
+            message.starts_with("BTN-0150 cannot transfer leadership to c4: it is not a voter.")
         }));
-        assert!(refused("c9").is_err_and(|announcement| announcement.contains("(known: c1, c2, c4)")));
+        assert!(refused("c9").is_err_and(|message| message.contains("(known: c1, c2, c4)")));
         let alone = BTreeMap::from([(1, member("c1", true)), (4, member("c4", false))]);
         let refused = resolve_transfer_target(&alone, "").expect_err("there is no other voter");
         assert!(

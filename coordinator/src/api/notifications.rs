@@ -26,7 +26,6 @@ use super::{
 };
 use crate::{notifications::delivery::unknown_channel_error, views};
 
-/// A notification file with its parsed contents.
 pub(super) struct NotificationsUpdate {
     source: DefinitionSource,
     notices: NotificationConfig,
@@ -42,7 +41,7 @@ pub(super) fn find_notifications_file(files: &[DefinitionSource]) -> Result<Opti
 }
 
 impl OperatorApi {
-    /// Checks that the cluster can accept the file, before anything is written.
+    /// Checks that the cluster's feature level supports notification files. Called before anything is written.
     pub(super) async fn require_notifications_level(&self) -> Result<(), Status> {
         self.proposer.require_level(GatedClusterFeature::Notifications.level()).await.map_err(status_of)
     }
@@ -147,8 +146,8 @@ mod tests {
         let channel = "{ webhook: https://a/, groups: [bank, shop], body: { text: \"${notice.text}\" } }";
         let text = format!("notices: n\nchannels: {{ c: {channel} }}\n");
         let update = find_notifications_file(&[DefinitionSource { path: "n.yaml".to_owned(), text }])
-            .expect("it is taken")
-            .expect("there is one");
+            .expect("the file is valid")
+            .expect("a notification file");
         let applied =
             api.apply_notices(&ChangeActor::Operator("ana".to_owned()), "", None, update).await.expect("an answer");
         let [group, field] = applied.warnings.as_slice() else { panic!("{:?}", applied.warnings) };

@@ -47,9 +47,9 @@ use crate::{
         host_access::{self, HOST_GRANTS},
     },
     blocking,
-    cluster::{backup, restore::RecoveryHandle},
+    cluster::{backup, restore::DisasterRecoveryHandle},
     leases::{renewal::LeaseRenewalManager, requirements},
-    monitoring::{config_drift::ConfigDriftChecker, sampler::HostSampleCollector},
+    monitoring::{config_drift::ConfigDriftChecker, sampler::HostStatusSampler},
     notifications::notifier::AlertNotifier,
     peers::{discovery::PeerAnnouncements, reachability::ReachabilityPoller},
     proposer::{RaftProposer, scoped_request_id},
@@ -63,21 +63,21 @@ pub struct OperatorApi {
     pub proposer: RaftProposer,
     pub sessions: AgentSessionRegistry,
     pub reachability: ReachabilityPoller,
-    pub sampler: HostSampleCollector,
+    pub sampler: HostStatusSampler,
     pub comparer: ConfigDriftChecker,
     pub readiness: RunbookReadinessChecker,
     pub lease_renewal: LeaseRenewalManager,
     pub greetings: PeerAnnouncements,
     pub notifier: AlertNotifier,
-    /// The longest election timeout of this cluster, which a lease must outlive.
+    /// The cluster's longest Raft election timeout. A primary lease must last longer than this.
     pub election_max: TimeSpan,
-    pub home: RecoveryHandle,
+    pub home: DisasterRecoveryHandle,
 }
 
 type GrpcResult<T> = Result<Response<T>, Status>;
 
 impl OperatorApi {
-    /// The caller, if the role in the certificate allows the call.
+    /// Returns the calling operator, or an error if the role in the operator's certificate is below `required_role`.
     fn caller<T>(&self, request: &Request<T>, required_role: OperatorRole) -> Result<ChangeActor, Status> {
         let (actor, role) = require_operator(request)?;
         if role < required_role {
@@ -125,8 +125,8 @@ impl OperatorApi {
         read(&group).map_err(|fault| to_status(&fault))
     }
 
-    /// Returns a copy of the state on which `baton apply` tries new definitions. It has the groups and the responses to
-    /// earlier requests, but no runs.
+    /// Returns a partial copy of the replicated state, on which `baton apply` tries out new definitions. The copy has
+    /// the groups and the responses to earlier requests, but no runs.
     fn state_for_apply(&self) -> ReplicatedState {
         self.log.with(|replica| {
             let (requests, removed) = (replica.state.requests.clone(), replica.state.removed.clone());
@@ -134,7 +134,8 @@ impl OperatorApi {
         })
     }
 
-    /// The cluster view. Queries the other coordinators too, because operators use it to find an unreachable one.
+    /// Builds the status of the coordinator cluster. This also queries the other coordinators, because operators use
+    /// the status to find an unreachable one.
     pub(super) async fn cluster_view(&self) -> ClusterView {
         let (recovery, survey) = (self.recovery().status().await, self.reachability.snapshot().await);
         recovery.add_to(views::cluster::view(&self.log, &self.greetings, &survey, self.proposer.now()))
@@ -171,11 +172,11 @@ impl Operator for OperatorApi {
             self.authorize(&actor, OperatorApiCall::Define, AuthorizationTarget::group(&group.name))?;
             check_lease_outlasts_election(group, self.election_max)?;
             let stored = state.groups.get(&group.name);
-            let gaps = definitions::check_fencing_gaps(group, &definition.source, stored)
+            let fencing_gaps = definitions::check_fencing_gaps(group, &definition.source, stored)
                 .map_err(|refused| invalid_files(&refused))?;
             let validated = blocking::run_queued(|| validate_runbooks::validate(group, definition, stored)).await;
             let validated = validated.map_err(|refused| invalid_files(&refused))?;
-            warnings.push(gaps.iter().map(ToString::to_string).chain(validated).collect());
+            warnings.push(fencing_gaps.iter().map(ToString::to_string).chain(validated).collect());
         }
         if let Some(fault) = definitions::check_groups_per_host(&groups, &state) {
             return Err(to_status(&fault));
@@ -195,7 +196,7 @@ impl Operator for OperatorApi {
         if let Some(level) = needed.chain(access_level).max() {
             self.proposer.require_level(level).await.map_err(status_of)?;
         }
-        // Read the state again after all the waits, so that it is current.
+        // Read the state again, because it may have changed while the checks above were awaited.
         let mut state = self.state_for_apply();
         let (count, mut changes, mut updates) = (groups.len(), Vec::new(), Vec::new());
         let author = ChangeAuthor { who: actor.clone(), when: self.proposer.now(), why: request.reason.clone() };
@@ -244,7 +245,8 @@ impl Operator for OperatorApi {
 
     async fn plan(&self, request: Request<PlanRequest>) -> GrpcResult<PlanReply> {
         let actor = self.caller(&request, OperatorApiCall::Plan.required_role())?;
-        // Querying hosts needs its own permission, because hosts run commands and queries with the request's inputs.
+        // A dry run that queries hosts needs its own permission, because the hosts run commands and queries with inputs
+        // from the request.
         let may_query_hosts = self.caller(&request, OperatorApiCall::QueryHosts.required_role()).is_ok();
         let plan_request = request.into_inner();
         self.read_barrier().await?;
@@ -259,8 +261,8 @@ impl Operator for OperatorApi {
     }
 
     async fn act(&self, request: Request<ActRequest>) -> GrpcResult<ActReply> {
-        // Every command requires at least the role for controlling runs. If the caller lacks it, the error names the
-        // role that this specific command requires.
+        // Every command requires at least the operator role that may control runs. If the caller lacks that role, check
+        // again so that the error names the role that this particular command needs.
         let actor = self.caller(&request, OperatorApiCall::ControlRun.required_role());
         let actor = actor.or_else(|_| self.caller(&request, self.call_of(request.get_ref()).required_role()))?;
         // Wait for up-to-date state, because the required permission depends on the step that the command refers to.
@@ -328,7 +330,8 @@ impl Operator for OperatorApi {
         }
         let id = (!request.request_id.is_empty()).then_some(request.request_id.clone());
         self.proposer.propose(actor.clone(), &request.reason, id, command).await.map_err(status_of)?;
-        // The change is committed, so the response must not fail because the run's view is too large.
+        // The command is already committed, so the request must succeed even if the run's status is too large to
+        // return.
         let response =
             || match parse_name::<RunId>(&request.run).and_then(|id| self.truncated_run_view(&actor, &id, None)) {
                 Ok(view) => json(&view),
@@ -426,15 +429,15 @@ impl Operator for OperatorApi {
 
     async fn cluster(&self, request: Request<ClusterRequest>) -> GrpcResult<Document> {
         let actor = self.caller(&request, OperatorApiCall::Cluster.required_role())?;
-        // A leader has the latest access file. Without a leader the file is ignored, so that it cannot lock out an
-        // admin who is repairing the cluster.
+        // Only a leader enforces the access file, because only a leader is sure to have the latest version. This also
+        // keeps the file from locking out an admin who is repairing a cluster without a leader.
         if self.log.leadership().borrow().ready {
             self.authorize(&actor, OperatorApiCall::Cluster, AuthorizationTarget::default())?;
         }
         let request = request.into_inner();
         match request.verb.as_str() {
             "transfer" => {
-                // A follower's membership may be stale.
+                // Confirm leadership first, because a follower's list of cluster members may be stale.
                 self.read_barrier().await?;
                 let to = resolve_transfer_target(&self.log.status().members, &request.to)?;
                 self.log.transfer_leadership(to).await.map_err(|error| match error {

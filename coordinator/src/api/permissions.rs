@@ -44,7 +44,7 @@ fn access_of(log: &RaftLog<StateReplica>) -> Option<Arc<AccessRules>> {
     log.with(|replica| replica.state.access.clone())
 }
 
-/// Checks the access file for a call that the certificate already allows.
+/// Checks a call against the access file. The role in the operator's certificate has already been checked.
 pub(super) fn authorize(
     log: &RaftLog<StateReplica>,
     actor: &ChangeActor,
@@ -76,7 +76,8 @@ impl OperatorApi {
         refused.map_or(Ok(()), |fault| Err(to_status(&fault)))
     }
 
-    /// Marks the commands of a run that the access file would refuse, so that `baton web` disables their buttons.
+    /// Marks the commands in a run's view that the access file denies to this operator, so that `baton web` can disable
+    /// their buttons.
     pub(super) fn mark_refused_commands(&self, actor: &ChangeActor, view: &mut RunView) {
         if self.access().is_none() {
             return;
@@ -97,13 +98,14 @@ impl OperatorApi {
         VisibleGroups(self.access().and_then(|access| access.permissions_of(name_of(actor))?.groups))
     }
 
-    /// Like [`Self::authorize`], for a run, which may no longer exist.
+    /// Checks the access file for a call that concerns a run. The run does not need to exist any more.
     pub(super) fn authorize_run(&self, actor: &ChangeActor, call: OperatorApiCall, run: &RunId) -> Result<(), Status> {
         let runbook = self.log.with(|replica| replica.state.runs.get(run).map(|run| run.plan.runbook.clone()));
         self.authorize(actor, call, AuthorizationTarget { group: Some(&run.group), runbook: runbook.as_ref() })
     }
 
-    /// Whether hosts may be queried for the plan. Fails if the operator may not even view the plan.
+    /// Fails if the operator may not view the plan. Otherwise returns whether the operator may also query hosts for a
+    /// dry run.
     pub(super) fn authorize_plan(&self, actor: &ChangeActor, plan_request: &PlanRequest) -> Result<bool, Status> {
         // An invalid name is reported later, when the group is looked up.
         let Ok(group) = GroupName::new(&*plan_request.group) else { return Ok(true) };
@@ -128,7 +130,7 @@ impl OperatorApi {
         if accepts_loss { self.authorize(actor, OperatorApiCall::AcceptLoss, target) } else { Ok(()) }
     }
 
-    /// Classifies a request for authorization.
+    /// Returns the kind of API call that a command counts as when permissions are checked.
     pub(super) fn call_of(&self, request: &ActRequest) -> OperatorApiCall {
         match request.verb.as_str() {
             "confirm" => OperatorApiCall::Confirm,
@@ -191,8 +193,8 @@ impl OperatorApi {
             let drills = group.as_ref().filter(|_| request.verb == "drill").and_then(|group| self.drills(group).ok());
             let runbooks: Vec<RunbookName> = match (plan_request, drills) {
                 (Some(plan_request), _) => RunbookName::new(&*plan_request.runbook).into_iter().collect(),
-                // A drill needs permission for both runbooks: an operator who may not fail back must not move the
-                // primary role away.
+                // A drill needs permission for both its outbound and its failback runbook. An operator who may not fail
+                // back must not move the primary away.
                 (None, Some(drills)) => vec![drills.there, drills.back],
                 (None, None) => {
                     self.with_scheduled_run(&request.group, |booking| booking.runbook.clone()).into_iter().collect()

@@ -30,7 +30,7 @@ use super::{
 };
 use crate::{
     admission::{
-        AdmissionDecision, RunAdmissionChecker, RunTrigger,
+        RunAdmissionChecker, RunAdmissionDecision, RunTrigger,
         plan_checks::{check_data_loss_acceptance, out_of_date, warnings},
         role_drift,
     },
@@ -118,7 +118,7 @@ impl OperatorApi {
         blocking::run_queued(|| document(&view)).await
     }
 
-    /// Starts the previewed plan, unless planning again now gives a different one.
+    /// Starts a run of the plan that the operator previewed. Fails if planning again now produces a different plan.
     pub(super) async fn start_plan(&self, actor: ChangeActor, request: StartRequest) -> Result<StartReply, Status> {
         let plan_request =
             request.plan.ok_or_else(|| error_status("BTN-0148", "the request to start a run has no plan.", ""))?;
@@ -172,12 +172,13 @@ impl OperatorApi {
         }
     }
 
-    /// The data-loss estimate of a plan, from the latest samples. `None` if the plan loses nothing, or if it needs no
-    /// acceptance and no sample provides an estimate.
+    /// Estimates the data that a plan would lose, from the latest replication status samples. Returns `None` if the
+    /// plan loses no data. Also returns `None` if the operator need not accept a loss and no sample provides an
+    /// estimate.
     fn estimate_data_loss(
         &self,
         plan: &ExecutionPlan,
-        decision: &AdmissionDecision,
+        decision: &RunAdmissionDecision,
     ) -> Result<Option<DataLossEstimate>, Status> {
         let (now, replication) = (self.proposer.now(), self.sampler.replication(&plan.group));
         let target = plan.new.as_ref().and_then(|new| replication.get(new)).filter(|_| plan.may_lose_writes());

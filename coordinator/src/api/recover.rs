@@ -1,4 +1,5 @@
-//! `baton cluster recover`, and the recovery checks that precede `baton cluster confirm-primary`.
+//! Implements `baton cluster recover`, and the disaster recovery checks that run before `baton cluster
+//! confirm-primary`.
 
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use super::{
 use crate::{cluster::recovery::ClusterRecovery, proposer::ProposalError};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Maximum number of hosts, and of groups, listed in the plan.
+/// Maximum number of hosts, and of groups, that the recovery preview lists.
 const LISTED_MAX: usize = 10;
 
 impl OperatorApi {
@@ -81,8 +82,8 @@ impl OperatorApi {
         ))
     }
 
-    /// Refuses to confirm a primary if a host of the group has seen newer state than this cluster. `anyway` accepts
-    /// disconnected hosts.
+    /// Refuses to confirm a group's primary if one of its hosts has seen newer state than this cluster has. If `anyway`
+    /// is set, disconnected hosts do not block the confirmation.
     pub(super) async fn check_recovered(
         &self,
         actor: &ChangeActor,
@@ -91,7 +92,7 @@ impl OperatorApi {
         anyway: bool,
     ) -> Result<(), Status> {
         let recovery = self.recovery();
-        // The engine reports an unknown group.
+        // If the group does not exist, leave that error to the engine.
         let Some(definition) = self.log.with(|replica| Some(replica.state.groups.get(group)?.definition.clone()))
         else {
             return Ok(());
@@ -113,7 +114,7 @@ impl OperatorApi {
             None => Ok(()),
             Some((host, evidence)) => Err(error_status(
                 "BTN-0203",
-                format!("cannot confirm the primary of {group}: {host} {evidence}."),
+                format!("cannot confirm the primary of group {group}: host {host} {evidence}."),
                 "Run \"baton cluster recover --reason …\" first.",
             )),
         }

@@ -14,14 +14,15 @@ const PER_HOST_MAX: usize = 32;
 
 pub struct AgentReportConcurrencyLimiter {
     all: Arc<Semaphore>,
-    /// Keyed by host, not by session, so that reconnecting gains an agent no extra permits.
+    /// One semaphore per host. It is keyed by host rather than by session, so that an agent cannot raise its limit by
+    /// reconnecting.
     per_host: Mutex<HashMap<HostName, Arc<Semaphore>>>,
 }
 
-/// Allows one in-flight report until dropped.
+/// A semaphore permit that allows one agent report to be committed. Dropping it frees the slot.
 pub struct AgentReportPermit {
-    _own: OwnedSemaphorePermit,
-    _common: OwnedSemaphorePermit,
+    _host_permit: OwnedSemaphorePermit,
+    _global_permit: OwnedSemaphorePermit,
 }
 
 impl Default for AgentReportConcurrencyLimiter {
@@ -32,10 +33,11 @@ impl Default for AgentReportConcurrencyLimiter {
 
 impl AgentReportConcurrencyLimiter {
     pub async fn acquire(&self, host: &HostName) -> Result<AgentReportPermit, AcquireError> {
-        // Acquire the host's permit first, so that a waiting host holds no global permit.
-        let own = self.host_semaphore(host).acquire_owned().await?;
-        let common = self.all.clone().acquire_owned().await?;
-        Ok(AgentReportPermit { _own: own, _common: common })
+        // Acquire the per-host semaphore first, so that a host that is over its own limit does not occupy a global slot
+        // while it waits.
+        let host_permit = self.host_semaphore(host).acquire_owned().await?;
+        let global_permit = self.all.clone().acquire_owned().await?;
+        Ok(AgentReportPermit { _host_permit: host_permit, _global_permit: global_permit })
     }
 
     fn host_semaphore(&self, host: &HostName) -> Arc<Semaphore> {

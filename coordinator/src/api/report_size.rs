@@ -1,5 +1,5 @@
-//! Limits the size of task reports. Agents truncate them before sending, but an agent that does not must not fill the
-//! log.
+//! Limits the size of task reports. Agents truncate reports before sending them, but a faulty agent must not be able to
+//! fill the Raft log.
 
 use std::sync::Arc;
 
@@ -38,8 +38,8 @@ fn truncate_text(text: &str) -> String {
     truncate_bytes(text, OUTPUT_BYTES_MAX / 4)
 }
 
-/// Rejects high-water marks from an agent that no real cluster could have produced. Huge numbers could overflow during
-/// disaster recovery, and invalid names are unsafe to display.
+/// Validates the highest epochs and run numbers that an agent says it has seen. Rejects huge numbers, which could
+/// overflow during disaster recovery, and invalid names, which are unsafe to display.
 pub fn validate_high_water_marks(marks: HighWaterMarks) -> Result<Arc<HighWaterMarks>, String> {
     const NUMBER_MAX: u64 = 1 << 48;
     let of_groups = marks.groups.iter().flat_map(|group| [group.epoch, group.last_run]);

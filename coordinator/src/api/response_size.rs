@@ -1,7 +1,7 @@
-//! Fits a document into the response size limit by truncating its longest texts.
+//! Fits an API response into the size limit by truncating its longest text fields.
 //!
-//! An oversized response cannot be sent, so an operator would see nothing during an incident. Each output keeps its
-//! count of omitted bytes, and `baton output` fetches all of it.
+//! An oversized response cannot be sent, so an operator would see nothing during an incident. A truncated task output
+//! records how many bytes were omitted, and `baton output` fetches the full text.
 
 use std::io;
 
@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 const BUDGET_BYTES: usize = 16 << 20;
 
 /// A field of a document that can be truncated.
-enum TruncatableField<'a> {
+enum TruncatableResponseField<'a> {
     Text(&'a mut String),
     Output(&'a mut TaskOutput),
     Data(&'a mut Value),
@@ -31,43 +31,47 @@ pub fn fit_run(view: &mut RunView, selected: Option<&(StepId, HostName)>) {
 fn fit_run_into(view: &mut RunView, selected: Option<&(StepId, HostName)>, budget: usize) {
     let mut parts = Vec::new();
     for step in &mut view.steps {
-        parts.extend(step.stdin.iter_mut().map(|stdin| TruncatableField::Text(&mut stdin.text)));
+        parts.extend(step.stdin.iter_mut().map(|stdin| TruncatableResponseField::Text(&mut stdin.text)));
         let is_wanted = |host: &HostName| selected.is_some_and(|(of, on)| *of == step.id && on == host);
         for task in step.tasks.iter_mut().filter(|task| !is_wanted(&task.host)) {
             parts.extend([
-                TruncatableField::Output(&mut task.output),
-                TruncatableField::Data(&mut task.data),
-                TruncatableField::Text(&mut task.summary),
+                TruncatableResponseField::Output(&mut task.output),
+                TruncatableResponseField::Data(&mut task.data),
+                TruncatableResponseField::Text(&mut task.summary),
             ]);
             let fault = task.fault.as_mut();
             parts.extend(
-                fault.into_iter().flat_map(|fault| [&mut fault.message, &mut fault.remedy]).map(TruncatableField::Text),
+                fault
+                    .into_iter()
+                    .flat_map(|fault| [&mut fault.message, &mut fault.remedy])
+                    .map(TruncatableResponseField::Text),
             );
         }
     }
     fit(parts, budget);
 }
 
-/// Truncates the hosts' descriptions of what a plan would change.
+/// Truncates the dry-run results, in which hosts describe what a plan would change, to fit the response size limit.
 pub fn fit_observations(observed: &mut [TaskDryRunResult]) {
     let observation =
         observed.iter_mut().filter_map(|observed| observed.observation.as_mut()).map(|observation| match observation {
             DryRunObservation::InPlace { note: text }
             | DryRunObservation::Differs { change: text }
-            | DryRunObservation::CannotTell { why: text } => TruncatableField::Text(text),
+            | DryRunObservation::CannotTell { why: text } => TruncatableResponseField::Text(text),
         });
     fit(observation.collect(), BUDGET_BYTES);
 }
 
-fn fit(parts: Vec<TruncatableField<'_>>, budget: usize) {
-    let sizes: Vec<usize> = parts.iter().map(TruncatableField::json_size).collect();
+fn fit(parts: Vec<TruncatableResponseField<'_>>, budget: usize) {
+    let sizes: Vec<usize> = parts.iter().map(TruncatableResponseField::json_size).collect();
     let Some(limit) = per_field_limit(sizes.clone(), budget) else { return };
     for (part, size) in parts.into_iter().zip(sizes).filter(|(_, size)| *size > limit) {
         part.truncate(size, limit);
     }
 }
 
-/// The largest per-field size at which all fields fit. `None` if they fit untruncated.
+/// Returns the largest size limit per field that keeps the total within `budget`. Returns `None` if no field needs
+/// truncating.
 fn per_field_limit(mut sizes: Vec<usize>, mut budget: usize) -> Option<usize> {
     sizes.sort_unstable();
     let mut remaining = sizes.len();
@@ -82,23 +86,23 @@ fn per_field_limit(mut sizes: Vec<usize>, mut budget: usize) -> Option<usize> {
     None
 }
 
-impl TruncatableField<'_> {
+impl TruncatableResponseField<'_> {
     /// Returns the size of this field as JSON, in bytes. An escaped character may take six bytes.
     fn json_size(&self) -> usize {
         match self {
-            TruncatableField::Text(text) => json_length(text),
-            TruncatableField::Output(output) => json_length(output),
-            TruncatableField::Data(data) => json_length(data),
+            TruncatableResponseField::Text(text) => json_length(text),
+            TruncatableResponseField::Output(output) => json_length(output),
+            TruncatableResponseField::Data(data) => json_length(data),
         }
     }
 
     fn truncate(self, size: usize, limit: usize) {
         match self {
-            TruncatableField::Text(text) => {
+            TruncatableResponseField::Text(text) => {
                 text.truncate(text.floor_char_boundary(text.len() * limit / size));
                 text.push('…');
             }
-            TruncatableField::Output(output) => {
+            TruncatableResponseField::Output(output) => {
                 let bytes = output.head.len() + output.tail.len();
                 let kept = bytes * limit / size;
                 // Keep mostly the tail, where a program reports why it failed.
@@ -109,7 +113,7 @@ impl TruncatableField<'_> {
                 output.omitted_bytes += (bytes - output.head.len() - tail.len()) as u64;
                 output.tail = tail;
             }
-            TruncatableField::Data(data) => {
+            TruncatableResponseField::Data(data) => {
                 *data = json!({ "left_out": format!("{size} bytes, too large for the response") })
             }
         }
@@ -169,9 +173,9 @@ mod tests {
         assert_eq!(per_field_limit(Vec::new(), 0), None);
         let observation = TaskOutput::bounded(&"line ".repeat(3_000));
         let mut outputs = vec![observation.clone(); 110];
-        fit(outputs.iter_mut().map(TruncatableField::Output).collect(), BUDGET);
+        fit(outputs.iter_mut().map(TruncatableResponseField::Output).collect(), BUDGET);
         assert!(outputs.iter().all(|output| *output == observation), "they fit");
-        fit(outputs.iter_mut().map(TruncatableField::Output).collect(), 100_000);
+        fit(outputs.iter_mut().map(TruncatableResponseField::Output).collect(), 100_000);
         assert!(json_length(&outputs) < 100_000 + 110 * 100, "{}", json_length(&outputs));
         let bytes = |output: &TaskOutput| output.head.len() + output.tail.len() + output.omitted_bytes as usize;
         assert!(outputs.iter().all(|output| bytes(output) == 15_000 && output.tail.ends_with("line ")));
@@ -183,9 +187,9 @@ mod tests {
         let mut output = TaskOutput { head: "é".repeat(100), omitted_bytes: 7, tail: "ü".repeat(100) };
         fit(
             vec![
-                TruncatableField::Text(&mut text),
-                TruncatableField::Output(&mut output),
-                TruncatableField::Data(&mut data),
+                TruncatableResponseField::Text(&mut text),
+                TruncatableResponseField::Output(&mut output),
+                TruncatableResponseField::Data(&mut data),
             ],
             150,
         );
@@ -218,11 +222,11 @@ mod tests {
             accepted_data_loss: false,
             now: Moment(1),
         };
-        let read = runbook_of(&stored, "wide", &request.runbook).expect("it is sound");
+        let read = runbook_of(&stored, "wide", &request.runbook).expect("a valid runbook");
         let plan = baton_planner::plan(&group, &read, &situation_of(&stored), &request).expect("a plan");
         let mut state =
             ReplicatedState { index: 1, groups: [(group.name, stored)].into(), ..ReplicatedState::default() };
-        let mut tell = |command: LogCommand| {
+        let mut apply_command = |command: LogCommand| {
             let author =
                 ChangeAuthor { who: ChangeActor::Operator("ana".to_owned()), when: Moment(1), why: String::new() };
             let position = LogPosition { index: state.index + 1, term: 1 };
@@ -231,7 +235,8 @@ mod tests {
             pending_work(&state, Moment(1)).orders
         };
         let digest = plan.digest();
-        let mut orders = tell(LogCommand::StartRun { plan: Box::new(plan), digest, acceptance: None, cause: None });
+        let mut orders =
+            apply_command(LogCommand::StartRun { plan: Box::new(plan), digest, acceptance: None, cause: None });
         let report = TaskReport {
             outcome: TaskOutcome::Changed,
             summary: "it is dumped".to_owned(),
@@ -242,12 +247,12 @@ mod tests {
             started: Moment(1),
             ended: Moment(1),
         };
-        // The last task is still running.
+        // Report 109 of the 110 tasks, so that the run stays active.
         for _ in 1..110 {
-            let task = orders.pop().expect("another one").task;
-            orders = tell(LogCommand::ReportTask { task, report: Box::new(report.clone()) });
+            let task = orders.pop().expect("another pending task").task;
+            orders = apply_command(LogCommand::ReportTask { task, report: Box::new(report.clone()) });
         }
-        let run = state.runs.values().next().expect("it was started");
+        let run = state.runs.values().next().expect("the run exists");
         let mut view = views::run::view(run, state.level, &AgentSessionRegistry::new().0, Moment(1));
         let tasks = view.steps.iter().map(|step| step.tasks.len()).sum::<usize>();
         assert!(tasks == 110 && json_length(&view) > 2 * BUDGET, "{tasks} {}", json_length(&view));

@@ -24,14 +24,15 @@ use super::{
 };
 use crate::proposer::ProposalError;
 
-/// The feature level from which a revocation has an ID.
+/// The cluster feature level from which certificate revocations carry an ID.
 const REVOCATION_IDS: FeatureLevel = GatedClusterFeature::RevocationIds.level();
-/// For this long after a disaster recovery, a revocation may be a repeat of one that was lost.
+/// How long a disaster recovery counts as recent. During this time, an operator may be repeating a revocation that the
+/// recovery lost.
 const RECENT_RECOVERY: TimeSpan = TimeSpan::from_secs(30 * 86_400);
 
 impl OperatorApi {
-    /// Revokes the identity's certificates. An unknown identity is not an error, but the response flags it, because a
-    /// misspelt name would leave the stolen key valid.
+    /// Revokes all certificates of an identity. An unknown identity is not an error, but the response points it out,
+    /// because a misspelled name would leave the stolen key valid.
     pub(super) async fn revoke(&self, actor: ChangeActor, request: ActRequest) -> Result<Bytes, Status> {
         let subject = parse_revocation_target(&request.member, &actor)?;
         let revocation = self.revocation_id(&subject, &request).await?;
@@ -71,7 +72,8 @@ impl OperatorApi {
         request: &ActRequest,
     ) -> Result<Option<RevocationId>, Status> {
         if request.revocation_id.is_empty() {
-            // Falling back to revocation by time could accept a certificate that an ID has revoked.
+            // The request has no ID. If an earlier revocation of this identity had one, generate a new ID, because
+            // revoking by issue time could make a revoked certificate valid again.
             return Ok(self
                 .stored_revocation_id(subject)
                 .map(|_| RevocationId::generate(&RandomSource::from_system())));
@@ -84,8 +86,9 @@ impl OperatorApi {
         }
     }
 
-    /// Refuses to revoke a replacement certificate if restoring a backup has lost the revocation of the certificate
-    /// that it replaced.
+    /// Refuses the revocation if the identity's certificate was issued after an earlier revocation that this cluster
+    /// does not know. This happens when restoring a backup loses the earlier revocation, and protects the replacement
+    /// certificate.
     fn check_replacement(&self, subject: &CertificateSubject, id: Option<RevocationId>) -> Result<(), Status> {
         let presented = self.reachability.tls().and_then(|tls| tls.presented_revocation(subject));
         let is_known = |id: String| {
@@ -146,7 +149,7 @@ impl OperatorApi {
     }
 }
 
-/// The identity to revoke. Operators cannot revoke themselves, because the last admin could not get
+/// Parses the identity to revoke. Operators cannot revoke themselves, because the last admin would be unable to get
 /// another certificate.
 fn parse_revocation_target(identity: &str, actor: &ChangeActor) -> Result<CertificateSubject, Status> {
     let subject: CertificateSubject = parse_name(identity)?;
@@ -171,7 +174,7 @@ mod tests {
     fn admin_can_revoke_any_identity_except_own() {
         let ana = ChangeActor::Operator("ana".to_owned());
         for identity in ["operator/eva", "agent/ana", "coordinator/c1"] {
-            assert_eq!(parse_revocation_target(identity, &ana).expect("it is taken").as_str(), identity);
+            assert_eq!(parse_revocation_target(identity, &ana).expect("a valid revocation target").as_str(), identity);
         }
         for (identity, code) in [("operator/ana", "BTN-0336"), ("ana", "BTN-0145"), ("agent/A", "BTN-0145")] {
             let refused = parse_revocation_target(identity, &ana).expect_err(identity);
@@ -179,7 +182,7 @@ mod tests {
         }
     }
 
-    /// Regression test: the stolen key stayed valid until the whole audit trail had been read.
+    /// Regression test: a revoked certificate used to stay valid until the whole audit trail had been searched.
     #[tokio::test]
     async fn revocation_takes_effect_before_audit_trail_is_searched() {
         let directory = tempfile::tempdir().expect("a directory");
@@ -198,13 +201,14 @@ mod tests {
             ("ana", "coordinator/c9", true),
             ("ana", "agent/db1", false),
             ("ana", "coordinator/c1", false),
-            // Both are in the audit trail now.
+            // The requests above have made both of these identities known.
             ("ben", "agent/bd1", false),
             ("ben", "operator/ana", false),
         ] {
             let request =
                 ActRequest { member: identity.to_owned(), reason: "stolen".to_owned(), ..ActRequest::default() };
-            let response = api.revoke(ChangeActor::Operator(actor.to_owned()), request).await.expect("it is revoked");
+            let response =
+                api.revoke(ChangeActor::Operator(actor.to_owned()), request).await.expect("the revocation succeeds");
             let response: Value = serde_json::from_slice(&response).expect("a document");
             assert_eq!(response["unknown"] == true, is_unknown, "{identity}");
         }

@@ -1,4 +1,5 @@
-//! Schedules a previewed plan to start at a given time. The leader at that time starts it: [`crate::triggers::scheduler::RunScheduler`].
+//! Schedules a previewed plan to start at a given time. [`crate::triggers::scheduler::RunScheduler`] starts the run on
+//! whichever coordinator is the leader at that time.
 
 use baton_engine::{
     apply::check_schedulable,
@@ -36,7 +37,8 @@ use crate::{
     views,
 };
 
-/// The request value which marks a scheduled run that may only start if it is predicted to complete.
+/// The value of a request's `guard` field which means that the scheduled run may start only if it is predicted to
+/// complete.
 const MUST_COMPLETE_GUARD: &str = "end";
 
 impl OperatorApi {
@@ -74,7 +76,7 @@ impl OperatorApi {
         Ok(json(&view))
     }
 
-    /// Refuses a plan previewed for a later time if it cannot be scheduled.
+    /// If the plan is previewed for a future start time, checks that it can be scheduled for that time.
     pub(super) fn check_schedulable(&self, plan_request: &PlanRequest, plan: &ExecutionPlan) -> Result<(), Status> {
         match plan_request.at_unix_ms {
             0 => Ok(()),
@@ -102,8 +104,8 @@ impl OperatorApi {
                 if !self.is_already_done(actor, &request.request_id) {
                     self.check_drill_can_start(&group, &drills).await?;
                 }
-                // Also get the time according to a majority of coordinators. The scheduler uses that time, and the
-                // local clock may be ahead of it.
+                // Use the earlier of the local time and the time that a majority of coordinators report. The scheduler
+                // goes by the majority's time, so a fast local clock would delay the drill.
                 let (now, time) = (self.proposer.now(), self.reachability.quick_snapshot().await.time());
                 Ok(schedule_drill_command(&group, &drills, time.map_or(now, |time| time.min(now))))
             }
@@ -131,8 +133,8 @@ impl OperatorApi {
         };
         let trigger = RunTrigger::Scheduled { must_complete: true };
         let decision = self.admission().check_start(&plan, trigger).await;
-        // If the only blocker is a predicted failure after the role transfer, the drill reports it with its own error
-        // code.
+        // A prediction that the run will halt after the role transfer is not returned here. It is reported below, with
+        // the drill's own error code.
         let (halts, blocker) = (decision.only_predicts_failure(), decision.first_blocker());
         if let Some(fault) = self.log.with(paused).or_else(|| blocker.clone().filter(|_| !halts)) {
             return Err(to_status(&fault));
@@ -213,7 +215,7 @@ mod tests {
             let request = ActRequest { request_id: format!("r{digest}"), start: Some(start), ..ActRequest::default() };
             api.schedule_run(ChangeActor::Operator("ana".to_owned()), request)
         };
-        let refused = schedule("another").await.expect_err("that was not shown");
+        let refused = schedule("another").await.expect_err("the plan was not previewed");
         assert!(refused.message().starts_with("BTN-0102 "), "{refused}");
         for _ in 0..2 {
             let scheduled = schedule(&plan.digest().0).await.expect("scheduling is idempotent");
@@ -252,14 +254,14 @@ mod tests {
     async fn unresponsive_host_does_not_delay_other_groups_scheduled_runs() {
         let directory = tempfile::tempdir().expect("a directory");
         let api = api(directory.path(), UNFENCED).await;
-        api.proposer.raise_level().await.expect("every coordinator knows it");
+        api.proposer.raise_level().await.expect("the feature level is raised");
         let file = UNFENCED.replace("shop", "bank").replace("db1", "db3").replace("db2", "db4");
         let runbook_yaml = "runbook: failover\nprechecks:\n  - { on: old.database, service.running: { name: db }, refuse: look }\n\
                     steps:\n  - role.transfer: {}\n";
         let (bank, stored) = stored(&file, runbook_yaml);
         let definition = (*stored.definition).clone();
         let define = LogCommand::DefineGroup { group: bank.name, definition, as_before: None };
-        api.proposer.propose(api.proposer.local_actor(), "", None, define).await.expect("it is defined");
+        api.proposer.propose(api.proposer.local_actor(), "", None, define).await.expect("the group is defined");
         let at = api.proposer.now().plus(TimeSpan::from_secs(3600));
         for group in ["bank", "shop"] {
             let (group, runbook) = (group.to_owned(), "failover".to_owned());
@@ -269,7 +271,7 @@ mod tests {
             api.proposer
                 .propose(ChangeActor::Operator("ana".to_owned()), "", None, schedule)
                 .await
-                .expect("it is booked");
+                .expect("the run is scheduled");
         }
         let OperatorApi { log, proposer, reachability, sampler, sessions, .. } = api;
         let mut unresponsive = sessions.open(&"db3".parse().expect("a name"), Hello::default());
@@ -281,7 +283,7 @@ mod tests {
         let has_begun =
             || log.with(|replica| replica.state.runs.keys().any(|run: &RunId| run.group.as_str() == "shop"));
         let begins = async {
-            unresponsive.messages.recv().await.expect("it is asked");
+            unresponsive.messages.recv().await.expect("the host receives a request");
             while !has_begun() {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
@@ -311,13 +313,14 @@ mod tests {
         let pause = LogCommand::SetAutomatic { group: shop.clone(), word: AutomaticFailoverAction::Pause };
         let lost = LogCommand::DeclareLost { group: shop, member: "b".parse().expect("a name") };
         for (change, expected) in [(pause, "BTN-0182"), (lost, "BTN-0134")] {
-            api.proposer.propose(ana.clone(), "new disk", None, change).await.expect("it is said");
-            let refused = api.drill_command(&ana, &request).await.expect_err("it would not begin");
+            api.proposer.propose(ana.clone(), "new disk", None, change).await.expect("the change is committed");
+            let refused = api.drill_command(&ana, &request).await.expect_err("the drill is blocked");
             assert_eq!(from_status(&refused).expect("a fault").code, expected);
         }
     }
 
-    /// Regression test: the drill was reported as starting, but would have started an hour later.
+    /// Regression test: when the leader's clock was an hour ahead, a drill was reported as starting but would have
+    /// started an hour later.
     #[tokio::test]
     async fn drill_starts_immediately_when_leader_clock_is_ahead() {
         let directory = tempfile::tempdir().expect("a directory");
@@ -341,7 +344,7 @@ mod tests {
         let (bank, stored) = stored(&format!("{}{drills}", UNFENCED.replace("shop", "bank")), failover);
         let definition = (*stored.definition).clone();
         let define = LogCommand::DefineGroup { group: bank.name, definition, as_before: None };
-        api.proposer.propose(api.proposer.local_actor(), "", None, define).await.expect("it is defined");
+        api.proposer.propose(api.proposer.local_actor(), "", None, define).await.expect("the group is defined");
         ActRequest { group: "bank".to_owned(), guard: "start".to_owned(), ..ActRequest::default() }
     }
 
@@ -354,18 +357,20 @@ mod tests {
             define_bank_group(&api, &format!("runbook: failover\nsteps:\n  - role.transfer: {{}}\n{starts}")).await;
         // The new primary's host is unreachable.
         api.sessions.open(&"db1".parse().expect("a name"), Hello::default());
-        let refused =
-            api.drill_command(&ChangeActor::Operator("ana".to_owned()), &request).await.expect_err("it would halt");
+        let refused = api
+            .drill_command(&ChangeActor::Operator("ana".to_owned()), &request)
+            .await
+            .expect_err("the run would halt");
         let expected_message =
             "BTN-0354 cannot start a drill of bank now: the run would halt after the role transfer: step 2 ";
         assert!(refused.message().starts_with(expected_message), "{refused}");
     }
 
     #[tokio::test]
-    async fn predicted_halt_blocks_only_scheduled_runs_required_to_complete() {
+    async fn predicted_failure_blocks_scheduled_run_only_if_completion_is_required() {
         let directory = tempfile::tempdir().expect("a directory");
         let api = api(directory.path(), UNFENCED).await;
-        api.proposer.raise_level().await.expect("every coordinator knows it");
+        api.proposer.raise_level().await.expect("the feature level is raised");
         // The new primary's host is unreachable.
         let starts = "  - { on: new.database, service.start: { name: db } }\n";
         let group = define_bank_group(&api, &format!("runbook: failover\nsteps:\n  - role.transfer: {{}}\n{starts}"))
@@ -382,8 +387,8 @@ mod tests {
             let digest = api.make_plan(&plan_request).expect("a plan").digest().0;
             let start = Some(StartRequest { plan: Some(plan_request), digest, ..StartRequest::default() });
             let request = ActRequest { guard: guard.to_owned(), start, ..ActRequest::default() };
-            api.schedule_run(ana.clone(), request).await.expect("it is booked");
-            let booking = api.with_scheduled_run(name.as_str(), ScheduledRun::clone).expect("it is there");
+            api.schedule_run(ana.clone(), request).await.expect("the run is scheduled");
+            let booking = api.with_scheduled_run(name.as_str(), ScheduledRun::clone).expect("a scheduled run");
             let blocked = scheduler.start_all(&[(name.clone(), booking)], &[]).await;
             let has_begun = api.log.with(|replica| replica.state.open_run(&name).is_some());
             if guard.is_empty() {
@@ -396,12 +401,12 @@ mod tests {
                 "{blocked:?}"
             );
             let cancel = LogCommand::Unbook { group: name.clone() };
-            api.proposer.propose(ana.clone(), "", None, cancel).await.expect("it is booked no more");
+            api.proposer.propose(ana.clone(), "", None, cancel).await.expect("the scheduled run is cancelled");
         }
     }
 
     #[test]
-    fn drill_error_for_closed_maintenance_window_suggests_no_override() {
+    fn drill_error_for_closed_maintenance_window_does_not_suggest_override() {
         let closed =
             error_status("BTN-0105", "window noon of group shop is closed.", "Override with --override window=REASON.");
         let expected_message = from_status(&without_override(closed)).expect("a fault");

@@ -1,4 +1,4 @@
-//! Operator streams: live views of a run, and task files.
+//! Streaming responses to operators: live status updates of a run, and downloads of task files.
 //!
 //! A stream outlives its request handler, and ends when the client disconnects.
 
@@ -22,7 +22,7 @@ use tonic::Status;
 use super::{operator::OperatorApi, views::json};
 use crate::{agents::sessions::FilePart, authorization::OperatorApiCall, blocking};
 
-/// Minimum interval between two views sent to a watcher.
+/// Minimum interval between two status updates sent to a client that watches a run.
 const WATCH_INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// The pause after sending a run's view, as a multiple of the time it took to build the view. Large runs are therefore
 /// updated less often.
@@ -69,8 +69,8 @@ impl OperatorApi {
                         return;
                     }
                 };
-                // A view with a lease countdown is always rebuilt, because the remaining time changes without a log
-                // entry.
+                // Always rebuild a view that shows a lease countdown, because the remaining time changes even without a
+                // new Raft log entry.
                 sent_version = (!update.has_lease_countdown).then_some(now);
                 if let Some(document) = update.document
                     && sender.send(Ok(WatchReply { document })).await.is_err()
@@ -116,7 +116,7 @@ struct RunWatchUpdate {
 fn build_update(mut view: RunView, last: &mut Option<u64>) -> RunWatchUpdate {
     let is_finished = view.summary.over;
     let counts_down = view.steps.iter().any(|step| !step.holders.is_empty());
-    // `now` changes constantly, so exclude it from the comparison.
+    // Exclude the view's current timestamp from the comparison, because it changes on every update.
     let now = std::mem::take(&mut view.now);
     let mut hasher = DefaultHasher::new();
     json(&view).hash(&mut hasher);

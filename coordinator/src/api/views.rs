@@ -1,7 +1,8 @@
-//! Builds the JSON views that operators request, from a copy of the state outside its lock.
+//! Builds the JSON views that operators request. Each view is built from a copy of the replicated state, so that the
+//! state lock is not held.
 //!
-//! The service authorizes the caller. Work that grows with the number of hosts and steps is queued with other CPU-heavy
-//! work.
+//! The operator API has already authorized the caller. Work that grows with the number of hosts and steps runs in the
+//! queue for CPU-heavy work.
 
 use std::collections::BTreeSet;
 
@@ -31,14 +32,14 @@ use crate::{
     admission::role_drift,
     authorization::{AuthorizationTarget, OperatorApiCall, VisibleGroups},
     blocking,
-    cluster::recovery::RecoveryStatus,
+    cluster::recovery::DisasterRecoveryStatus,
     notifications::notifier::AlertSource,
     peers::reachability::ReachabilitySnapshot,
     state::{definitions, replica::StateReplica},
     views,
 };
 
-/// Bytes reserved in a response for everything except the document.
+/// Bytes of an API response that are reserved for everything except the JSON payload.
 const ENVELOPE_BYTES: usize = 64 << 10;
 /// Maximum bytes of audit trail lines per response.
 const AUDIT_BYTES: usize = 4 << 20;
@@ -57,7 +58,8 @@ pub(super) fn document<T: Serialize>(value: &T) -> Result<Bytes, Status> {
     Err(error_status("BTN-0159", message, "Request less data: a single group or a single run."))
 }
 
-/// Parses `pom-17`, or `pom-17 4 db1` to request that task's untruncated output.
+/// Parses a run ID such as `pom-17`. A step and host may follow, as in `pom-17 4 db1`, to request that task's
+/// untruncated output.
 pub(super) fn parse_run_and_task(text: &str) -> Result<(RunId, Option<(StepId, HostName)>), Status> {
     let Some((run, task)) = text.split_once(' ') else { return Ok((parse_name(text)?, None)) };
     let (step, host) = task.rsplit_once(' ').unwrap_or((task, ""));
@@ -132,7 +134,7 @@ impl OperatorApi {
     fn status_view(
         &self,
         survey: &ReachabilitySnapshot,
-        recovery: RecoveryStatus,
+        recovery: DisasterRecoveryStatus,
         visibility: &VisibleGroups,
     ) -> SystemStatusView {
         let now = self.proposer.now();
@@ -160,7 +162,8 @@ impl OperatorApi {
                 self.readiness.add_readiness(name, group, &mut view.runbooks);
             }
         }
-        // Hide role drift that an aborted run caused, because that run already reports it.
+        // Hide a mismatch between the recorded and actual primary if an aborted run caused it, because that run already
+        // reports the problem.
         let drift = self.sampler.drift(name).filter(|drift| !role_drift::is_from_aborted_run(&state, name, drift));
         view.drift = drift.map(|drift| drift.view());
         let moved = view.drift.iter().filter(|drift| !drift.both);
@@ -189,7 +192,8 @@ impl OperatorApi {
         Ok(json(&AuditExportPage { head, lines: part.lines, next: part.next }))
     }
 
-    /// The quarterly report for `2026-Q4`, or `2026-Q4 pom dm` for these groups only.
+    /// Builds the quarterly report. `selection` is a quarter such as `2026-Q4`, optionally followed by the names of the
+    /// groups to include.
     pub(super) async fn quarterly_report(&self, actor: &ChangeActor, selection: &str) -> Result<Bytes, Status> {
         let mut parts = selection.split(' ');
         let quarter: CalendarQuarter = parse_name(parts.next().unwrap_or_default())?;
@@ -291,9 +295,9 @@ pub(super) mod tests {
         admission::readiness_task::RunbookReadinessChecker,
         agents::sessions::AgentSessionRegistry,
         blocking::tests::set_hook,
-        cluster::restore::RecoveryHandle,
+        cluster::restore::DisasterRecoveryHandle,
         leases::renewal::LeaseRenewalManager,
-        monitoring::{config_drift::ConfigDriftChecker, sampler::HostSampleCollector},
+        monitoring::{config_drift::ConfigDriftChecker, sampler::HostStatusSampler},
         notifications::{delivery, notifier::AlertNotifier},
         peers::{discovery::PeerAnnouncements, reachability::ReachabilityPoller, tcp_probe::TcpProber},
         proposer::RaftProposer,
@@ -306,10 +310,10 @@ pub(super) mod tests {
         let storage = StorageOptions::file(directory.join("log.redb"));
         let log = RaftLog::open(RaftOptions::new(1, "c1"), storage, StateReplica::default(), no_peers)
             .await
-            .expect("it opens");
+            .expect("the Raft log opens");
         let node = RaftNode { name: "c1".to_owned(), address: "127.0.0.1:1".to_owned() };
         log.initialize([(1, node)].into()).await.expect("a cluster");
-        log.leadership().wait_for(|leadership| leadership.ready).await.expect("it leads");
+        log.leadership().wait_for(|leadership| leadership.ready).await.expect("the node becomes leader");
         let (clock, sessions) = (Arc::new(SystemClock::new()), AgentSessionRegistry::new().0);
         let probes = TcpProber::new(Arc::new(TcpDialer));
         let reachability =
@@ -318,9 +322,9 @@ pub(super) mod tests {
         let (group, stored) = stored(file, "runbook: failover\nsteps:\n  - role.transfer: {}\n");
         let definition = (*stored.definition).clone();
         let define = LogCommand::DefineGroup { group: group.name, definition, as_before: None };
-        proposer.propose(proposer.local_actor(), "", None, define).await.expect("it is defined");
+        proposer.propose(proposer.local_actor(), "", None, define).await.expect("the group is defined");
         let sender = delivery::tests::test_sender("");
-        let sampler = HostSampleCollector::new(log.clone(), proposer.clone(), sessions.clone());
+        let sampler = HostStatusSampler::new(log.clone(), proposer.clone(), sessions.clone());
         let comparer = ConfigDriftChecker::new(log.clone(), proposer.clone(), sessions.clone());
         OperatorApi {
             notifier: AlertNotifier::new(log.clone(), proposer.clone(), sender, "c1".to_owned()),
@@ -340,7 +344,7 @@ pub(super) mod tests {
             sessions,
             reachability,
             election_max: TimeSpan(500),
-            home: RecoveryHandle::default(),
+            home: DisasterRecoveryHandle::default(),
         }
     }
 
@@ -356,15 +360,15 @@ pub(super) mod tests {
                 .expect("a document");
         let ready = status.groups[0].runbooks[0].ready.as_ref().expect("readiness was checked");
         assert_eq!((&ready.readiness, recorded()), (&RunbookReadiness::Ready, 0));
-        api.proposer.raise_level().await.expect("every coordinator knows it");
+        api.proposer.raise_level().await.expect("the feature level is raised");
         for _ in 0..2 {
             api.readiness.check_now(&shop).await;
             assert_eq!(recorded(), 1);
         }
     }
 
-    /// Regression test: building a large status or plan blocked all Raft log entries and lease renewals until another
-    /// coordinator was elected.
+    /// Regression test: building a large status or plan used to block Raft log entries and lease renewals for so long
+    /// that another coordinator was elected leader.
     #[test]
     fn status_and_planning_do_not_block_applying_raft_entries() {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();

@@ -1,8 +1,9 @@
-//! Extends the access file's group limits to hosts.
+//! Extends the access file's group restrictions to hosts.
 //!
-//! A group file runs commands on its hosts, with their secrets and connections. So an admin who is limited to some
-//! groups must not use the hosts of other groups. `apply` rejects new overlaps, in both directions. An existing overlap
-//! keeps running, but raises an alert and blocks the limited operators' commands.
+//! A group file can run commands on its hosts, with access to their secrets and connections. An admin who is restricted
+//! to some groups must therefore not use the hosts of other groups. `baton apply` rejects a change that would newly
+//! share a host across this boundary, in either direction. Groups that already share a host keep running, but raise an
+//! alert, and the restricted operators' commands are refused.
 
 use std::collections::BTreeSet;
 
@@ -20,32 +21,37 @@ use baton_model::{
 
 use crate::state::definitions::reuse_stored_paths;
 
-/// The feature level from which an access file can grant hosts. Below it, stored groups are not restricted.
+/// The cluster feature level from which an access file can grant hosts to operators. Below this level, host access is
+/// not enforced for existing groups.
 pub const HOST_GRANTS: FeatureLevel = GatedClusterFeature::HostGrants.level();
 
-/// The first of `hosts` that these permissions do not cover.
+/// Returns the first of `hosts` that an operator with these permissions may not use.
 fn forbidden_host<'a>(
     state: &ReplicatedState,
-    right: &OperatorPermissions,
+    permissions: &OperatorPermissions,
     hosts: &'a BTreeSet<HostName>,
 ) -> Option<&'a HostName> {
-    if right.hosts.is_some() {
-        return hosts.iter().find(|host| !right.grants_host(host));
+    if permissions.hosts.is_some() {
+        return hosts.iter().find(|host| !permissions.grants_host(host));
     }
-    let mut hidden = state.groups.iter().filter(|(name, _)| !right.has_group(name));
+    let mut hidden = state.groups.iter().filter(|(name, _)| !permissions.has_group(name));
     hidden.find_map(|(_, other)| hosts.iter().find(|host| other.definition.hosts.contains(*host)))
 }
 
 /// The admins who may edit this group, but not all groups.
 fn limited_admins<'a>(access: &'a AccessRules, group: &GroupName) -> Vec<(&'a str, &'a OperatorPermissions)> {
-    let is_limited = |right: &OperatorPermissions| {
-        right.role == OperatorRole::Admin && right.groups.is_some() && right.has_group(group)
+    let is_limited = |permissions: &OperatorPermissions| {
+        permissions.role == OperatorRole::Admin && permissions.groups.is_some() && permissions.has_group(group)
     };
-    access.operators.iter().filter(|(_, right)| is_limited(right)).map(|(name, right)| (name.as_str(), right)).collect()
+    access
+        .operators
+        .iter()
+        .filter(|(_, permissions)| is_limited(permissions))
+        .map(|(name, permissions)| (name.as_str(), permissions))
+        .collect()
 }
 
-/// Finds an admin who is limited to some groups including this one, together with a host of this group that the admin
-/// may not use.
+/// Finds an admin who may edit this group but may not use one of its hosts. Returns the admin and that host.
 fn find_overlap<'a>(
     state: &'a ReplicatedState,
     access: &'a AccessRules,
@@ -53,13 +59,13 @@ fn find_overlap<'a>(
 ) -> Option<(&'a str, &'a HostName)> {
     let hosts = &state.groups.get(group)?.definition.hosts;
     let admins = limited_admins(access, group);
-    admins.into_iter().find_map(|(admin, right)| Some((admin, forbidden_host(state, right, hosts)?)))
+    admins.into_iter().find_map(|(admin, permissions)| Some((admin, forbidden_host(state, permissions, hosts)?)))
 }
 
 /// Returns the error for a host that the operator may not use. It does not name the host's other group, which the
 /// operator may not be allowed to see.
-fn host_refused(operator: &str, right: &OperatorPermissions, group: &GroupName, host: &HostName) -> Fault {
-    let reason = match right.hosts {
+fn host_refused(operator: &str, permissions: &OperatorPermissions, group: &GroupName, host: &HostName) -> Fault {
+    let reason = match permissions.hosts {
         Some(_) => format!("the access file does not list it under \"hosts\" for {operator}"),
         None => format!("it also belongs to a group that the access file does not grant to {operator}"),
     };
@@ -70,14 +76,15 @@ fn host_refused(operator: &str, right: &OperatorPermissions, group: &GroupName, 
     )
 }
 
-/// The error if the operator may not run commands on the hosts of a stored group.
+/// Returns an error if the operator may not run commands on the hosts of an existing group.
 pub fn check_run(state: &ReplicatedState, operator: &str, group: &GroupName) -> Option<Fault> {
     let access = state.access.as_deref().filter(|_| state.level.has(GatedClusterFeature::HostGrants))?;
-    let right = access.permissions_of(operator)?;
-    let host = forbidden_host(state, &right, &state.groups.get(group)?.definition.hosts)?;
-    // Groups may share a host if every admin who could have written the runbooks may use it.
-    let is_refused = right.hosts.is_some() || find_overlap(state, access, group).is_some();
-    is_refused.then(|| host_refused(operator, &right, group, host))
+    let permissions = access.permissions_of(operator)?;
+    let host = forbidden_host(state, &permissions, &state.groups.get(group)?.definition.hosts)?;
+    // Allow a host that is shared with another group if every admin who can edit this group's runbooks may use that
+    // host.
+    let is_refused = permissions.hosts.is_some() || find_overlap(state, access, group).is_some();
+    is_refused.then(|| host_refused(operator, &permissions, group, host))
 }
 
 /// Returns an alert if the group has a host that one of its group-limited admins may not use. [`check_run`] refuses
@@ -91,28 +98,28 @@ pub fn warning(state: &ReplicatedState, access: Option<&AccessRules>, group: &Gr
     ))
 }
 
-/// The error if the operator may not apply these groups.
+/// Returns an error if applying these group definitions would violate the access file's host restrictions.
 pub fn check_apply(
     state: &ReplicatedState,
     access: &AccessRules,
     operator: &str,
     groups: &[(Group, GroupDefinition)],
 ) -> Option<Fault> {
-    let right = access.permissions_of(operator);
+    let permissions = access.permissions_of(operator);
     let applied: BTreeSet<&GroupName> = groups.iter().map(|(group, _)| &group.name).collect();
     groups.iter().find_map(|(group, definition)| {
         let stored = state.groups.get(&group.name);
-        if let Some(right) = &right
-            && let Some(host) = forbidden_host(state, right, &definition.hosts)
+        if let Some(permissions) = &permissions
+            && let Some(host) = forbidden_host(state, permissions, &definition.hosts)
             // Only new or changed groups are checked, so that a script that reapplies the stored files keeps working.
             && stored.is_none_or(|stored| *stored.definition != reuse_stored_paths(definition.clone(), Some(stored)))
         {
-            return Some(host_refused(operator, right, &group.name, host));
+            return Some(host_refused(operator, permissions, &group.name, host));
         }
         let is_added = |host: &&HostName| stored.is_none_or(|stored| !stored.definition.hosts.contains(*host));
         let added: Vec<&HostName> = definition.hosts.iter().filter(is_added).collect();
-        // Check the other groups that already use the host, because their probes and samples would keep running on it.
-        // Groups applied in the same command belong to the caller and are exempt.
+        // Also check the other groups that already use an added host, because their health probes and status queries
+        // would keep running on it. Groups in the same `baton apply` command belong to the caller and are exempt.
         let mut others = state.groups.iter().filter(|(name, _)| !applied.contains(name));
         others.find_map(|(name, other)| {
             let mut shared = added.iter().filter(|host| other.definition.hosts.contains(**host));
@@ -120,7 +127,7 @@ pub fn check_apply(
                 let is_outsider =
                     |admin: &OperatorPermissions| !admin.has_group(&group.name) && !admin.grants_host(host);
                 let (admin, _) = limited_admins(access, name).into_iter().find(|(_, admin)| is_outsider(admin))?;
-                let is_visible = right.as_ref().is_none_or(|right| right.has_group(name));
+                let is_visible = permissions.as_ref().is_none_or(|permissions| permissions.has_group(name));
                 Some(host_claimed(&group.name, host, is_visible.then_some(name), admin))
             })
         })
@@ -132,7 +139,7 @@ fn host_claimed(group: &GroupName, host: &HostName, other: Option<&GroupName>, a
     Fault::new(
         "BTN-0342",
         format!(
-            "cannot add host {host} to group {group}: the host also belongs to group {other}, whose admin \
+            "cannot add host {host} to group {group}: the host also belongs to {other}, whose admin \
              {admin} has no access to {group}."
         ),
         format!("Remove the host from {other} first, or add it to \"hosts\" of {admin} in the access file."),

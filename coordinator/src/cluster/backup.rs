@@ -116,8 +116,8 @@ pub async fn run_daily(log: RaftLog<StateReplica>, clock: Arc<dyn Clock>, direct
     }
 }
 
-/// Whether the state is recent enough for today's backup; a partitioned coordinator's is stale. `ago` is the age of the
-/// last quorum confirmation.
+/// Whether this coordinator's state is recent enough to back up. A coordinator that is cut off from the quorum has
+/// stale state. `ago` is the time since a quorum last confirmed the state.
 fn is_state_recent(ago: Option<Duration>) -> bool {
     ago.is_some_and(|ago| ago < CHECK_INTERVAL)
 }
@@ -167,10 +167,10 @@ mod tests {
                 &create("shop", Vec::new(), &state, &AuditTrail::default(), day(number)),
                 day(number),
             )
-            .expect("it is written");
+            .expect("the backup is written");
             fs::write(backup_dir.join("notes"), "mine").expect("written");
         }
-        let backups = fs::read_dir(&backup_dir).expect("they are listed");
+        let backups = fs::read_dir(&backup_dir).expect("a readable directory");
         let mut backups: Vec<String> =
             backups.map(|entry| entry.expect("a file").file_name().to_string_lossy().into_owned()).collect();
         backups.sort();
@@ -178,9 +178,9 @@ mod tests {
             (backups.len(), backups[0].as_str(), backups[6].as_str()),
             (8, "2026-11-24.baton", "2026-11-30.baton")
         );
-        let newest = fs::read(path(&backup_dir, day(8))).expect("it is there");
-        let (header, state) = baton_model::backup::read(&newest).expect("it is whole");
+        let newest = fs::read(path(&backup_dir, day(8))).expect("the backup exists");
+        let (header, state) = baton_model::backup::read(&newest).expect("a complete backup");
         assert_eq!((header.cluster.as_str(), header.entry), ("shop", 8));
-        assert_eq!(codec::decode_state(state).expect("it is understood").index, 8);
+        assert_eq!(codec::decode_state(state).expect("the state decodes").index, 8);
     }
 }

@@ -1,8 +1,8 @@
-//! Creates the cluster for `--bootstrap`, and logs a reminder while this coordinator belongs to none, because the flag
-//! is often forgotten.
+//! Creates the cluster when a coordinator starts with `--bootstrap`. Logs a reminder while the coordinator belongs to
+//! no cluster, because operators often forget the flag.
 //!
-//! The flag is often left in place after the first start. If several coordinators later lose their disks, they must not
-//! create a second cluster: it would treat the last good log as stale and overwrite it.
+//! Operators also often leave the flag in place after the first start. If several coordinators later lose their disks,
+//! they must not create a second cluster, which would treat the last good log as stale and overwrite it.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -33,14 +33,14 @@ const SINGLE_MEMBER_WAIT: Duration = Duration::from_secs(3);
 
 /// The reason why a member prevents bootstrapping a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum BootstrapRejection {
+enum ClusterBootstrapBlocker {
     /// The member already belongs to a cluster.
     HasLog,
     Unreachable,
 }
 
-/// Creates a cluster of these members, keyed by number, once all are reachable and none has a log. Returns when a
-/// cluster exists, whichever coordinator created it.
+/// Creates a cluster of `members`, which are keyed by member number, once all of them are reachable and none has a Raft
+/// log. Returns when a cluster exists, whichever coordinator created it.
 pub async fn create_cluster(
     local: CoordinatorAddressAnnouncer,
     connector: MtlsConnector,
@@ -61,7 +61,8 @@ pub async fn create_cluster(
             )
         });
         let announcements = join_all(announcements).await.into_iter().collect();
-        // If a leader contacts this coordinator by the node id of its lost disk, a cluster already exists.
+        // This coordinator is quarantined if a leader has contacted it under the node id of a disk that it has lost. In
+        // that case a cluster already exists.
         let is_missed = log.quarantined().borrow().contains_key(&log.id());
         match founding_members(&members, (!is_missed).then_some(log.id()), &announcements) {
             // A coordinator without configured peers has nobody to query. It waits in case the leader of an existing
@@ -83,7 +84,7 @@ pub async fn create_cluster(
                 }
             }
         }
-        // Biased, so that simulations stay deterministic.
+        // Poll the branches in a fixed order, so that simulation tests stay deterministic.
         tokio::select! {
             biased;
             () = stop.cancelled() => return,
@@ -93,21 +94,21 @@ pub async fn create_cluster(
     tracing::info!("--bootstrap: the cluster exists already");
 }
 
-/// Returns the members of the new cluster by node id, or the reasons against bootstrapping by member number. `own_id`
-/// is `None` if this coordinator belonged to a cluster that still exists.
+/// Returns the members of the new cluster by node id. On failure, returns the reason why each member blocks
+/// bootstrapping, by member number. `own_id` is `None` if this coordinator belonged to a cluster that still exists.
 fn founding_members(
     members: &BTreeMap<u64, RaftNode>,
     own_id: Option<u64>,
     announcements: &BTreeMap<u64, Option<Greeting>>,
-) -> Result<BTreeMap<u64, RaftNode>, BTreeMap<u64, BootstrapRejection>> {
+) -> Result<BTreeMap<u64, RaftNode>, BTreeMap<u64, ClusterBootstrapBlocker>> {
     let (mut founders, mut rejections) = (BTreeMap::new(), BTreeMap::new());
     for (number, node) in members {
         let id = match announcements.get(number) {
-            None => own_id.ok_or(BootstrapRejection::HasLog),
+            None => own_id.ok_or(ClusterBootstrapBlocker::HasLog),
             Some(Some(announcement)) if member_number(announcement.number) == member_number(*number) => {
-                announcement.empty.then_some(announcement.number).ok_or(BootstrapRejection::HasLog)
+                announcement.empty.then_some(announcement.number).ok_or(ClusterBootstrapBlocker::HasLog)
             }
-            Some(_) => Err(BootstrapRejection::Unreachable),
+            Some(_) => Err(ClusterBootstrapBlocker::Unreachable),
         };
         match id {
             Ok(id) => drop(founders.insert(id, node.clone())),
@@ -117,13 +118,14 @@ fn founding_members(
     if rejections.is_empty() { Ok(founders) } else { Err(rejections) }
 }
 
-fn bootstrap_error(members: &BTreeMap<u64, RaftNode>, rejections: &BTreeMap<u64, BootstrapRejection>) -> Fault {
-    let names_with = |wanted: BootstrapRejection| {
+fn bootstrap_error(members: &BTreeMap<u64, RaftNode>, rejections: &BTreeMap<u64, ClusterBootstrapBlocker>) -> Fault {
+    let names_with = |wanted: ClusterBootstrapBlocker| {
         let found = rejections.iter().filter(|(_, rejection)| **rejection == wanted);
         let names = found.map(|(id, _)| members.get(id).map_or("", |node| node.name.as_str()));
         names.collect::<Vec<_>>().join(", ")
     };
-    let (with_log, unreachable) = (names_with(BootstrapRejection::HasLog), names_with(BootstrapRejection::Unreachable));
+    let (with_log, unreachable) =
+        (names_with(ClusterBootstrapBlocker::HasLog), names_with(ClusterBootstrapBlocker::Unreachable));
     let (reason, remedy) = if with_log.is_empty() {
         (
             format!("no response from {unreachable}"),
@@ -143,7 +145,7 @@ fn bootstrap_error(members: &BTreeMap<u64, RaftNode>, rejections: &BTreeMap<u64,
 pub async fn warn_until_joined(log: RaftLog<StateReplica>, stop: CancellationToken) {
     let mut wait = WARN_AFTER;
     loop {
-        // Biased, so that simulations stay deterministic.
+        // Poll the branches in a fixed order, so that simulation tests stay deterministic.
         tokio::select! {
             biased;
             () = stop.cancelled() => return,
@@ -178,16 +180,16 @@ mod tests {
                 .map(|founders| Vec::from_iter(founders.into_keys()))
         };
         assert_eq!(found(Some(own), Some((second, true))), Ok(vec![own, second]));
-        assert_eq!(found(Some(own), Some((second, false))), Err([(2, BootstrapRejection::HasLog)].into()));
-        assert_eq!(found(Some(own), None), Err([(2, BootstrapRejection::Unreachable)].into()));
+        assert_eq!(found(Some(own), Some((second, false))), Err([(2, ClusterBootstrapBlocker::HasLog)].into()));
+        assert_eq!(found(Some(own), None), Err([(2, ClusterBootstrapBlocker::Unreachable)].into()));
         assert_eq!(
             found(Some(own), Some((generate(3), true))),
-            Err([(2, BootstrapRejection::Unreachable)].into()),
+            Err([(2, ClusterBootstrapBlocker::Unreachable)].into()),
             "wrong address"
         );
         assert_eq!(
             found(None, Some((second, true))),
-            Err([(1, BootstrapRejection::HasLog)].into()),
+            Err([(1, ClusterBootstrapBlocker::HasLog)].into()),
             "a leader called its former node id"
         );
     }
@@ -196,15 +198,16 @@ mod tests {
     fn bootstrap_error_reports_existing_cluster_first() {
         let members: BTreeMap<u64, RaftNode> =
             (1..=3).map(|id| (id, RaftNode { name: format!("c{id}"), address: String::new() })).collect();
-        let message = |rejections: &[(u64, BootstrapRejection)]| {
+        let message = |rejections: &[(u64, ClusterBootstrapBlocker)]| {
             bootstrap_error(&members, &rejections.iter().copied().collect()).to_string()
         };
-        let unreachable = message(&[(2, BootstrapRejection::Unreachable), (3, BootstrapRejection::Unreachable)]);
+        let unreachable =
+            message(&[(2, ClusterBootstrapBlocker::Unreachable), (3, ClusterBootstrapBlocker::Unreachable)]);
         assert!(
             unreachable.starts_with("BTN-0194 cannot bootstrap the cluster yet: no response from c2, c3. "),
             "{unreachable}"
         );
-        let with_log = message(&[(2, BootstrapRejection::Unreachable), (3, BootstrapRejection::HasLog)]);
+        let with_log = message(&[(2, ClusterBootstrapBlocker::Unreachable), (3, ClusterBootstrapBlocker::HasLog)]);
         assert!(with_log.contains("c3 reported that a cluster already exists. Remove --bootstrap."), "{with_log}");
     }
 }

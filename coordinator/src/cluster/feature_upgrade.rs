@@ -1,6 +1,7 @@
 //! Raises the cluster's feature level ([`baton_engine::level`]) once every coordinator supports a higher one.
 //!
-//! Every leader polls until that is the case, so nothing is lost if a leader fails before it commits the result.
+//! Each new leader resumes polling the coordinators, so the upgrade still happens if a leader fails before committing
+//! it.
 
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ const INITIAL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The leader task that raises the feature level.
-pub struct FeatureLevelUpgrade {
+pub struct FeatureLevelUpgradeTask {
     pub log: RaftLog<StateReplica>,
     pub proposer: RaftProposer,
 }
@@ -32,11 +33,11 @@ pub struct FeatureLevelPollState {
     logged: MemberFeatureLevels,
 }
 
-impl LeaderTask for FeatureLevelUpgrade {
+impl LeaderTask for FeatureLevelUpgradeTask {
     const NAME: &'static str = "feature level";
     const INTERVAL: Duration = MAX_POLL_INTERVAL;
     const WAKES_ON_ELECTION: bool = true;
-    type LeaseHolderDisconnectTimes = FeatureLevelPollState;
+    type TermState = FeatureLevelPollState;
 
     async fn tick(&mut self, _: LeaderTaskActivation, polling: &mut FeatureLevelPollState) -> Duration {
         if self.log.with(|replica| replica.state.level) < FeatureLevel::SUPPORTED {

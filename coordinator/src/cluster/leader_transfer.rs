@@ -1,9 +1,11 @@
-//! Transfers Raft leadership when a primary with a lease is unreachable only from this leader.
+//! Transfers Raft leadership when the leader cannot reach a primary that holds a lease, but other coordinators can.
 //!
-//! Only the leader renews leases. Such a primary would stop although it is healthy, and no failover would start,
-//! because a majority of coordinators still reach it. If a majority cannot reach the host, a failover is the right
-//! response instead. The new leader must reach every lease holder that this one reaches, so that leadership does not
-//! bounce back and forth.
+//! Only the leader renews leases, so that primary would stop although it is healthy. No failover would start either,
+//! because a majority of coordinators still reach it. If a majority cannot reach the host, leadership stays and a
+//! failover is the right response.
+//!
+//! The new leader must reach every lease holder that the current leader reaches, so that leadership does not bounce
+//! back and forth.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -44,9 +46,9 @@ impl LeaderTask for LeaderTransferTask {
     const NAME: &'static str = "leadership handover";
     const INTERVAL: Duration = TICK_INTERVAL;
     /// For each disconnected lease holder: when it was first found to have no session.
-    type LeaseHolderDisconnectTimes = BTreeMap<HostName, Instant>;
+    type TermState = BTreeMap<HostName, Instant>;
 
-    async fn tick(&mut self, _: LeaderTaskActivation, missing: &mut Self::LeaseHolderDisconnectTimes) -> Duration {
+    async fn tick(&mut self, _: LeaderTaskActivation, missing: &mut Self::TermState) -> Duration {
         let holders = self.holders();
         let reached: BTreeSet<HostName> = self.sessions.hosts().into_iter().collect();
         missing.retain(|host, _| holders.contains(host) && !reached.contains(host));
@@ -96,7 +98,7 @@ impl LeaderTransferTask {
 }
 
 /// Finds a coordinator that would be a better leader. It must reach every lease holder that this coordinator reaches,
-/// plus another one that a majority of coordinators reaches.
+/// and at least one more lease holder that a majority of coordinators can reach.
 fn better_connected_peer(
     local_name: &str,
     holders: &BTreeSet<HostName>,
@@ -139,7 +141,7 @@ mod tests {
         // A majority cannot reach the host, so a failover is needed instead.
         assert_eq!(successor(&db, &[("c1", &[]), ("c2", &["db1"]), ("c3", &[])]), None);
         assert_eq!(successor(&db, &[("c1", &[]), ("c2", &["db1"])]), None, "one of three is no majority");
-        // No lease depends on the host.
+        // The unreachable host holds no lease, so leadership does not need to move.
         assert_eq!(successor(&[], &[("c1", &[]), ("c2", &["db1"]), ("c3", &["db1"])]), None);
     }
 

@@ -1,7 +1,7 @@
-//! Cluster membership, and the next step of a membership change that an operator requested.
+//! Describes the cluster's membership, and computes the next step of a membership change that an operator requested.
 //!
-//! This module is pure. No plan is stored: each step is derived from the current membership. So the next leader, or the
-//! same command when repeated, continues where the last attempt stopped.
+//! This module does no I/O and stores no plan. Each step is derived from the current membership, so a new leader or a
+//! repeated command continues where the last attempt stopped.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,8 @@ use baton_engine::level::{FeatureLevel, GatedClusterFeature};
 use baton_log::{RaftNode, node_id::member_number};
 use baton_model::{error_code, outcome::Fault};
 
-/// The maximum lag, in log entries, at which a learner may become a voter. It catches up almost immediately.
+/// The maximum lag, in Raft log entries, at which a learner may become a voter. A learner this close catches up almost
+/// immediately.
 const MAX_PROMOTION_LAG: u64 = 100;
 /// Upper bound on the steps of a membership change, as a guard against an endless loop.
 const MAX_STEPS: usize = 64;
@@ -34,7 +35,6 @@ pub struct RaftMemberState {
 /// A coordinator with an empty log that announces its address and waits to be added.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoiningCoordinator {
-    /// Its Raft node id.
     pub node_id: u64,
     pub address: String,
     pub level: FeatureLevel,
@@ -46,7 +46,7 @@ pub struct ClusterMembership {
     pub members: BTreeMap<u64, RaftMemberState>,
     /// Coordinators that are waiting to be added, by name.
     pub waiting: BTreeMap<String, JoiningCoordinator>,
-    /// Former members that an operator has removed, limited to those named in the request.
+    /// The names in the operator's request that belong to coordinators which were already removed.
     pub removed: BTreeSet<String>,
     /// The feature level that a coordinator must support to read the log.
     pub level: FeatureLevel,
@@ -99,8 +99,8 @@ pub enum MembershipStep {
 }
 
 impl ClusterMembership {
-    /// Returns the next step. If `begun` is set, the change is in progress, so coordinators that it names may already
-    /// be gone.
+    /// Returns the next step of a membership change. `begun` means that the change is already in progress, so the
+    /// coordinators that it names may already have been removed.
     pub fn next_step(&self, change: &MembershipChange, begun: bool) -> Result<MembershipStep, Fault> {
         if self.is_joint {
             return Ok(MembershipStep::Wait(self.leader, "another membership change is still completing".to_owned()));
@@ -212,8 +212,8 @@ impl ClusterMembership {
     /// The next step towards making this coordinator a caught-up member. `None` if it already is one.
     fn join_step(&self, name: &str) -> Result<Option<MembershipStep>, Fault> {
         if let Some((id, member)) = self.members.iter().find(|(_, member)| member.name == name) {
-            // This learner's node id is outdated: its disk changed while it was joining, or it was added from an old
-            // announcement.
+            // The learner's node id is outdated. Either its disk changed while it was joining, or it was added on the
+            // basis of an old announcement.
             if member.disk_lost && !member.is_voter {
                 let has_new_id = self.waiting.get(name).is_some_and(|joining| joining.node_id != *id);
                 let wait = MembershipStep::Wait(*id, format!("{name} has not announced its new node id"));
@@ -222,7 +222,7 @@ impl ClusterMembership {
             if member.disk_lost {
                 return Err(Fault::new(
                     "BTN-0195",
-                    format!("cannot add {name}: it restarted with a different disk."),
+                    format!("cannot add coordinator {name}: it restarted with a different disk."),
                     format!("Run \"baton cluster replace {name} --reason …\" to restore its membership."),
                 ));
             }
@@ -232,8 +232,8 @@ impl ClusterMembership {
                 _ if !member.is_up => wait(format!("{name} is unreachable")),
                 None => wait(format!("{name} is receiving the log")),
                 Some(behind) if behind > MAX_PROMOTION_LAG => wait(format!("{name} is {behind} log entries behind")),
-                // Wait until the learner reaches the hosts. As a voter, it would otherwise vote to declare them
-                // unreachable.
+                // Do not promote the learner until the agents have connected to it. As a voter, it would vote to
+                // declare their hosts unreachable.
                 Some(_) if !member.unreachable_hosts.is_empty() => {
                     let named =
                         member.unreachable_hosts.iter().take(MAX_LISTED_HOSTS).cloned().collect::<Vec<_>>().join(", ");
@@ -260,8 +260,8 @@ impl ClusterMembership {
                 format!("Set a different id in the coordinator.toml of {name}, also under [members], and restart it."),
             ));
         }
-        // The joining coordinator must support at least feature level 7. Before that, a new Raft log reused the node id
-        // of the log it replaced.
+        // The joining coordinator must support at least feature level 7. At lower levels, a coordinator with a new Raft
+        // log reuses the node id of its previous log.
         if joining.level < self.level.max(GatedClusterFeature::UniqueNodeIds.level()) {
             return Err(Fault::new(
                 "BTN-0201",
@@ -273,8 +273,8 @@ impl ClusterMembership {
         Ok(Some(MembershipStep::AddLearner(joining.node_id, node)))
     }
 
-    /// Returns the next step in replacing a coordinator's disk. The member is removed first, so that its earlier
-    /// acknowledgements no longer count and its member id becomes free.
+    /// Returns the next step in replacing a coordinator that has lost its disk. The old Raft member is removed first,
+    /// so that its earlier log acknowledgements no longer count and its member id becomes free.
     fn replace_disk(&self, name: &str, begun: bool) -> Result<MembershipStep, Fault> {
         let Some(id) = self.find(name).filter(|id| self.members[id].disk_lost) else {
             if !begun && self.find(name).is_some_and(|id| self.members[&id].is_voter) {
@@ -338,8 +338,8 @@ impl ClusterMembership {
         learners
     }
 
-    /// Chooses the new voters. Every eligible learner is promoted, except that one is left out to avoid an even number:
-    /// four voters tolerate no more failures than three.
+    /// Chooses the new set of voters. Every eligible learner is promoted, unless that would give an even number of
+    /// voters, in which case one stays a learner. Four voters tolerate no more failures than three.
     fn choose_voters(&self, without: &BTreeSet<u64>, preferred: &[String]) -> MembershipStep {
         let before = self.voters();
         let mut voters: BTreeSet<u64> = before.difference(without).copied().collect();

@@ -21,7 +21,7 @@ const TICK_INTERVAL: Duration = Duration::from_secs(1);
 const MEMBERSHIP_CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The leader task that repairs the Raft membership.
-pub struct MembershipRepair {
+pub struct MembershipRepairTask {
     pub log: RaftLog<StateReplica>,
     pub announcements: PeerAnnouncements,
     pub connector: MtlsConnector,
@@ -36,14 +36,14 @@ pub struct MembershipRepairState {
     was_joint: bool,
 }
 
-impl LeaderTask for MembershipRepair {
+impl LeaderTask for MembershipRepairTask {
     const NAME: &'static str = "membership";
     const INTERVAL: Duration = TICK_INTERVAL;
-    type LeaseHolderDisconnectTimes = MembershipRepairState;
+    type TermState = MembershipRepairState;
 
     async fn tick(&mut self, _: LeaderTaskActivation, previous: &mut MembershipRepairState) -> Duration {
-        // Repair only a joint consensus that was already seen at the previous tick, because a normal membership change
-        // finishes sooner.
+        // Complete a joint consensus change only if it was already pending at the previous tick. An uninterrupted
+        // membership change finishes faster than that.
         let is_joint = self.log.status().is_joint;
         if std::mem::replace(&mut previous.was_joint, is_joint) && is_joint {
             tracing::warn!("completing an interrupted membership change");
@@ -63,7 +63,7 @@ impl LeaderTask for MembershipRepair {
     }
 }
 
-impl MembershipRepair {
+impl MembershipRepairTask {
     /// Contacts members that lost their disks to learn their new node ids. Such a member cannot announce itself if its
     /// configuration does not list this leader.
     async fn contact_members_with_lost_disks(&self) {

@@ -1,5 +1,5 @@
-//! Reports quarantined coordinators: they are running, but are excluded because their disk or log is not the one that
-//! their peers know.
+//! Reports quarantined coordinators. A quarantined coordinator is running, but its peers exclude it because its disk or
+//! Raft log is not the one they know.
 
 use std::{collections::BTreeMap, fs, path::Path, time::Duration};
 
@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::state::replica::StateReplica;
 
-/// Converts the quarantine reason to its view type.
+/// Converts a quarantine reason to the form that operators see in the cluster status.
 pub fn to_view(reason: PeerQuarantineReason) -> QuarantineReason {
     match reason {
         PeerQuarantineReason::DiskReplaced | PeerQuarantineReason::RolledBack => QuarantineReason::Disk,
@@ -19,8 +19,8 @@ pub fn to_view(reason: PeerQuarantineReason) -> QuarantineReason {
     }
 }
 
-/// Name of the marker file that records that disaster recovery excluded this coordinator. After a restart, it stops the
-/// coordinator from sending task orders before its peers refuse it again.
+/// Name of the marker file which records that disaster recovery excluded this coordinator. After a restart, the marker
+/// keeps the coordinator from sending commands to agents before its peers have refused it again.
 const EXCLUDED_MARKER_FILE: &str = "left-behind";
 
 /// Waits until the cluster has been recovered without this coordinator. Records the reason in the `data` directory and
@@ -60,8 +60,8 @@ pub async fn log_quarantined(log: RaftLog<StateReplica>, local: (u64, String), s
         let mut current = quarantined.borrow_and_update().clone();
         let status = log.status();
         let members = status.members;
-        // Trust the membership only while the log is idle. A coordinator that is catching up sees old memberships from
-        // before it joined.
+        // Trust the member list only while the Raft log is not growing. A coordinator that is catching up replays old
+        // member lists from before it joined.
         let is_log_idle = std::mem::replace(&mut last_index, status.last_index) == status.last_index;
         if !members.is_empty() && !members.contains_key(&local.0) && is_log_idle {
             current.insert(local.0, PeerQuarantineReason::Removed);

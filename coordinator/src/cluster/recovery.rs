@@ -1,7 +1,8 @@
-//! Detects that the replicated state is older than what agents have seen, and recovers above their numbers.
+//! Detects that the replicated state is older than what the agents have seen, and recovers by advancing the cluster's
+//! counters past those that the agents report.
 //!
-//! This happens when the coordinators are rolled back, restored from a backup, or bootstrapped again. A restored backup
-//! stays provisional until the agents confirm that no other cluster is running.
+//! The state becomes outdated when the coordinators are rolled back, restored from a backup, or bootstrapped again. A
+//! restored backup stays provisional until the agents confirm that no other cluster is running.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,12 +32,12 @@ mod conflict;
 mod target;
 mod agent_reports;
 
-pub use agent_reports::AgentSessionSurvey;
+pub use agent_reports::AgentConnectionSurvey;
 use conflict::LeaderIdentity;
 pub use target::RecoveredClusterCounters;
 
-/// How long to watch for coordinators of the former cluster. A running coordinator contacts its peers several times
-/// within this interval.
+/// After a restore, how long to watch for contact from coordinators of the former cluster. A running coordinator
+/// contacts its peers several times within this interval.
 const FORMER_MEMBER_WINDOW: Duration = Duration::from_secs(5);
 const OTHER_CLUSTER_SEEN: &str = "another cluster was running after the restore; unless it is permanently gone, empty this coordinator's \
  data directory and replace it in that cluster";
@@ -51,12 +52,12 @@ pub struct ClusterRecovery {
 }
 
 /// The part of the cluster's status that concerns recovery.
-pub struct RecoveryStatus {
+pub struct DisasterRecoveryStatus {
     hosts_ahead: BTreeMap<HostName, String>,
     restore_pending: Option<String>,
 }
 
-impl RecoveryStatus {
+impl DisasterRecoveryStatus {
     pub fn add_to(self, view: ClusterView) -> ClusterView {
         ClusterView { hosts_ahead: self.hosts_ahead, restore_pending: self.restore_pending, ..view }
     }
@@ -65,10 +66,10 @@ impl RecoveryStatus {
 impl LeaderTask for ClusterRecovery {
     const NAME: &'static str = "recovery";
     const INTERVAL: Duration = Duration::from_millis(500);
-    // Run immediately after an election. The Raft log soon grows past the index that a host reports, which would hide
-    // that the state is outdated.
+    // Run immediately after an election. Otherwise the Raft log could grow past the index that a host reports, and the
+    // outdated state would go unnoticed.
     const WAKES_ON_ELECTION: bool = true;
-    type LeaseHolderDisconnectTimes = ();
+    type TermState = ();
 
     async fn tick(&mut self, _: LeaderTaskActivation, (): &mut ()) -> Duration {
         if self.is_provisional() {
@@ -87,8 +88,8 @@ impl ClusterRecovery {
         if self.log.former_member_called_within(FORMER_MEMBER_WINDOW)
             || is_settled && self.session_survey().await.other_coordinator().is_some()
         {
-            // Another cluster was seen, so only an operator may complete the takeover from now on. If that cluster
-            // becomes unreachable later, it may only be restarting.
+            // Another cluster is running, so from now on only an operator may let this restored cluster take over. Even
+            // if the other cluster becomes unreachable later, it may only be restarting.
             let undisputed: Vec<GroupName> = self.log.with(|replica| {
                 let groups = replica.state.groups.iter().filter(|(_, group)| group.disputed.is_none());
                 groups.map(|(name, _)| name.clone()).collect()
@@ -112,7 +113,7 @@ impl ClusterRecovery {
         self.log.with(|replica| replica.state.is_provisional())
     }
 
-    pub async fn status(&self) -> RecoveryStatus {
+    pub async fn status(&self) -> DisasterRecoveryStatus {
         let restore_pending = match self.is_provisional() {
             true => Some(match self.check_no_other_cluster_was_seen().and(self.check_no_other_cluster(0).await) {
                 Ok(()) => "it is waiting for agents to connect".to_owned(),
@@ -120,11 +121,11 @@ impl ClusterRecovery {
             }),
             false => None,
         };
-        RecoveryStatus { hosts_ahead: self.check_hosts().await, restore_pending }
+        DisasterRecoveryStatus { hosts_ahead: self.check_hosts().await, restore_pending }
     }
 
-    /// Returns the connected hosts that have seen newer state than this leader, each with the evidence. Their groups
-    /// are marked as disputed before this returns.
+    /// Returns the connected hosts that have seen newer state than this leader, each with the evidence. Before
+    /// returning, marks the groups of those hosts as disputed, which means that their recorded state is outdated.
     pub async fn check_hosts(&self) -> BTreeMap<HostName, String> {
         let mut reports = self.sessions.high_water_marks();
         let leader = self.identity();
@@ -163,7 +164,8 @@ impl ClusterRecovery {
         }
     }
 
-    /// Evidence from a connected host that this member was not the primary in the newest epoch that the hosts have seen.
+    /// Returns evidence from a connected host that `member` was not the primary in the newest epoch that the group's
+    /// hosts have seen.
     pub fn evidence_against_primary(&self, group: &Group, member: &MemberName) -> Option<String> {
         let reports = self.sessions.high_water_marks();
         let of_hosts = reports.iter().filter(|(host, _)| group.hosts.contains_key(host));
@@ -201,8 +203,8 @@ impl ClusterRecovery {
         }
     }
 
-    pub async fn session_survey(&self) -> AgentSessionSurvey {
-        AgentSessionSurvey::gather(
+    pub async fn session_survey(&self) -> AgentConnectionSurvey {
+        AgentConnectionSurvey::gather(
             &self.log,
             &self.sessions,
             &self.announcements,
@@ -224,8 +226,8 @@ impl ClusterRecovery {
         self.session_survey().await.check(unheard)
     }
 
-    /// Returns the cluster generation, and the increase of epochs and run numbers, that a recovery on this coordinator
-    /// would use.
+    /// Computes the counters that a disaster recovery on this coordinator would use: the new cluster generation, and
+    /// how far to advance epochs and run numbers.
     pub fn target(&self) -> RecoveredClusterCounters {
         let (reports, now) = (self.sessions.high_water_marks(), self.proposer.now());
         let number = node_id::member_number(self.log.id());
@@ -236,8 +238,8 @@ impl ClusterRecovery {
     pub async fn take_over(&self, actor: ChangeActor, reason: &str, unheard: u32) -> Result<(), ProposalError> {
         self.check_no_other_cluster_was_seen().map_err(ProposalError::Refused)?;
         self.check_no_other_cluster(unheard).await.map_err(ProposalError::Refused)?;
-        // Choose the new generation before the checks. If another caller takes over meanwhile, the engine then refuses
-        // this attempt.
+        // Choose the new generation before checking that the restore is still provisional. If another caller takes over
+        // after that check, the engine then refuses this attempt.
         let target = self.target();
         if !self.is_provisional() {
             return Ok(());

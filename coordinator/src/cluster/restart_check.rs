@@ -1,9 +1,9 @@
-//! Implements `baton-coordinator --may-restart`: this coordinator can be restarted unattended if its peers are healthy
-//! and its restart slot has come.
+//! Implements `baton-coordinator --may-restart`. A coordinator may be restarted unattended if its peers are healthy and
+//! its time slot has come.
 //!
-//! Machines are often upgraded together. Each coordinator would then see its peers running, and all would stop at once.
-//! So each has its own time slot, derived from its position among the members and the wall clock. With a wrong clock
-//! the slots may overlap, but the peers are still checked.
+//! Machines are often upgraded together. Without time slots, each coordinator would see its peers running, and all
+//! would stop at once. Each slot is derived from the coordinator's position in the member list and from the wall clock.
+//! With a wrong clock the slots may overlap, but the peers' health is still checked.
 
 use std::time::Duration;
 
@@ -52,7 +52,7 @@ pub async fn may_restart(
         if unhealthy.is_empty() {
             return Ok(());
         }
-        // Let this slot's start window pass.
+        // Sleep until a restart can no longer begin in this time slot, so that the next attempt uses the next slot.
         tokio::time::sleep(Duration::from_millis(START_WINDOW_MS)).await;
     }
     let message = format!(
@@ -104,12 +104,12 @@ mod tests {
     #[tokio::test]
     async fn unreachable_peer_counts_as_unhealthy_for_restart() {
         install_crypto_provider();
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let (path, clock) = (directory.path().join("c1"), SystemClock::new());
         let options = CaOptions::named("test".parse().expect("a name"));
         let ca = CertificateAuthority::create(&directory.path().join("ca"), &options, &clock);
         let (name, here) = ("c1".parse().expect("a name"), ["127.0.0.1".to_owned()]);
-        let issued = ca.expect("one").issue_coordinator(&name, &here, &CertificateOptions::default(), &clock);
+        let issued = ca.expect("a CA").issue_coordinator(&name, &here, &CertificateOptions::default(), &clock);
         issued.expect("issued").write(&path).expect("written");
         let tls = ReloadableTlsIdentity::load(path).expect("an identity");
         let connector = MtlsConnector::new(Arc::new(TcpDialer), tls, ConnectOptions::default());
@@ -126,7 +126,7 @@ mod tests {
                 let begins = |position| now_ms + until_slot_ms(now_ms, position, members);
                 let mut all: Vec<u64> = (0..members).map(begins).collect();
                 all.sort_unstable();
-                let min_gap = all.windows(2).map(|two| two[1] - two[0]).min().expect("there are two");
+                let min_gap = all.windows(2).map(|two| two[1] - two[0]).min().expect("at least two members");
                 assert!(min_gap >= SLOT_MS - START_WINDOW_MS, "{members} members at {now_ms}: {all:?}");
                 assert!(
                     all.iter().all(|begins| begins - now_ms < SLOT_MS * members),

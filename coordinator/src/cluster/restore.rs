@@ -16,7 +16,8 @@ use baton_engine::{
     level::FeatureLevel,
 };
 use baton_log::{
-    AppliedEntry, LogArchive, RaftApplication as _, RaftNode, RecoverySeed, StorageOptions, node_id, write_recovery_log,
+    AppliedEntry, OfflineRaftLog, RaftApplication as _, RaftNode, RecoveredClusterSeed, StorageOptions, node_id,
+    write_recovery_log,
 };
 use baton_model::{
     author::{ChangeActor, ChangeAuthor},
@@ -35,13 +36,13 @@ use crate::{
 mod force_quorum;
 mod surviving_logs;
 
-pub use force_quorum::{RecoveryHandle, execute_pending, is_requested, lost_entries, returned_peers};
+pub use force_quorum::{DisasterRecoveryHandle, execute_pending, is_requested, lost_entries, returned_peers};
 pub use surviving_logs::check_surviving_logs;
 
 /// Name of the Raft log file in the data directory.
 const LOG_FILE: &str = "log.redb";
-/// How far recovery advances the Raft log index, so that it exceeds any index of the former cluster. Several thousand
-/// such jumps fit into a JSON integer.
+/// How far a disaster recovery advances the Raft log index, so that it exceeds every index of the former cluster. After
+/// several thousand such jumps, the index still fits into a JSON integer.
 const INDEX_JUMP: u64 = 1 << 40;
 
 /// Reads the backup file, or stdin for `-`, which helps when the coordinator's user cannot read the file.
@@ -151,7 +152,7 @@ enum AbandonedCluster<'a> {
     FromBackup(Vec<String>),
     /// The former coordinators are identified by this coordinator's old Raft log. The path is where that log is
     /// preserved.
-    FromOwnLog(&'a LogArchive, &'a Path),
+    FromOwnLog(&'a OfflineRaftLog, &'a Path),
 }
 
 /// Writes the new log to a temporary file, and replaces the old log once it is complete.
@@ -167,7 +168,7 @@ async fn write_new_log(
         AbandonedCluster::FromBackup(former) => (former, None, None),
         AbandonedCluster::FromOwnLog(archive, backup_path) => (Vec::new(), Some(archive), Some(backup_path)),
     };
-    let seed = RecoverySeed {
+    let seed = RecoveredClusterSeed {
         cluster: config.cluster.clone(),
         node_id: node_id::generate(config.id),
         node,
@@ -264,19 +265,19 @@ mod tests {
         .expect("written");
         let node = RaftNode { name: "c1".to_owned(), address: "127.0.0.1:1".to_owned() };
         let clock = SystemClock::new();
-        let output = restore(&config, node.clone(), &file, &clock).await.expect("it is restored");
+        let output = restore(&config, node.clone(), &file, &clock).await.expect("the backup is restored");
         assert!(
             output.starts_with("Restored c1 from the backup of cluster baton taken at 1970-01-01 00:00 UTC."),
             "{output}"
         );
 
         let trail = AuditTrail::in_directory(Some(config.data.join("audit")));
-        let storage = crate::node::storage(&config.data).expect("a folder");
+        let storage = crate::node::storage(&config.data).expect("a data directory");
         let no_peers = |_: u64, node: &RaftNode| Err(format!("{node} is not there"));
         let log = RaftLog::open(RaftOptions::new(1, "c1"), storage, StateReplica::new(None, trail), no_peers)
             .await
-            .expect("it opens");
-        log.leadership().wait_for(|leadership| leadership.ready).await.expect("it leads");
+            .expect("the Raft log opens");
+        log.leadership().wait_for(|leadership| leadership.ready).await.expect("the node becomes leader");
         assert_eq!(log.status().members.len(), 1);
         assert!(log.ids().contains(&"0f".repeat(16)), "the former cluster's id is recorded");
         log.with(|replica| {
@@ -285,8 +286,8 @@ mod tests {
             assert!(replica.state.index >= INDEX_JUMP && replica.state.generation == 4);
             let mut check = AuditTrailVerifier::new(replica.state.audit.trail.clone());
             let part = replica.audit.read(head.lines + 1, 1 << 20).expect("it is readable");
-            part.lines.iter().for_each(|line| check.read(line.as_bytes()).expect("it follows"));
-            assert_eq!(check.finish().expect("it is whole").0, head.lines + 1);
+            part.lines.iter().for_each(|line| check.read(line.as_bytes()).expect("the line continues the hash chain"));
+            assert_eq!(check.finish().expect("a complete audit trail").0, head.lines + 1);
         });
 
         let refused = restore(&config, node.clone(), &file, &clock).await.expect_err("there is a log");
@@ -295,10 +296,10 @@ mod tests {
         let refused = restore(&config, node.clone(), &file, &clock).await.expect_err("it is of another cluster");
         assert_eq!(refused.code, "BTN-0292");
         fs::write(&file, "{}\n").expect("written");
-        let refused = restore(&config, node.clone(), &file, &clock).await.expect_err("it is none");
+        let refused = restore(&config, node.clone(), &file, &clock).await.expect_err("the file is not a backup");
         assert_eq!(refused.code, "BTN-0290");
         fs::remove_file(&file).expect("removed");
-        let refused = restore(&config, node.clone(), &file, &clock).await.expect_err("there is none");
+        let refused = restore(&config, node.clone(), &file, &clock).await.expect_err("the file does not exist");
         assert_eq!(refused.remedy, "Check the file name.");
         fs::create_dir(&file).expect("made");
         let refused = restore(&config, node, &file, &clock).await.expect_err("it cannot be read");

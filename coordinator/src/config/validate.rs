@@ -1,7 +1,7 @@
-//! Finds values in `coordinator.toml` that are well-typed but invalid.
+//! Finds values in `coordinator.toml` that have the right type but are invalid.
 //!
-//! Some prevent every start. Others matter only before bootstrap, because a cluster would keep wrong members
-//! permanently.
+//! Some invalid values prevent the coordinator from starting. Others only prevent bootstrapping, because a new cluster
+//! would keep the wrong member list permanently.
 
 use std::net::SocketAddr;
 
@@ -160,8 +160,8 @@ mod tests {
             (address("c2", "“c2:7400”"), "c:6:38 invalid address `“c2:7400”`: ", ""),
             (address("c2", " c2:7400 "), "", ""),
             (address("c2", "10.0.0.256:7400"), "", "c:6:38 10.0.0.256:7400: an IPv4 address has four numbers"),
-            // An invalid own address only prevents bootstrap, because the coordinators of an existing cluster may know
-            // the right address.
+            // An invalid address for the local coordinator only prevents bootstrapping, because its peers in an
+            // existing cluster may know the right address.
             (address("c1", "c1"), "", "c:5:38 invalid address `c1`: it has no port"),
             (address("c3", "C2:7400 "), "", "c:7:38 members 2 and 3 have the same address, C2:7400: correct"),
             (GOOD.replace("\"c3\"", "\"c2\""), "", "c:7:22 members 2 and 3 have the same name, c2: correct"),

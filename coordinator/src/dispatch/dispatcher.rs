@@ -1,7 +1,8 @@
-//! Sends due orders to the agents. The dispatcher has no authoritative state: after a leader or session change it asks
-//! the engine again what is due, and sends whatever the session has not received.
+//! The dispatcher sends each task that is ready to run to its host's agent, as a task order. It has no authoritative
+//! state. After a leader or session change, it asks the engine again which tasks are ready, and sends those that the
+//! session has not received.
 //!
-//! An agent receives orders only after it has acknowledged this leader's term.
+//! An agent receives task orders only after it has acknowledged this leader's term.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -30,7 +31,7 @@ use tokio::{
     time::Instant,
 };
 
-use super::{peer_checks::PeerCoordinatorChecks, pending_fences::PendingFences, sent_orders::SentTaskOrders};
+use super::{peer_checks::PeerCoordinatorChecks, pending_fences::FenceRequestTracker, sent_orders::SentTaskOrders};
 use crate::{
     agents::sessions::{AgentSessionEvent, AgentSessionRegistry, SessionId},
     leader_task::{LeaderTask, LeaderTaskActivation, LeaderTaskActivationReason},
@@ -48,7 +49,7 @@ use crate::{
 mod proposals;
 mod unreachable;
 
-use proposals::{CompletedDispatcherProposal, ProposalFollowUp, propose};
+use proposals::{CompletedDispatcherProposal, ProposalCompletionNotifier, propose};
 
 /// Maximum interval between dispatch passes. It covers changes that trigger no event.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -61,7 +62,7 @@ const MAX_TASKS_PER_RECORD: usize = 256;
 const MAX_PROPOSALS_IN_FLIGHT: usize = 64;
 
 /// The leader task that sends task orders, role assignments and fence requests to agents.
-pub struct TaskOrderDispatcher {
+pub struct AgentTaskDispatcher {
     log: RaftLog<StateReplica>,
     proposer: RaftProposer,
     sessions: AgentSessionRegistry,
@@ -78,7 +79,8 @@ pub struct TaskOrderDispatcher {
     /// State of the current leader term. Dropped when the term ends.
     term_state: Option<DispatcherTermState>,
     proposals: Arc<Semaphore>,
-    /// The in-flight proposals that record whether lease holders can be fenced by lease expiry.
+    /// The running Raft proposals, if any, that record whether each lease-holding host can be fenced by waiting for its
+    /// lease to expire.
     holder_records: Option<JoinHandle<()>>,
 }
 
@@ -96,15 +98,15 @@ pub struct DispatcherDeps {
 struct DispatcherTermState {
     term: LeaderTerm,
     announced: HashMap<HostName, LeaderTermAnnouncement>,
-    /// The task orders that each host has received.
+    /// The tasks that have been sent to each host.
     sent_orders: SentTaskOrders,
-    /// The leader term may not have been announced to every session yet.
+    /// Set if some agent sessions may not have been told about this leader term yet.
     unannounced: bool,
-    fences: PendingFences,
-    /// Tasks that were skipped because they cannot be running, each with the evidence.
+    fences: FenceRequestTracker,
+    /// Tasks on unreachable hosts that were skipped because they cannot be running, each with the evidence.
     ///
-    /// They are never dispatched again in this leader term, because a proposal to skip them may be committed even if it
-    /// appeared to fail.
+    /// These tasks are never dispatched again in this leader term, because a proposal to skip them may be committed
+    /// even if it appeared to fail.
     skipped: HashMap<TaskId, String>,
     /// Tasks with a proposal in flight, to avoid duplicate proposals.
     proposed: HashSet<TaskId>,
@@ -115,10 +117,10 @@ struct DispatcherTermState {
     fencing: FencingTracker,
 }
 
-/// Task orders that could not be sent to their agents.
+/// Tasks that a dispatch pass could not send to their agents, grouped by reason.
 #[derive(Default)]
 struct UnsentTaskOrders {
-    /// Task orders whose host is disconnected and may be skipped.
+    /// Tasks whose host is disconnected, and whose step allows skipping an unreachable host.
     disconnected: Vec<PendingTaskOrder>,
     /// Tasks whose dispatch must first be recorded in the Raft log.
     unrecorded: Vec<TaskId>,
@@ -132,11 +134,11 @@ struct LeaderTermAnnouncement {
     acknowledged: bool,
 }
 
-impl LeaderTask for TaskOrderDispatcher {
+impl LeaderTask for AgentTaskDispatcher {
     const NAME: &'static str = "dispatcher";
     const INTERVAL: Duration = POLL_INTERVAL;
     const WAKES_ON_ELECTION: bool = true;
-    type LeaseHolderDisconnectTimes = ();
+    type TermState = ();
 
     async fn tick(&mut self, activation: LeaderTaskActivation, _: &mut ()) -> Duration {
         if let Some(term_state) = &mut self.term_state {
@@ -166,7 +168,7 @@ impl LeaderTask for TaskOrderDispatcher {
     }
 }
 
-impl TaskOrderDispatcher {
+impl AgentTaskDispatcher {
     /// Creates the dispatcher. `events` must be the event stream of the session registry that the dispatcher uses.
     pub fn new(
         deps: DispatcherDeps,
@@ -265,7 +267,7 @@ impl TaskOrderDispatcher {
                 announced: HashMap::new(),
                 sent_orders: SentTaskOrders::default(),
                 unannounced: true,
-                fences: PendingFences::default(),
+                fences: FenceRequestTracker::default(),
                 skipped: HashMap::new(),
                 proposed: HashSet::new(),
                 disconnected_since: HashMap::new(),
@@ -278,7 +280,7 @@ impl TaskOrderDispatcher {
         let mut duties = self
             .log
             .with(|replica| due::pending_work_except(&replica.state, now, |task| state.sent_orders.fence_index(task)));
-        // Send role assignments first, so that no host gets a task order from a newer state than its role assignment.
+        // Tell the hosts their roles first, so that no host receives a task from a newer state than the role it knows.
         self.send_assignments(leader_term);
         let wake = duties.wake;
         let raises = std::mem::take(&mut duties.fences);
@@ -294,8 +296,8 @@ impl TaskOrderDispatcher {
         }
         let leases = std::mem::take(&mut duties.leases);
         self.evaluate_lease_holders(&leases);
-        // Send task orders before fence requests. A fence cancels older orders, so a host must first receive the new
-        // version of each order that is still wanted.
+        // Send tasks before fence requests. A fence cancels every task that was sent with an older fencing token, so a
+        // host must first receive the new version of each task that should still run.
         let UnsentTaskOrders { disconnected, unrecorded, skipped } = self.send_orders(duties.orders);
         self.record_dispatch(unrecorded);
         self.retry_skips(skipped);
@@ -321,8 +323,8 @@ impl TaskOrderDispatcher {
         assigner.send(fence, known, &self.sessions, &self.lease_renewal);
     }
 
-    /// Proposes the commands that follow from the lease holders' state: leases that have ended for a transfer, and
-    /// hosts that can be fenced by lease expiry.
+    /// Evaluates the hosts that hold leases and proposes the resulting Raft commands. These record that the leases
+    /// which a role transfer waits for have ended, or that a host can be fenced by lease expiry.
     fn evaluate_lease_holders(&mut self, leases: &[PendingLeaseExpiryWait]) {
         let settled = self.holder_records_done();
         let Some(state) = &mut self.term_state else { return };
@@ -355,7 +357,8 @@ impl TaskOrderDispatcher {
     /// Announces the leader term to every session that has not received it yet.
     fn announce_term(&mut self) {
         let Some(state) = &mut self.term_state else { return };
-        // Agents must not abandon a working cluster for one that was restored from a backup.
+        // Do not announce the term while this cluster is only a provisionally restored backup, because agents must not
+        // abandon a working cluster for it.
         if !std::mem::take(&mut state.unannounced) || self.log.with(|replica| replica.state.is_provisional()) {
             return;
         }
@@ -419,7 +422,7 @@ impl TaskOrderDispatcher {
         }
     }
 
-    /// Sends the task orders that can be sent now, and returns the rest.
+    /// Sends the tasks that can be sent now to their agents, and returns the rest.
     fn send_orders(&mut self, orders: Vec<PendingTaskOrder>) -> UnsentTaskOrders {
         let mut unsent = UnsentTaskOrders::default();
         let Some(state) = &mut self.term_state else { return unsent };
@@ -443,7 +446,7 @@ impl TaskOrderDispatcher {
                 continue;
             }
             let fence = FencingToken { generation: state.term.generation, term: state.term.term, index: order.index };
-            // Do not send a fence if the host already has this task order, because the fence would cancel the order.
+            // Send a fence first only if the host does not have this task yet, because the fence would cancel the task.
             if order.fences_older_orders() && state.sent_orders.fence_index(&order.task).is_none() {
                 let request = self.sessions.next_request();
                 let run = order.task.run.to_string();
@@ -467,8 +470,8 @@ impl TaskOrderDispatcher {
         unsent
     }
 
-    /// Records the dispatch in the Raft log. This costs one extra commit, shared by all hosts. Without it, a new leader
-    /// could not determine which hosts may be running the task.
+    /// Records in the Raft log that these tasks are about to be sent. This costs one extra commit, shared by all hosts.
+    /// Without the record, a new leader could not tell which hosts may be running a task.
     fn record_dispatch(&mut self, tasks: Vec<TaskId>) {
         let Some(state) = &mut self.term_state else { return };
         let tasks: Vec<TaskId> = tasks.into_iter().filter(|task| state.proposed.insert(task.clone())).collect();
@@ -479,9 +482,9 @@ impl TaskOrderDispatcher {
         }
     }
 
-    /// Proposes in a separate task, so that a slow commit does not block other orders. A failure is harmless, because
-    /// the next pass finds the same work due.
-    fn propose_detached(&self, command: LogCommand, follow_up: Option<ProposalFollowUp>) {
+    /// Proposes a Raft command in the background, so that a slow commit does not block dispatching. A failure is
+    /// harmless, because the next dispatch pass finds the same pending work.
+    fn propose_detached(&self, command: LogCommand, follow_up: Option<ProposalCompletionNotifier>) {
         spawn_child(propose(self.proposer.clone(), self.proposals.clone(), command, follow_up));
     }
 }

@@ -1,8 +1,8 @@
-//! Checks with the other coordinators that precede a proposal: their clock times, and the endpoints they can connect
-//! to.
+//! Queries the other coordinators before certain Raft proposals: what time their clocks show, and which endpoints they
+//! can connect to.
 //!
-//! The dispatch loop must not wait for responses, so each check runs in its own task, and never twice concurrently. The
-//! responses become part of the log entry, and the decision is made when it is applied.
+//! The dispatch loop must not wait for responses, so each check runs in its own task. The same check never runs twice
+//! concurrently. The responses become part of the log entry, and the decision is made when the entry is applied.
 
 use std::{
     collections::BTreeSet,
@@ -29,21 +29,21 @@ pub struct PeerCoordinatorChecks {
     log: RaftLog<StateReplica>,
     proposer: RaftProposer,
     reachability: ReachabilityPoller,
-    in_flight: Arc<Mutex<BTreeSet<PeerCheckKey>>>,
+    in_flight: Arc<Mutex<BTreeSet<PeerCoordinatorCheckId>>>,
     /// Maintenance window openings for which a disagreement between the coordinators' clocks has already been logged.
     logged_disagreements: Arc<Mutex<BTreeSet<PendingMaintenanceWindowOpening>>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum PeerCheckKey {
+enum PeerCoordinatorCheckId {
     Clocks(RunId),
     Connections(RunId, StepId, u64),
 }
 
-/// Removes its check from the in-flight set when dropped.
+/// Removes a check from the set of running checks when dropped.
 struct InFlightCheckGuard {
-    list: Arc<Mutex<BTreeSet<PeerCheckKey>>>,
-    key: PeerCheckKey,
+    list: Arc<Mutex<BTreeSet<PeerCoordinatorCheckId>>>,
+    key: PeerCoordinatorCheckId,
 }
 
 impl Drop for InFlightCheckGuard {
@@ -60,7 +60,7 @@ impl PeerCoordinatorChecks {
     /// Proposes to open a stage's maintenance windows if they are open according to a majority of the coordinators'
     /// clocks.
     pub fn open_window(&self, due: PendingMaintenanceWindowOpening) {
-        let Some(guard) = self.try_start(PeerCheckKey::Clocks(due.run.clone())) else { return };
+        let Some(guard) = self.try_start(PeerCoordinatorCheckId::Clocks(due.run.clone())) else { return };
         let checks = self.clone();
         spawn_child(async move {
             let _guard = guard;
@@ -88,7 +88,7 @@ impl PeerCoordinatorChecks {
 
     /// Makes the coordinators try to connect to the endpoints, and proposes their results.
     pub fn probe(&self, due: PendingConnectionCheck) {
-        let key = PeerCheckKey::Connections(due.run.clone(), due.step.clone(), due.index);
+        let key = PeerCoordinatorCheckId::Connections(due.run.clone(), due.step.clone(), due.index);
         let Some(guard) = self.try_start(key) else { return };
         let checks = self.clone();
         spawn_child(async move {
@@ -101,7 +101,7 @@ impl PeerCoordinatorChecks {
     }
 
     /// Marks a check as in flight until the guard is dropped. Returns `None` if the same check is already in flight.
-    fn try_start(&self, key: PeerCheckKey) -> Option<InFlightCheckGuard> {
+    fn try_start(&self, key: PeerCoordinatorCheckId) -> Option<InFlightCheckGuard> {
         let mut list = self.in_flight.lock().unwrap_or_else(PoisonError::into_inner);
         list.insert(key.clone()).then(|| InFlightCheckGuard { list: self.in_flight.clone(), key })
     }

@@ -1,7 +1,8 @@
-//! Tracks fence requests sent to hosts until their acknowledgements are committed.
+//! Tracks the fence requests sent to hosts until their acknowledgements are committed to the Raft log.
 //!
-//! A fence stays due in the state until its acknowledgement is applied, which takes a while. Without this tracking,
-//! every dispatch pass would resend it to thousands of hosts, and each response would add another log entry.
+//! The replicated state lists a fence as pending until its acknowledgement is applied, which takes a while. Without
+//! this tracking, every dispatch pass would resend the fence to thousands of hosts, and each response would add another
+//! log entry.
 
 use std::collections::{HashMap, HashSet};
 
@@ -12,19 +13,19 @@ use crate::agents::sessions::SessionId;
 
 /// The fence requests in flight during one leader term.
 #[derive(Default)]
-pub struct PendingFences {
+pub struct FenceRequestTracker {
     /// Keyed by the request id of the fence message.
-    pending: HashMap<u64, PendingFence>,
+    pending: HashMap<u64, SentFenceRequest>,
 }
 
-struct PendingFence {
+struct SentFenceRequest {
     session: SessionId,
     fence: PendingFenceRequest,
-    /// The host has persisted the fence, and the log entry is in flight.
+    /// The host has persisted the fence, and its acknowledgement is being committed to the Raft log.
     acknowledged: bool,
 }
 
-impl PendingFences {
+impl FenceRequestTracker {
     /// The fences in `due` that have not been sent in the host's current session.
     pub fn unsent<'d>(
         &self,
@@ -38,7 +39,7 @@ impl PendingFences {
     }
 
     pub fn record_sent(&mut self, request: u64, session: SessionId, fence: PendingFenceRequest) {
-        self.pending.insert(request, PendingFence { session, fence, acknowledged: false });
+        self.pending.insert(request, SentFenceRequest { session, fence, acknowledged: false });
     }
 
     /// Returns the fence request that this response acknowledges, at most once. The response must come from the same
@@ -77,7 +78,7 @@ mod tests {
     #[test]
     fn fence_is_sent_once_per_host_until_committed() {
         let due = ["h1", "h2", "h3"].map(|host| fence(host, 7));
-        let mut fences = PendingFences::default();
+        let mut fences = FenceRequestTracker::default();
         let mut entries = 0;
         // Several dispatch passes run before anything is applied.
         for pass in 0..3_u64 {
@@ -91,7 +92,7 @@ mod tests {
             }
         }
         assert_eq!(entries, 3);
-        // The log entry for one host failed to commit.
+        // Simulate a failed commit of one host's acknowledgement. Only that host's fence is sent again.
         fences.complete(0);
         assert_eq!(fences.unsent(&due, |_| Some(1)), [(1, &due[0])]);
     }
@@ -102,12 +103,12 @@ mod tests {
         let host = &due[0].host;
         let other: HostName = "h2".parse().expect("a host");
         for (from, session, index) in [(host, 1, 6), (host, 2, 7), (&other, 1, 7)] {
-            let mut fences = PendingFences::default();
+            let mut fences = FenceRequestTracker::default();
             fences.record_sent(1, 1, due[0].clone());
             assert_eq!(fences.acknowledge(1, from, session, index), None);
             assert_eq!(fences.unsent(&due, |_| Some(1)).len(), 1, "the fence is sent again");
         }
-        let mut fences = PendingFences::default();
+        let mut fences = FenceRequestTracker::default();
         fences.record_sent(1, 1, due[0].clone());
         assert!(fences.unsent(&due, |_| Some(1)).is_empty());
         assert_eq!(fences.unsent(&due, |_| Some(2)), [(2, &due[0])]);

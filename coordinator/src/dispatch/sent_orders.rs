@@ -1,9 +1,9 @@
-//! Tracks the orders that each host has received in its current session.
+//! Tracks which tasks each host has received in its current session. A task that a host has not received must be sent
+//! again.
 //!
-//! An order that a host has not received is due again. A host may also hold an order from an earlier session. In a
-//! group with a lease, an agent does not start an order that it received before it lost the leader or restarted, so
-//! such an order must be resent. This also applies if the run has halted in the meantime: no new orders are sent then,
-//! but the run waits for the tasks that hosts hold.
+//! A host may also hold a task from an earlier session. In a group with a lease, an agent does not start a task that it
+//! received before it lost the leader or restarted, so that task must be resent too. It is resent even if the run has
+//! halted, because a halted run sends no new tasks but still waits for the tasks that hosts hold.
 
 use std::collections::HashMap;
 
@@ -11,11 +11,11 @@ use baton_model::ids::{HostName, TaskId};
 
 use crate::agents::sessions::SessionId;
 
-/// A placeholder fence index for a task order that the host received in an earlier session. 0 is never a real log
-/// index.
+/// A placeholder for the fencing token's log index, used for a task that the host received in an earlier session. 0 is
+/// never a real log index.
 const INDEX_FROM_EARLIER_SESSION: u64 = 0;
 
-/// The task orders sent to each host during one leader term.
+/// The tasks that have been sent to each host during one leader term.
 #[derive(Default)]
 pub struct SentTaskOrders {
     hosts: HashMap<HostName, SessionTaskOrders>,
@@ -23,7 +23,7 @@ pub struct SentTaskOrders {
 
 struct SessionTaskOrders {
     session: SessionId,
-    /// The tasks, each with the fence index of its order.
+    /// The sent tasks, each with the Raft log index in its fencing token.
     tasks: HashMap<TaskId, u64>,
 }
 
@@ -34,33 +34,35 @@ impl SentTaskOrders {
         self.hosts.insert(host, SessionTaskOrders { session, tasks });
     }
 
-    /// Forgets the task orders sent to the host in earlier sessions, because its new session has received nothing yet.
+    /// Forgets the tasks sent to the host in earlier sessions, because its new session has received nothing yet.
     pub fn open(&mut self, host: &HostName, session: SessionId) {
         if self.hosts.get(host).is_some_and(|orders| orders.session != session) {
             self.hosts.remove(host);
         }
     }
 
-    /// Forgets the task orders of a closed session, because the last ones may not have arrived.
+    /// Forgets the tasks sent in a session that has closed, because the last ones may not have arrived.
     pub fn close(&mut self, host: &HostName, session: SessionId) {
         if self.hosts.get(host).is_some_and(|orders| orders.session == session) {
             self.hosts.remove(host);
         }
     }
 
-    /// Records a sent task order, with the index of the Raft log entry that made it due.
+    /// Records that a task was sent. `index` is the Raft log entry that made the task ready to run.
     pub fn record_sent(&mut self, task: TaskId, session: SessionId, index: u64) {
         let new = || SessionTaskOrders { session, tasks: HashMap::new() };
         let orders = self.hosts.entry(task.host.clone()).or_insert_with(new);
         if orders.session != session {
             *orders = new();
         }
-        // Drop the group's earlier runs: only one run is open at a time, and a session may last for months.
+        // Forget the tasks of the group's earlier runs, to bound memory. A group has only one active run at a time, and
+        // a session may last for months.
         orders.tasks.retain(|known, _| known.run.group != task.run.group || known.run.number >= task.run.number);
         orders.tasks.insert(task, index);
     }
 
-    /// The fence index with which the host received the task. `None` if it is not known to have the task.
+    /// Returns the log index in the fencing token with which the host received the task. Returns `None` if the host is
+    /// not known to have the task.
     pub fn fence_index(&self, task: &TaskId) -> Option<u64> {
         self.hosts.get(&task.host)?.tasks.get(task).copied()
     }
@@ -71,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn task_order_from_earlier_session_is_marked_for_resend() {
+    fn task_sent_in_earlier_session_is_marked_for_resend() {
         let task: TaskId =
             serde_json::from_value(serde_json::json!({ "run": "g-1", "step": "1", "host": "h", "attempt": 1 }))
                 .expect("a task");
@@ -92,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn new_run_discards_sent_task_orders_of_earlier_runs() {
+    fn new_run_discards_sent_tasks_of_earlier_runs() {
         let task = |run: &str| -> TaskId {
             let task = serde_json::json!({ "run": run, "step": "1", "host": "h", "attempt": 1 });
             serde_json::from_value(task).expect("a task")

@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use baton_log::FsyncTimes;
+use baton_log::FsyncLatencyStats;
 use baton_model::{ids::GroupName, time::Moment, view::SystemStatusView};
 use baton_platform::tls::ReloadableTlsIdentity;
 use baton_web::{
@@ -153,7 +153,8 @@ impl CoordinatorMetrics {
         page.into_text()
     }
 
-    /// The replication lag of the group's standbys, according to their hosts' latest samples.
+    /// Returns the replication lag of the group's standbys, according to the latest replication status that their hosts
+    /// reported.
     fn lags(&self, name: &GroupName, now: Moment) -> Vec<DatabaseLag> {
         let group = self.operators.log.with(|replica| replica.state.groups.get(name).cloned());
         let read = group.and_then(|group| Some((definitions::group_of(&group).ok()?, group.primary)));
@@ -169,7 +170,7 @@ fn write_coordinator_metrics(
     entries: u64,
     sessions: usize,
     undelivered: Option<usize>,
-    syncs: &FsyncTimes,
+    syncs: &FsyncLatencyStats,
 ) {
     page.write_value(&LEADING, Some(f64::from(is_leader)));
     page.write_value(&ENTRIES, Some(entries as f64));

@@ -1,10 +1,11 @@
-//! HTTP status endpoints for load balancers. They report each host's role, based on the local replica of the state and
-//! the reports of the host's agent.
+//! HTTP status endpoints for load balancers. They report each host's role, based on this coordinator's copy of the
+//! replicated state and on the reports of the host's agent.
 //!
-//! Every coordinator responds. In a group with a lease, a host is reported as primary only while its agent is
-//! reporting, because only the agent knows that its lease is valid. Without a recently confirmed quorum no host is
-//! reported as primary, and the response is marked as in doubt: a partitioned coordinator may only know the old
-//! primary.
+//! Every coordinator responds, not only the leader. In a group with a lease, a host is reported as primary only while
+//! its agent is reporting, because only the agent knows that its lease is valid.
+//!
+//! A coordinator that has not recently confirmed a quorum reports no host as primary, and marks the response as in
+//! doubt. It may be partitioned and know only the old primary.
 
 use std::{sync::Arc, time::Duration};
 
@@ -26,14 +27,14 @@ use crate::{
 };
 
 /// Serves role and health status from the local replica and the agent sessions.
-pub struct HttpStatus {
+pub struct HttpStatusProvider {
     log: RaftLog<StateReplica>,
     sessions: AgentSessionRegistry,
     clock: Arc<dyn Clock>,
     metrics: Option<Arc<CoordinatorMetrics>>,
 }
 
-impl HttpStatus {
+impl HttpStatusProvider {
     /// `metrics` is `None` if metrics are disabled.
     pub fn new(
         log: RaftLog<StateReplica>,
@@ -72,8 +73,8 @@ impl HttpStatus {
                 }
                 let member = definitions::group_of(group).ok()?.member_of(host).cloned();
                 let part = assign::host_role_with(group, yielding, member.as_ref());
-                // Only hosts with components that must be stopped hold a lease. The member's other hosts are reported
-                // with the member's role.
+                // A host holds a lease only if it runs a component that must stop when the lease expires. The member's
+                // other hosts are reported with the member's role, without a lease check.
                 let holds = assign::lease_holders(group).any(|holder| holder == host);
                 let status = self.build_role_status(name, group, part, Some(host).filter(|_| holds));
                 Some(HostRoleStatus { member: member.map(|member| member.to_string()), ..status })
@@ -128,7 +129,7 @@ impl HttpStatus {
 }
 
 #[async_trait]
-impl HostRoleProvider for HttpStatus {
+impl HostRoleProvider for HttpStatusProvider {
     /// Returns the role status of a host. If `host` is `None`, reports whether the group's primary is serving on the
     /// hosts that hold its lease.
     async fn role_status(&self, group: &str, host: Option<&str>) -> Option<HostRoleStatus> {
@@ -195,19 +196,20 @@ mod tests {
         let storage = StorageOptions::file(directory.path().join("log.redb"));
         let log = RaftLog::open(RaftOptions::new(1, "c1"), storage, StateReplica::default(), unreachable_peer)
             .await
-            .expect("it opens");
+            .expect("the Raft log opens");
         let node = RaftNode { name: "c1".to_owned(), address: "127.0.0.1:1".to_owned() };
         log.initialize([(1, node)].into()).await.expect("a cluster");
-        log.leadership().wait_for(|leadership| leadership.ready).await.expect("it leads");
+        log.leadership().wait_for(|leadership| leadership.ready).await.expect("the node becomes leader");
         let (group, stored) = stored(UNFENCED, "runbook: failover\nsteps:\n  - role.transfer: {}\n");
         let definition = (*stored.definition).clone();
         let define = LogCommand::DefineGroup { group: group.name, definition, as_before: None };
         let proposer = RaftProposer::standalone(log.clone(), "c1");
-        proposer.propose(proposer.local_actor(), "", None, define).await.expect("it is defined");
-        let http_status = HttpStatus::new(log, AgentSessionRegistry::new().0, Arc::new(SystemClock::new()), None);
+        proposer.propose(proposer.local_actor(), "", None, define).await.expect("the group is defined");
+        let http_status =
+            HttpStatusProvider::new(log, AgentSessionRegistry::new().0, Arc::new(SystemClock::new()), None);
         let before = files_read();
         for _ in 0..100 {
-            let role_status = http_status.role_status("shop", Some("db2")).await.expect("it is one of its hosts");
+            let role_status = http_status.role_status("shop", Some("db2")).await.expect("db2 is a host of the group");
             assert_eq!(role_status.member.as_deref(), Some("b"));
         }
         assert_eq!(files_read() - before, 1);
@@ -220,9 +222,9 @@ mod tests {
         let storage = StorageOptions::file(directory.path().join("log.redb"));
         let log = RaftLog::open(RaftOptions::new(1, "c1"), storage, StateReplica::default(), unreachable_peer)
             .await
-            .expect("it opens");
+            .expect("the Raft log opens");
         let http_status =
-            HttpStatus::new(log.clone(), AgentSessionRegistry::new().0, Arc::new(SystemClock::new()), None);
+            HttpStatusProvider::new(log.clone(), AgentSessionRegistry::new().0, Arc::new(SystemClock::new()), None);
         assert_eq!(http_status.healthy().await, Err("no quorum since this coordinator started".to_owned()));
         let node = RaftNode { name: "c1".to_owned(), address: "127.0.0.1:1".to_owned() };
         log.initialize([(1, node)].into()).await.expect("a cluster");

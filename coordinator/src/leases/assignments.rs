@@ -1,7 +1,9 @@
-//! Sends each agent its host's assignment in every group, on every change and in every new session.
+//! Tells each agent which role its host has in every group. These role assignments are sent on every change and in
+//! every new session.
 //!
-//! Assignments are derived from the state, whether or not a run is open. The dispatcher sends them before the orders
-//! derived from the same state, so that nothing is started on a host that still considers itself a standby.
+//! Role assignments are derived from the replicated state, whether or not a run is active. The dispatcher sends them
+//! before any tasks derived from the same state, so that nothing is started on a host that still considers itself a
+//! standby.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -42,8 +44,8 @@ struct CachedRoleAssignments {
     epoch: Epoch,
     yielding: bool,
     hosts: BTreeMap<HostName, RoleAssignment>,
-    /// Hosts of a group whose primary is unconfirmed. They receive no new role assignments for any group, and keep
-    /// their last ones.
+    /// The group's hosts, if its primary is unconfirmed after disaster recovery. These hosts receive no new role
+    /// assignments for any group, and keep their last ones.
     withheld_hosts: BTreeSet<HostName>,
     /// Hosts of a group whose stored YAML no longer parses. They keep their last role assignment for this group, but
     /// still get updates for other groups.
@@ -54,7 +56,7 @@ struct CachedRoleAssignments {
 
 impl CachedRoleAssignments {
     /// Builds role assignments that tell agents to stop managing a removed group. If the group were simply omitted, the
-    /// agents would assume that the role has moved and stop running components.
+    /// agents would assume that the primary role has moved, and would stop the components that are running.
     fn released(group: &GroupName, removed: &state::RemovedGroup, hosts: &BTreeSet<HostName>) -> Self {
         let release = RoleAssignment {
             group: group.clone(),
@@ -95,8 +97,8 @@ struct HostRoleAssignments {
 }
 
 impl RoleAssignmentSender {
-    /// Recomputes the assignments of changed groups. Group files are parsed outside the state lock, so that log entries
-    /// are not delayed. Returns the log index of the state that was read.
+    /// Recomputes the role assignments of the groups that have changed, and returns the Raft log index of the state
+    /// that was read. Group files are parsed outside the state lock, so that applying log entries is not delayed.
     pub fn refresh(&mut self, log: &RaftLog<StateReplica>) -> u64 {
         let (changed, removed, index, recovery) = log.with(|replica| {
             let removed = newly_removed_groups(&replica.state, &self.cache);
@@ -198,7 +200,7 @@ impl RoleAssignmentSender {
             if sent.is_some_and(|sent| sent.list == list) {
                 continue;
             }
-            // Record a primary's lease as granted before sending its role assignment, because it may serve briefly
+            // Record a primary's lease as granted before telling the host its role, because the host may serve briefly
             // before its first lease renewal.
             for assignment in list.assignments.iter().filter(|assignment| assignment.part == HostRole::Primary) {
                 if let Some(lease) = &assignment.lease {
@@ -214,14 +216,14 @@ impl RoleAssignmentSender {
         }
     }
 
-    /// Returns the host's role assignments and the log index of the newest group definition they depend on, or `None`
-    /// if nothing may be sent.
+    /// Returns the host's role assignments, and the Raft log index of the newest group definition that they depend on.
+    /// Returns `None` if nothing may be sent.
     ///
-    /// They are resent after each new definition even if unchanged, so that the host's reported index shows that it has
-    /// the new file.
+    /// The index causes a resend after each new definition, even if the roles are unchanged. The host's reports then
+    /// show that it has the new group file.
     fn assignments_for(&self, host: &HostName) -> Option<(HostRoleAssignments, u64)> {
-        // Send nothing if one of the host's groups is withheld. A list without that group would make the agent stop the
-        // group's running components.
+        // Send nothing if the primary of one of the host's groups is unconfirmed. A list without that group would make
+        // the agent stop the group's running components.
         if self.cache.values().any(|cached| cached.withheld_hosts.contains(host)) {
             return None;
         }
@@ -238,7 +240,8 @@ impl RoleAssignmentSender {
     }
 }
 
-/// Removed groups whose hosts have not been released yet.
+/// Finds the removed groups whose hosts have not yet been told to stop managing them, and builds those role
+/// assignments.
 fn newly_removed_groups(
     state: &state::ReplicatedState,
     cached: &BTreeMap<GroupName, CachedRoleAssignments>,
@@ -246,8 +249,8 @@ fn newly_removed_groups(
     let is_new = |name: &GroupName| cached.get(name).is_none_or(|cached| !cached.removed);
     let new = state.removed.iter().filter(|(name, _)| is_new(name));
     let released = new.map(|(name, removed)| {
-        // Below feature level 4 the log does not record a removed group's hosts, but the leader at that time has them
-        // cached.
+        // Below feature level 4, the Raft log does not record a removed group's hosts. Also take them from the cache,
+        // which only the leader at the time of the removal has.
         let known = cached.get(name).into_iter().flat_map(|cached| cached.hosts.keys());
         let hosts: BTreeSet<HostName> = removed.hosts.iter().chain(known).cloned().collect();
         (name.clone(), CachedRoleAssignments::released(name, removed, &hosts))
@@ -257,8 +260,8 @@ fn newly_removed_groups(
 
 /// Returns the hosts that must keep their last role assignment when the group file no longer parses.
 ///
-/// In a group with a lease, these are the lease holders, which would otherwise stop running components. Without a
-/// lease, all hosts are returned, because it is unknown where exclusive components run.
+/// In a group with a lease, these are the lease holders, which would otherwise stop their running components. Without a
+/// lease, all hosts are returned, because it is unknown which of them run primary-only services.
 fn hosts_keeping_assignment(group: &state::Group) -> BTreeSet<HostName> {
     match group.definition.lease {
         Some(_) => assign::lease_holders(group).cloned().collect(),
@@ -298,7 +301,7 @@ mod tests {
     use crate::state::definitions::tests::{UNFENCED, stored};
 
     #[test]
-    fn only_possible_primaries_keep_role_assignment_of_unparsable_group() {
+    fn unparsable_group_keeps_role_assignments_only_for_possible_primaries() {
         let runbook = "runbook: failover\nsteps:\n  - role.transfer: {}\n";
         let names = |file: &str| -> Vec<String> {
             hosts_keeping_assignment(&stored(file, runbook).1).iter().map(ToString::to_string).collect()
@@ -308,10 +311,10 @@ mod tests {
         assert_eq!(names(&leased), ["db1"], "the standby receives a list without the group");
     }
 
-    /// The host belongs to two groups. One file no longer parses, and the other group's primary role is moving off the
-    /// host: the host must still learn that it has to demote.
+    /// The host belongs to two groups. The file of one group no longer parses, while the other group is moving its
+    /// primary off the host. The host must still learn that it has to demote.
     #[test]
-    fn host_of_unparsable_group_receives_other_groups_role_assignments() {
+    fn unparsable_group_does_not_block_role_assignments_of_other_groups() {
         let host: HostName = "db1".parse().expect("a name");
         let (known, unparsable): (GroupName, GroupName) =
             ("known".parse().expect("a name"), "unread".parse().expect("a name"));
@@ -345,7 +348,7 @@ mod tests {
         assigner.replace(&known, Some(cached(BTreeMap::from([(host.clone(), yields.clone())]))));
         let amended = HostRoleAssignments { assignments: vec![yields.clone()], is_complete: false };
         assert_eq!(assigner.assignments_for(&host), Some((amended, 7)));
-        // The file was corrected, and no longer names the host.
+        // Simulate a corrected group file that no longer lists the host.
         assigner.replace(&unparsable, Some(none()));
         assert_eq!(
             assigner.assignments_for(&host),
@@ -381,7 +384,7 @@ mod tests {
 
     /// A new leader has no cached role assignments for the removed group, so it must get the hosts from the Raft log.
     #[test]
-    fn new_leader_still_releases_hosts_of_removed_group() {
+    fn new_leader_tells_hosts_to_stop_managing_removed_group() {
         let (group, stored) = stored(UNFENCED, "runbook: failover\nsteps:\n  - role.transfer: {}\n");
         let groups = BTreeMap::from([(group.name.clone(), stored)]);
         let mut state = state::ReplicatedState {
@@ -404,8 +407,8 @@ mod tests {
         assert_eq!(sent, [("db1", HostRole::Shared, 0), ("db2", HostRole::Shared, 0)]);
         assert!(newly_removed_groups(&state, &cached).is_empty(), "the release is computed only once");
         // Below feature level 4 only the former leader knows the group's hosts.
-        state.removed.get_mut(&group.name).expect("it was removed").hosts.clear();
-        cached.get_mut(&group.name).expect("it was made").removed = false;
+        state.removed.get_mut(&group.name).expect("a removed group").hosts.clear();
+        cached.get_mut(&group.name).expect("a cache entry").removed = false;
         assert_eq!(newly_removed_groups(&state, &cached)[0].1.hosts.len(), 2);
     }
 }

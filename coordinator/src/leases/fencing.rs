@@ -1,10 +1,12 @@
-//! Decides whether the old primary's hosts are guaranteed to have stopped serving. A role transfer waits for this, and
-//! a step may skip a host because of it.
+//! Decides whether the old primary's hosts are guaranteed to have stopped serving. A role transfer waits for this
+//! guarantee, and a step may rely on it to skip an unreachable host.
 //!
 //! The leader compares the agents' reports with the leases that it granted. An unreachable host counts as fenced by
-//! lease expiry only if its agent had acknowledged the lease, and its last report showed no component that must be
-//! stopped. The Raft log records which hosts qualify ([`LogCommand::RecordHolding`], [`LogCommand::DoubtHolding`]), so that
-//! this survives a retry, another run or a leader change.
+//! lease expiry only if its agent had acknowledged the lease, and its last report showed no running component that must
+//! be stopped.
+//!
+//! The Raft log records which hosts qualify ([`LogCommand::RecordHolding`], [`LogCommand::DoubtHolding`]), so that the
+//! result survives a retry, another run or a leader change.
 
 use std::{collections::HashMap, time::Duration};
 
@@ -34,17 +36,19 @@ pub use unreachable_host::{UnreachableHostRisk, format_stop_failure, has_task_st
 /// Retry delay for a proposal that has not been committed.
 const PROPOSAL_RETRY_DELAY: Duration = Duration::from_secs(2);
 
-/// A host that holds or held the lease in one epoch.
+/// Identifies a host that holds or held a group's primary lease in one epoch.
 type LeaseHolderKey = (GroupName, Epoch, HostName);
 
 /// Tracks the fencing of old primaries during one leader term.
 pub struct FencingTracker {
     term_started: Instant,
-    /// When the end of each lease was proposed.
+    /// For each host that a role transfer waits for, when the leader last proposed to record that its lease has ended.
     end_proposed: HashMap<(RunId, u64, HostName), Instant>,
-    /// When the leader last proposed to make a role transfer wait again for each lease that had already ended.
+    /// For each host whose lease had already ended, when the leader last proposed that the role transfer must wait for
+    /// it again.
     reopen_proposed: HashMap<(RunId, u64, HostName), Instant>,
-    /// When each lease holder was proposed as confirmed (`true`) or unconfirmed (`false`).
+    /// When the leader last proposed to record that a lease holder can (`true`) or cannot (`false`) be fenced by lease
+    /// expiry.
     record_proposed: HashMap<(LeaseHolderKey, bool), Instant>,
     forget_proposed: HashMap<GroupName, Instant>,
     /// Lease holders that reported running a component which they must not run, each with the time it began. An entry
@@ -69,7 +73,7 @@ impl Default for FencingTracker {
     }
 }
 
-/// The inputs for the fencing decisions of this term's leader.
+/// The Raft log, agent sessions and lease records that the leader consults for fencing decisions.
 pub struct FencingContext<'a> {
     pub log: &'a RaftLog<StateReplica>,
     pub sessions: &'a AgentSessionRegistry,
@@ -77,30 +81,30 @@ pub struct FencingContext<'a> {
     pub term: u64,
 }
 
-/// Why a transfer must wait again for a host whose lease had ended.
+/// Why a role transfer must wait again for a host whose lease had already ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum LeaseReopenReason {
+enum LeaseWaitRestartReason {
     /// The host has reconnected, and has not yet reported that everything is stopped.
     AwaitingReport,
     Running,
 }
 
-impl LeaseReopenReason {
+impl LeaseWaitRestartReason {
     fn as_str(self) -> &'static str {
         match self {
-            LeaseReopenReason::AwaitingReport => {
+            LeaseWaitRestartReason::AwaitingReport => {
                 "the host has reconnected and has not yet confirmed that all exclusive components are stopped"
             }
-            LeaseReopenReason::Running => "a stopped component is running on the host again",
+            LeaseWaitRestartReason::Running => "a stopped component is running on the host again",
         }
     }
 }
 
 impl FencingTracker {
-    /// Returns the fencing commands to propose now, for waiting and future role transfers.
+    /// Returns the fencing commands to propose now, for both waiting and future role transfers.
     ///
-    /// `settled` means that no earlier record about a lease holder is still in flight. New records wait for that, so
-    /// that they are committed in order.
+    /// `settled` means that no earlier proposal about a lease holder is still in flight. New proposals about lease
+    /// holders wait until then, so that they are committed in sequence.
     pub fn evaluate(
         &mut self,
         context: &FencingContext<'_>,
@@ -150,8 +154,8 @@ impl FencingTracker {
         awaited: Option<&PendingLeaseExpiryWait>,
     ) {
         let within = stop_within(group);
-        // If no role transfer is waiting, a misplaced component only counts after the host's normal stop timeout has
-        // passed.
+        // If no role transfer is waiting, a component that runs where it must not counts only after the host's normal
+        // stop timeout has passed.
         let too_long = report.misplaced_since.filter(|since| report.received_at.duration_since(*since) >= within);
         let since = match awaited {
             Some(due) if self.is_still_running(due, host, report) => Some(report.received_at),
@@ -168,7 +172,7 @@ impl FencingTracker {
     /// Whether the host has acknowledged its demotion but is still running an exclusive component.
     fn is_still_running(&self, due: &PendingLeaseExpiryWait, host: &HostName, report: &LastGroupReport) -> bool {
         // A host that had already stopped counts as running again only if a report from this leader term shows a
-        // running component. An agent with a new role assignment may not have checked yet.
+        // running component. An agent that has just been given a new role may not have checked its components yet.
         let again =
             !due.ended.contains(host) || report.misplaced_since.is_some() && report.received_at >= self.term_started;
         report.lease_report.index >= due.index && !report.lease_report.quiet && again
@@ -234,7 +238,8 @@ impl FencingTracker {
         commands
     }
 
-    /// Returns the commands for waiting transfers: end a lease, reopen a lease, or give up the wait.
+    /// Returns the Raft commands for the role transfers that are waiting for leases. Each command records that a lease
+    /// has ended, resumes the wait for a lease, or gives up waiting.
     fn transfer_commands(
         &mut self,
         context: &FencingContext<'_>,
@@ -250,7 +255,7 @@ impl FencingTracker {
             for host in &due.ended {
                 let Some(reopen_reason) = self.reopen_reason(context, due, host) else { continue };
                 blockers.push(format!("{host}: {}", reopen_reason.as_str()));
-                if reopen_reason == LeaseReopenReason::Running
+                if reopen_reason == LeaseWaitRestartReason::Running
                     && supports_reopening
                     && should_propose(&mut self.reopen_proposed, key(host))
                 {
@@ -265,8 +270,8 @@ impl FencingTracker {
             }
             let outcomes: Vec<(&HostName, Result<String, String>)> =
                 due.hosts.iter().map(|host| (host, self.lease_end_evidence(context, due, host))).collect();
-            // Ending the last lease moves the primary role, so check first that no other host has restarted a
-            // component. This includes hosts whose lease end was just proposed.
+            // Recording the end of the last lease moves the primary role. So first check that no other host has
+            // restarted a component, including hosts whose lease end has only just been proposed.
             let end_invalidated =
                 outcomes.iter().any(|(host, outcome)| outcome.is_err() && self.end_proposed.contains_key(&key(host)));
             let mut blocked = end_invalidated || !blockers.is_empty();
@@ -306,16 +311,16 @@ impl FencingTracker {
         context: &FencingContext<'_>,
         due: &PendingLeaseExpiryWait,
         host: &HostName,
-    ) -> Option<LeaseReopenReason> {
+    ) -> Option<LeaseWaitRestartReason> {
         let connected = context.sessions.session_of(host).is_some();
         // An operator's lease override applies only to unreachable hosts.
         if !connected && due.overridden.is_some() {
             return None;
         }
         match context.sessions.last_report(host, &due.run.group) {
-            Some(report) if self.is_still_running(due, host, &report) => Some(LeaseReopenReason::Running),
+            Some(report) if self.is_still_running(due, host, &report) => Some(LeaseWaitRestartReason::Running),
             Some(report) if report.lease_report.index >= due.index && report.lease_report.quiet => None,
-            _ => connected.then_some(LeaseReopenReason::AwaitingReport),
+            _ => connected.then_some(LeaseWaitRestartReason::AwaitingReport),
         }
     }
 
@@ -353,13 +358,13 @@ impl FencingTracker {
     }
 }
 
-/// Whether the command records if a lease holder can be fenced by lease expiry.
+/// Whether this Raft command records that a lease holder can, or cannot, be fenced by lease expiry.
 pub fn is_holder_record(command: &LogCommand) -> bool {
     matches!(command, LogCommand::RecordHolding { .. } | LogCommand::DoubtHolding { .. })
 }
 
-/// Whether the current group file puts no exclusive components on this lease holder, and the host has received that
-/// file. The host then has nothing to stop, and only its earlier leases count.
+/// Whether the current group file places no primary-only (exclusive) components on this lease holder, and the host has
+/// received that file. Such a host has nothing to stop, so only the leases it was granted earlier matter.
 fn has_no_exclusive_components(group: &Group, host: &HostName, report: &LastGroupReport) -> bool {
     let mut held = group.definition.lease.iter().filter_map(|rule| rule.holders.get(&group.primary));
     group.defined > 0 && report.lease_report.index >= group.defined && !held.any(|hosts| hosts.contains(host))

@@ -1,9 +1,8 @@
-//! Renews leases, and determines when a lease is guaranteed to have expired.
+//! Renews primary leases, and determines when a lease is guaranteed to have expired.
 //!
-//! The leader renews a lease in response to a heartbeat only after a quorum has confirmed its leadership, and that
-//! confirmation must be later than the heartbeat. The agent counts from when it sent the heartbeat, which is earlier
-//! still. So once a new leader has been in office for one lease duration, no lease from an earlier leader is still
-//! valid.
+//! The leader renews a lease in reply to a heartbeat, but only after a quorum has confirmed its leadership since that
+//! heartbeat arrived. The agent measures the lease from when it sent the heartbeat, which is earlier still. Once a new
+//! leader has been in office for one lease duration, no lease from an earlier leader can therefore be valid.
 //!
 //! Only the monotonic clock is used. It cannot jump, and at worst makes the leader wait longer.
 
@@ -50,7 +49,7 @@ pub struct LeaseRenewalManager {
     log: RaftLog<StateReplica>,
     sessions: AgentSessionRegistry,
     clock: Arc<dyn Clock>,
-    term_state: Arc<Mutex<LeaseTermState>>,
+    term_state: Arc<Mutex<LeaseGrantsInLeaderTerm>>,
     queue: mpsc::Sender<PendingHeartbeat>,
 }
 
@@ -65,14 +64,14 @@ struct PendingHeartbeat {
 
 /// The leases granted during one leader term.
 #[derive(Debug, Default)]
-struct LeaseTermState {
+struct LeaseGrantsInLeaderTerm {
     term: u64,
     /// When this node learned that it is the leader, in monotonic milliseconds.
     leading_since: Option<u64>,
     /// The time until which each host may rely on its lease.
     granted_until: HashMap<(GroupName, HostName), u64>,
-    /// The longest lease of each group in this leader term. Shortening the lease in the group file does not shorten
-    /// earlier renewals.
+    /// The longest lease duration that each group has had in this leader term. The maximum is kept because shortening
+    /// the lease in the group file does not shorten leases that were already granted.
     longest: BTreeMap<GroupName, TimeSpan>,
 }
 
@@ -87,7 +86,7 @@ impl LeaderTask for LeaseRenewalTask {
     const NAME: &'static str = "lease renewal";
     const INTERVAL: Duration = TICK_INTERVAL;
     const WAKES_ON_ELECTION: bool = true;
-    type LeaseHolderDisconnectTimes = ();
+    type TermState = ();
 
     async fn tick(&mut self, LeaderTaskActivation { term, .. }: LeaderTaskActivation, _: &mut ()) -> Duration {
         let renewal = &self.renewal;
@@ -133,7 +132,7 @@ impl LeaseRenewalManager {
         (renewal.clone(), LeaseRenewalTask { renewal, heartbeats, batch: Vec::new() })
     }
 
-    fn lock(&self) -> MutexGuard<'_, LeaseTermState> {
+    fn lock(&self) -> MutexGuard<'_, LeaseGrantsInLeaderTerm> {
         self.term_state.lock().expect("the term state lock is not poisoned")
     }
 
@@ -173,17 +172,17 @@ impl LeaseRenewalManager {
         self.sessions.send(&heartbeat.host, heartbeat.session, to_agent::Message::HeartbeatReply(reply));
     }
 
-    /// Records the current leader term. Leases from earlier terms are covered by waiting one full lease duration from
-    /// the start of the term.
+    /// Records the current leader term. The leader does not know the leases that earlier leaders granted, so it assumes
+    /// that they last one full lease duration from the start of its term.
     pub(super) fn set_term(&self, term: Option<u64>) {
         let mut term_state = self.lock();
         match term {
-            None => *term_state = LeaseTermState::default(),
+            None => *term_state = LeaseGrantsInLeaderTerm::default(),
             Some(term) if term_state.leading_since.is_none() || term_state.term != term => {
-                *term_state = LeaseTermState {
+                *term_state = LeaseGrantsInLeaderTerm {
                     term,
                     leading_since: Some(self.clock.monotonic_ms()),
-                    ..LeaseTermState::default()
+                    ..LeaseGrantsInLeaderTerm::default()
                 };
             }
             Some(_) => {}
@@ -214,8 +213,7 @@ impl LeaseRenewalManager {
         let has_duplicate_agent = self.sessions.has_duplicate_agent(host);
         let mut renewals = Vec::new();
         for (group, lease, epoch, yields) in due {
-            // Renew only if the host's role assignment is from the current epoch. The agent checks the other
-            // conditions.
+            // Renew only if the host reports the group's current epoch. The agent checks the other conditions itself.
             let Some((lease_report, _)) =
                 self.sessions.lease_report(host, &group).filter(|(lease_report, _)| lease_report.epoch == epoch)
             else {
@@ -257,8 +255,8 @@ impl LeaseRenewalManager {
     }
 }
 
-/// Whether the host belongs to a group with a lease, in any role. Standbys also need confirmation that they are up to
-/// date.
+/// Whether the host belongs to a group with a lease, in any role. Standbys are included, because they also need a
+/// confirmed leader to tell them that their role is current.
 fn is_leased(state: &ReplicatedState, host: &HostName) -> bool {
     let leased = state.groups.values().filter(|group| group.definition.lease.is_some());
     leased.into_iter().any(|group| group.definition.hosts.contains(host))

@@ -1,8 +1,8 @@
-//! The requirements that a group file places on a lease holder: which components must stop when the lease expires, how,
-//! and how soon.
+//! Compares the requirements that two versions of a group file place on a lease holder: which components must stop when
+//! the lease expires, how, and how soon.
 //!
-//! The engine stores files as text. But when a file changes while a host is unreachable, it must know whether the
-//! host's old assignment is at least as strict as the new one.
+//! If the file changes while a host is unreachable, the host keeps following the old version. The engine must know
+//! whether that version is at least as strict as the new one, but it stores files only as text.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -107,7 +107,7 @@ runbooks: { move: move.yaml }
         ] {
             assert_eq!(lenient(old, new), expected, "{old:?} becomes {new:?}");
         }
-        // Nothing on db1 is exclusive any more, so the longer lease does not matter there.
+        // Host db1 no longer runs a primary-only (exclusive) component, so the longer lease does not affect it.
         let freed = FILE.replace("{ database: db1 }", "{ web: db1 }").replace("lasts: 10s", "lasts: 20s");
         assert_eq!(lenient(FILE, &freed), "db1");
         let replaced = FILE.replace("db2", "db3");

@@ -19,7 +19,7 @@ use baton_model::{
     time::Moment,
     view::ConfigDriftView,
 };
-use baton_planner::sample::{HostQuery, comparison_queries};
+use baton_planner::sample::{HostStatusQuery, comparison_queries};
 use baton_platform::supervisor::spawn_child;
 use serde_json::Value;
 use tokio::{sync::Semaphore, time::Instant};
@@ -34,7 +34,7 @@ use crate::{
 
 /// Interval between checks for queries that are due.
 const TICK_INTERVAL: Duration = Duration::from_secs(2);
-/// The timeout is long because a query may cover a thousand files.
+/// Timeout for one configuration drift query. It is long because a query may cover a thousand files.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum retry delay for a host that did not respond, even if its polling interval is longer.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
@@ -43,7 +43,7 @@ const MAX_CONCURRENT_QUERIES: usize = 8;
 /// Size limit of one response as JSON. One response is stored per host.
 const MAX_RESPONSE_BYTES: usize = 256 << 10;
 
-type DriftQueryKey = (GroupName, SampleName, HostName);
+type ConfigDriftQueryKey = (GroupName, SampleName, HostName);
 
 /// Polls hosts and reports configuration drift. Clones share state.
 #[derive(Clone)]
@@ -51,25 +51,25 @@ pub struct ConfigDriftChecker {
     proposer: RaftProposer,
     sessions: AgentSessionRegistry,
     queries: HostQueryCache,
-    term_state: Arc<Mutex<ConfigDriftTermState>>,
+    term_state: Arc<Mutex<ConfigDriftPolls>>,
     permits: Arc<Semaphore>,
 }
 
-/// Drift polling state for one leader term.
+/// The state of all configuration drift queries. It is discarded when the leader term ends.
 #[derive(Default)]
-struct ConfigDriftTermState {
-    polls: BTreeMap<DriftQueryKey, ConfigDriftPollState>,
+struct ConfigDriftPolls {
+    polls: BTreeMap<ConfigDriftQueryKey, ConfigDriftPollState>,
 }
 
 #[derive(Default)]
 struct ConfigDriftPollState {
     next: Option<Instant>,
     busy: bool,
-    settings: Option<HostSettings>,
+    settings: Option<ReportedHostSettings>,
 }
 
 #[derive(Clone)]
-struct HostSettings {
+struct ReportedHostSettings {
     /// The host's settings, or why they cannot be compared.
     values: Result<Arc<HostSettingsMap>, String>,
     /// When this leader first saw these values.
@@ -92,7 +92,7 @@ fn parse_response(response: Result<Value, Fault>) -> Option<Result<HostSettingsM
 impl LeaderTask for ConfigDriftChecker {
     const NAME: &'static str = "configuration drift";
     const INTERVAL: Duration = TICK_INTERVAL;
-    type LeaseHolderDisconnectTimes = ();
+    type TermState = ();
 
     async fn tick(&mut self, _: LeaderTaskActivation, _: &mut ()) -> Duration {
         for (key, query) in self.take_due_queries() {
@@ -103,7 +103,7 @@ impl LeaderTask for ConfigDriftChecker {
     }
 
     fn reset(&mut self, _: Option<u64>) {
-        *self.lock() = ConfigDriftTermState::default();
+        *self.lock() = ConfigDriftPolls::default();
         self.queries.clear();
     }
 }
@@ -115,19 +115,19 @@ impl ConfigDriftChecker {
         Self { proposer, sessions, queries: query_cache, term_state: Arc::default(), permits }
     }
 
-    fn lock(&self) -> MutexGuard<'_, ConfigDriftTermState> {
+    fn lock(&self) -> MutexGuard<'_, ConfigDriftPolls> {
         self.term_state.lock().expect("the term state lock is not poisoned")
     }
 
     /// Returns the queries that are due and marks them as in flight.
-    fn take_due_queries(&self) -> Vec<(DriftQueryKey, HostQuery)> {
+    fn take_due_queries(&self) -> Vec<(ConfigDriftQueryKey, HostStatusQuery)> {
         let groups = self.queries.get(None);
         let now = Instant::now();
         let mut term_state = self.lock();
         let all = groups.iter().flat_map(|(group, queries)| queries.iter().map(move |query| (group, query)));
-        let all: Vec<(DriftQueryKey, &HostQuery)> =
+        let all: Vec<(ConfigDriftQueryKey, &HostStatusQuery)> =
             all.map(|(group, query)| ((group.clone(), query.sample.clone(), query.host.clone()), query)).collect();
-        let configured: BTreeSet<&DriftQueryKey> = all.iter().map(|(key, _)| key).collect();
+        let configured: BTreeSet<&ConfigDriftQueryKey> = all.iter().map(|(key, _)| key).collect();
         term_state.polls.retain(|key, _| configured.contains(key));
         let mut due = Vec::new();
         for (key, query) in &all {
@@ -142,7 +142,7 @@ impl ConfigDriftChecker {
         due
     }
 
-    async fn poll_host(&self, key: DriftQueryKey, query: &HostQuery) {
+    async fn poll_host(&self, key: ConfigDriftQueryKey, query: &HostStatusQuery) {
         let response = match (&query.action, self.permits.acquire().await) {
             (Ok(poll), Ok(_permit)) => self.sessions.sample(&key.2, &poll.action, &poll.params, QUERY_TIMEOUT).await,
             (Err(fault), _) => Err(fault.clone()),
@@ -158,15 +158,15 @@ impl ConfigDriftChecker {
             return;
         };
         if poll.settings.as_ref().is_none_or(|response| response.values != found) {
-            poll.settings = Some(HostSettings { values: found, since: now });
+            poll.settings = Some(ReportedHostSettings { values: found, since: now });
         }
     }
 
-    /// How the hosts of a group differ from those of its primary.
+    /// Returns how the configuration of each host in a group differs from that of the primary's corresponding host.
     pub fn differences(&self, group: &Group, primary: &MemberName) -> Vec<ConfigDriftView> {
         let mut views = Vec::new();
         for (name, comparison) in &group.alike {
-            let responses: BTreeMap<HostName, HostSettings> = {
+            let responses: BTreeMap<HostName, ReportedHostSettings> = {
                 let term_state = self.lock();
                 let response = |host: &HostName| {
                     let poll = term_state.polls.get(&(group.name.clone(), name.clone(), host.clone()))?;
@@ -180,8 +180,8 @@ impl ConfigDriftChecker {
     }
 }
 
-/// Returns the host that the others are compared with. This is the primary's first host with the compared host role, or
-/// the first shared host with that role.
+/// Returns the host that the other hosts are compared with. It is the primary member's first host with the host role
+/// being compared, or else the first shared host with that role.
 fn reference_host<'a>(group: &'a Group, primary: &MemberName, comparison: &HostComparison) -> Option<&'a HostName> {
     group.hosts_of(primary, &comparison.on).first().or_else(|| group.hosts_with_role(&comparison.on).into_iter().next())
 }
@@ -191,7 +191,7 @@ fn compare_hosts(
     primary: &MemberName,
     name: &SampleName,
     comparison: &HostComparison,
-    responses: &BTreeMap<HostName, HostSettings>,
+    responses: &BTreeMap<HostName, ReportedHostSettings>,
 ) -> Vec<ConfigDriftView> {
     let Some(reference_name) = reference_host(group, primary, comparison) else { return Vec::new() };
     let view = |host: &HostName, since: Moment| ConfigDriftView {
@@ -203,12 +203,12 @@ fn compare_hosts(
         unknown: String::new(),
         only_told: comparison.only == Some(DriftReportingMode::Tell),
     };
-    let unknown = |host: &HostName, response: &HostSettings| {
+    let unknown = |host: &HostName, response: &ReportedHostSettings| {
         let reason = response.values.as_ref().err()?;
         Some(ConfigDriftView { unknown: reason.clone(), ..view(host, response.since) })
     };
     let reference = responses.get(reference_name);
-    let differs = |(host, response): (&HostName, &HostSettings)| {
+    let differs = |(host, response): (&HostName, &ReportedHostSettings)| {
         if let Some(unknown) = unknown(host, response) {
             return Some(unknown);
         }
@@ -229,9 +229,9 @@ mod tests {
     use super::*;
     use crate::state::definitions::tests::UNFENCED;
 
-    fn settings(found: Value, since: u64) -> HostSettings {
+    fn settings(found: Value, since: u64) -> ReportedHostSettings {
         let found = parse_response(Ok(found)).expect("the host responded");
-        HostSettings { values: found.map(Arc::new), since: Moment(since) }
+        ReportedHostSettings { values: found.map(Arc::new), since: Moment(since) }
     }
 
     #[test]
@@ -242,15 +242,15 @@ mod tests {
         let file =
             format!("{UNFENCED}connections: {{ {}, {} }}\n{comparison_yaml}", connection("db1"), connection("db2"));
         let group = parse_group("shop.yaml", &file).unwrap_or_else(|faults| panic!("{faults:#?}"));
-        let (name, comparison) = group.alike.first_key_value().expect("one");
+        let (name, comparison) = group.alike.first_key_value().expect("a comparison");
         let rows = |names: &[&str]| {
             let rows: Vec<Value> = names.iter().map(|name| json!({ "name": name })).collect();
             json!({ "rows": rows, "left_out": 0 })
         };
         let hosts: [HostName; 2] = ["db1", "db2"].map(|host| host.parse().expect("a name"));
-        let responses: BTreeMap<HostName, HostSettings> =
+        let responses: BTreeMap<HostName, ReportedHostSettings> =
             hosts.into_iter().zip([settings(rows(&["app", "NT x"]), 5), settings(rows(&["app", "old"]), 7)]).collect();
-        let drift_for = |primary: &str, responses: &BTreeMap<HostName, HostSettings>| {
+        let drift_for = |primary: &str, responses: &BTreeMap<HostName, ReportedHostSettings>| {
             let found = compare_hosts(&group, &primary.parse().expect("a name"), name, comparison, responses);
             let [view] = &found[..] else { panic!("{found:#?}") };
             assert!(view.only_told);

@@ -1,9 +1,11 @@
-//! Measures the downtime of a role transfer: from the last healthy probe on the old primary to the first one on the new
-//! primary.
+//! Measures the downtime of a role transfer: from the last healthy probe on the old primary to the first healthy probe
+//! on the new primary.
 //!
-//! Every coordinator measures, and the leader records the result, so the next leader also knows when the old primary
-//! was last healthy. The result is an upper bound. It includes the unprobed time before a healthy probe, and an
-//! unreachable host counts as serving only until its last heartbeat.
+//! Every coordinator measures, so that a new leader also knows when the old primary was last healthy. Only the leader
+//! records the result.
+//!
+//! The result is an upper bound. It includes the interval between probes, and an unreachable host counts as serving
+//! only until its last heartbeat.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -42,24 +44,24 @@ pub struct OutageTimer {
 struct GroupOutageState {
     revision: u64,
     /// `None` if no component indicates whether the group is serving.
-    component: Option<ServingComponent>,
+    component: Option<DowntimeIndicatorComponent>,
     healthy: HealthyIntervalsByEpoch,
 }
 
 /// The component whose health determines the downtime, and its hosts.
-struct ServingComponent {
+struct DowntimeIndicatorComponent {
     served_by: ComponentName,
     hosts: BTreeMap<MemberName, Vec<HostName>>,
     /// The maximum time between two healthy probes.
     max_probe_gap: TimeSpan,
 }
 
-/// The current state of a group.
+/// A group's current primary and epoch, copied out of the replicated state.
 struct GroupRoleSnapshot {
     name: GroupName,
     primary: MemberName,
     epoch: Epoch,
-    /// The group itself, if it has changed.
+    /// A copy of the whole group, if its revision has changed since the last update.
     changed: Option<state::Group>,
 }
 
@@ -76,7 +78,7 @@ struct HealthyInterval {
 impl LeaderTask for OutageTimer {
     const NAME: &'static str = "downtime measurement";
     const INTERVAL: Duration = TICK_INTERVAL;
-    type LeaseHolderDisconnectTimes = ();
+    type TermState = ();
 
     async fn tick(&mut self, _: LeaderTaskActivation, _: &mut ()) -> Duration {
         self.update();
@@ -119,7 +121,7 @@ impl OutageTimer {
             if let Some(group) = changed {
                 // Parse the group file outside the Raft log lock.
                 let serving = blocking::run_now(|| {
-                    definitions::group_of(&group).ok().and_then(|group| ServingComponent::for_group(&group))
+                    definitions::group_of(&group).ok().and_then(|group| DowntimeIndicatorComponent::for_group(&group))
                 });
                 let intervals = tracked.remove(&name).map(|tracked| tracked.healthy).unwrap_or_default();
                 tracked.insert(
@@ -152,7 +154,7 @@ impl OutageTimer {
     }
 }
 
-impl ServingComponent {
+impl DowntimeIndicatorComponent {
     fn for_group(group: &Group) -> Option<Self> {
         let served_by = group.served_by()?.clone();
         let component = group.components.get(&served_by)?;
@@ -200,8 +202,8 @@ impl HealthyIntervalsByEpoch {
         }
     }
 
-    /// The outages of the group's runs that are not yet in the Raft log. If the role moved again before service
-    /// resumed, the downtime counts for each of those runs.
+    /// Builds the Raft commands that record the downtime of the group's runs, unless it is already recorded. If the
+    /// primary moved again before service resumed, the downtime counts for each of those runs.
     fn unrecorded_outages(&self, state: &ReplicatedState, group: &GroupName, within: TimeSpan) -> Vec<LogCommand> {
         let unserved: Vec<&Run> = state.runs_with_open_outage(group).collect();
         let since = unserved.first().and_then(|run| run.outage).map(|outage| outage.from);
@@ -213,8 +215,8 @@ impl HealthyIntervalsByEpoch {
         updates.collect()
     }
 
-    /// Returns the outage at the end of `epoch`, unless the Raft log already has the same information. `since` is the
-    /// start of an earlier outage that is still ongoing.
+    /// Returns the outage that began when `epoch` ended, unless the Raft log already has the same information. `since`
+    /// is the start of an earlier outage that is still ongoing.
     fn outage(
         &self,
         epoch: Epoch,
@@ -275,23 +277,23 @@ mod tests {
 
     #[test]
     fn outage_spanning_two_transfers_counts_for_both_runs() {
-        let mut world = RunFixture::start(UNFENCED, "steps:\n  - role.transfer: {}\n");
-        let (shop, plan) = (world.run.group.clone(), world.run().plan.clone());
-        let record = |world: &mut RunFixture, intervals: &HealthyIntervalsByEpoch| -> Vec<(u64, Outage)> {
+        let mut fixture = RunFixture::start(UNFENCED, "steps:\n  - role.transfer: {}\n");
+        let (shop, plan) = (fixture.run.group.clone(), fixture.run().plan.clone());
+        let record = |fixture: &mut RunFixture, intervals: &HealthyIntervalsByEpoch| -> Vec<(u64, Outage)> {
             let mut recorded = Vec::new();
-            for command in intervals.unrecorded_outages(&world.state, &shop, WITHIN) {
+            for command in intervals.unrecorded_outages(&fixture.state, &shop, WITHIN) {
                 let LogCommand::RecordServing { run, outage } = &command else { panic!("{command:?}") };
                 recorded.push((run.number, *outage));
-                assert_eq!(world.apply_command("c1", command), ProposalResult::Done);
+                assert_eq!(fixture.apply_command("c1", command), ProposalResult::Done);
             }
             recorded
         };
         let mut intervals = HealthyIntervalsByEpoch::default();
         intervals.record(Epoch(1), Some(Moment(10)), Moment(20));
         let ongoing = Outage { from: Moment(10), to: None, within: WITHIN };
-        assert_eq!(record(&mut world, &intervals), [(1, ongoing)]);
+        assert_eq!(record(&mut fixture, &intervals), [(1, ongoing)]);
         // The new primary never becomes healthy, and the role moves back.
-        let group = &world.state.groups[&shop];
+        let group = &fixture.state.groups[&shop];
         let back = ExecutionPlan {
             old: group.primary.clone(),
             new: Some(plan.old.clone()),
@@ -300,20 +302,20 @@ mod tests {
             ..(*plan).clone()
         };
         let start = LogCommand::StartRun { digest: back.digest(), plan: Box::new(back), acceptance: None, cause: None };
-        assert!(matches!(world.apply_command("ana", start), ProposalResult::Started { .. }));
+        assert!(matches!(fixture.apply_command("ana", start), ProposalResult::Started { .. }));
         intervals.record(Epoch(3), None, Moment(50));
-        assert_eq!(record(&mut world, &intervals), [(2, ongoing)]);
+        assert_eq!(record(&mut fixture, &intervals), [(2, ongoing)]);
         intervals.record(Epoch(3), Some(Moment(80)), Moment(90));
         let ended = Outage { to: Some(Moment(90)), ..ongoing };
-        assert_eq!(record(&mut world, &intervals), [(2, ended), (1, ended)]);
-        assert!(record(&mut world, &intervals).is_empty());
+        assert_eq!(record(&mut fixture, &intervals), [(2, ended), (1, ended)]);
+        assert!(record(&mut fixture, &intervals).is_empty());
     }
 
     #[test]
     fn last_healthy_time_ignores_standbys() {
         let file = format!("{UNFENCED}objective: {{ served_by: db }}\n");
         let (group, _) = stored(&file, "runbook: failover\nsteps:\n  - role.transfer: {}\n");
-        let serving = ServingComponent::for_group(&group).expect("it has an objective");
+        let serving = DowntimeIndicatorComponent::for_group(&group).expect("the group has an objective");
         assert_eq!(
             serving.max_probe_gap,
             TimeSpan(10_500),
@@ -347,7 +349,7 @@ mod tests {
             );
             serving.last_healthy_time(&group.name, member, &sessions, now)
         };
-        let last = interval(ComponentHealth::Healthy, &a).expect("it serves");
+        let last = interval(ComponentHealth::Healthy, &a).expect("the member is serving");
         assert!(last <= Moment(now.0 - 10_500), "{last:?}");
         assert_eq!((interval(ComponentHealth::Healthy, &b), interval(ComponentHealth::Unknown, &a)), (None, None));
     }

@@ -10,7 +10,7 @@ use std::{
 use baton_engine::state;
 use baton_log::RaftLog;
 use baton_model::{group::Group, ids::GroupName};
-use baton_planner::{GroupPlanningState, sample::HostQuery};
+use baton_planner::{GroupPlanningState, sample::HostStatusQuery};
 
 use crate::{
     blocking,
@@ -18,8 +18,8 @@ use crate::{
 };
 
 /// Builds the queries to send to a group's hosts.
-type HostQueryBuilderFn = fn(&Group, &GroupPlanningState) -> Vec<HostQuery>;
-type QueriesByGroup = BTreeMap<GroupName, (u64, Arc<Vec<HostQuery>>)>;
+type HostQueryBuilderFn = fn(&Group, &GroupPlanningState) -> Vec<HostStatusQuery>;
+type QueriesByGroup = BTreeMap<GroupName, (u64, Arc<Vec<HostStatusQuery>>)>;
 
 /// The host queries of each group, cached by revision. Clones share state.
 #[derive(Clone)]
@@ -44,9 +44,9 @@ impl HostQueryCache {
         self.lock().clear();
     }
 
-    /// Returns the queries of all groups, or only of `only`. A status request calls this once per group, so the
-    /// single-group case must not scan the others.
-    pub fn get(&self, only: Option<&GroupName>) -> Vec<(GroupName, Arc<Vec<HostQuery>>)> {
+    /// Returns the host queries of all groups, or of just the group `only`. A status request calls this once per group,
+    /// so the single-group case must not scan the other groups.
+    pub fn get(&self, only: Option<&GroupName>) -> Vec<(GroupName, Arc<Vec<HostStatusQuery>>)> {
         let range =
             only.map_or((Bound::Unbounded, Bound::Unbounded), |only| (Bound::Included(only), Bound::Included(only)));
         let changed: Vec<(GroupName, state::Group)> = {
@@ -81,7 +81,7 @@ impl HostQueryCache {
     }
 
     /// Builds the host queries of one group. A group whose file no longer parses has none; planning reports that error.
-    fn build_for(&self, group: &state::Group) -> Vec<HostQuery> {
+    fn build_for(&self, group: &state::Group) -> Vec<HostStatusQuery> {
         match definitions::group_of(group) {
             Ok(definition) => (self.build)(&definition, &definitions::situation_of(group)),
             Err(_) => Vec::new(),

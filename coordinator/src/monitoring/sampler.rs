@@ -1,10 +1,13 @@
-//! Polls healthy hosts for their groups' samples, and stores the responses in the Raft log.
+//! Polls hosts for samples, the periodic status queries that a group file defines, such as replication status. Stores
+//! the responses in the Raft log.
 //!
-//! A response is committed if it has changed, if the last committed one is a minute old, or if the host then stops
-//! responding: the data-loss estimate is based on its last response. In between, the leader remembers when a response
-//! was last confirmed, so that its age is accurate without a log entry per query. A new leader continues from the log.
+//! A response is committed if it has changed, or if the last committed response is a minute old. A host's last response
+//! is also committed when the host stops responding, because the data-loss estimate is based on it.
 //!
-//! Samples must not invalidate a plan or delay an order. A host has at most one query per sample in flight.
+//! Between commits, the leader remembers when each response was last confirmed, so that its age is accurate without a
+//! log entry per query. A new leader continues from the log.
+//!
+//! Sampling must not invalidate a plan or delay a task. A host has at most one query per sample in flight.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,8 +29,8 @@ use baton_model::{
     time::{Moment, TimeSpan},
 };
 use baton_planner::{
-    drift::{HostRoleHistory, RoleDrift, detect_drift, rejoined_members},
-    sample::{HostQuery, sample_queries},
+    drift::{HostRoleHistory, PrimaryRoleDrift, detect_drift, rejoined_members},
+    sample::{HostStatusQuery, sample_queries},
 };
 use baton_platform::supervisor::spawn_child;
 use futures::future::join_all;
@@ -45,53 +48,55 @@ mod replication;
 
 use replication::SampleCutoffTimes;
 
-/// Interval between checks for samples that are due.
+/// Interval between checks for hosts that are due to be polled.
 const TICK_INTERVAL: Duration = Duration::from_millis(500);
 /// Upper bound on the query timeout, regardless of the sampling interval.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Query timeout while a caller waits for the responses.
 const REFRESH_QUERY_TIMEOUT: Duration = Duration::from_secs(5);
-/// Timeout for refreshing a group's samples. Every query of the refresh is answered or fails within this time.
+/// Timeout for polling all hosts of a group on demand. Every query is answered or fails within this time.
 pub const REFRESH_TIMEOUT: Duration = Duration::from_secs(7);
-/// How long a status request waits for the first samples after a run.
+/// How long a status request waits for fresh replication status after a run has ended.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
-/// Interval for committing an unchanged response, so that a new leader knows its age.
+/// How often a host's response is committed to the Raft log even if it has not changed, so that a new leader knows its
+/// age.
 const RECOMMIT_INTERVAL: TimeSpan = TimeSpan::from_secs(60);
 /// Limit on concurrent sample queries, across all groups.
 const MAX_CONCURRENT_QUERIES: usize = 64;
 
-type SampleKey = (GroupName, SampleName, HostName);
+type HostSampleKey = (GroupName, SampleName, HostName);
 
-/// Polls hosts for samples and records them. Clones share state.
+/// Periodically polls hosts for status samples, such as replication status, and records the responses. Clones share
+/// state.
 #[derive(Clone)]
-pub struct HostSampleCollector {
+pub struct HostStatusSampler {
     log: RaftLog<StateReplica>,
     proposer: RaftProposer,
     sessions: AgentSessionRegistry,
     query_cache: HostQueryCache,
-    term_state: Arc<Mutex<HostSamplingTermState>>,
+    term_state: Arc<Mutex<HostStatusPolls>>,
     permits: Arc<Semaphore>,
 }
 
-/// The polling state of all samples for one leader term.
+/// The polling state of every status sample on every host. It is discarded when the leader term ends.
 #[derive(Default)]
-struct HostSamplingTermState {
+struct HostStatusPolls {
     /// Keyed by group first, because a status request reads one group at a time.
-    polls: BTreeMap<GroupName, BTreeMap<(SampleName, HostName), HostSamplePollState>>,
+    polls: BTreeMap<GroupName, BTreeMap<(SampleName, HostName), HostStatusPollState>>,
 }
 
-impl HostSamplingTermState {
-    fn get(&self, group: &GroupName, query: &HostQuery) -> Option<&HostSamplePollState> {
+impl HostStatusPolls {
+    fn get(&self, group: &GroupName, query: &HostStatusQuery) -> Option<&HostStatusPollState> {
         self.polls.get(group)?.get(&(query.sample.clone(), query.host.clone()))
     }
 
-    fn entry(&mut self, (group, sample, host): &SampleKey) -> &mut HostSamplePollState {
+    fn entry(&mut self, (group, sample, host): &HostSampleKey) -> &mut HostStatusPollState {
         self.polls.entry(group.clone()).or_default().entry((sample.clone(), host.clone())).or_default()
     }
 }
 
 #[derive(Default)]
-struct HostSamplePollState {
+struct HostStatusPollState {
     next: Option<Instant>,
     busy: bool,
     latest: Option<TimestampedHostSample>,
@@ -101,19 +106,20 @@ struct HostSamplePollState {
     last_sent: Moment,
     /// The error of the last request, if it failed.
     fault: Option<Fault>,
-    /// Whether the host reports itself as primary, if the sample includes its role.
+    /// The host's recent answers to whether it is the primary. Empty if the sample does not report a role.
     role: HostRoleHistory,
-    /// Whether the host replicates from the primary.
+    /// The host's recent answers to whether it replicates from the primary.
     follows: HostRoleHistory,
     /// Why the role could not be read from the last response.
     role_error: Option<String>,
 }
 
-impl HostSamplePollState {
-    /// Records a response. `committed` is this host's sample in the Raft log, from which a new leader continues.
+impl HostStatusPollState {
+    /// Updates the host's reported role from a response. `committed` is the host's last sample in the Raft log, which a
+    /// new leader uses as its starting point.
     fn record_response(
         &mut self,
-        query: &HostQuery,
+        query: &HostStatusQuery,
         response: &TimestampedHostSample,
         committed: Option<&TimestampedHostSample>,
     ) {
@@ -144,10 +150,10 @@ fn should_commit(response: &TimestampedHostSample, committed: Option<&Timestampe
     })
 }
 
-impl LeaderTask for HostSampleCollector {
+impl LeaderTask for HostStatusSampler {
     const NAME: &'static str = "sampling";
     const INTERVAL: Duration = TICK_INTERVAL;
-    type LeaseHolderDisconnectTimes = ();
+    type TermState = ();
 
     async fn tick(&mut self, _: LeaderTaskActivation, _: &mut ()) -> Duration {
         for (key, query) in self.take_due_queries() {
@@ -158,24 +164,24 @@ impl LeaderTask for HostSampleCollector {
     }
 
     fn reset(&mut self, _: Option<u64>) {
-        *self.lock() = HostSamplingTermState::default();
+        *self.lock() = HostStatusPolls::default();
         self.query_cache.clear();
     }
 }
 
-impl HostSampleCollector {
+impl HostStatusSampler {
     pub fn new(log: RaftLog<StateReplica>, proposer: RaftProposer, sessions: AgentSessionRegistry) -> Self {
         let (query_cache, permits) =
             (HostQueryCache::new(log.clone(), sample_queries), Arc::new(Semaphore::new(MAX_CONCURRENT_QUERIES)));
         Self { log, proposer, sessions, query_cache, term_state: Arc::default(), permits }
     }
 
-    fn lock(&self) -> MutexGuard<'_, HostSamplingTermState> {
+    fn lock(&self) -> MutexGuard<'_, HostStatusPolls> {
         self.term_state.lock().expect("the term state lock is not poisoned")
     }
 
     /// Returns the queries that are due and marks them as in flight.
-    fn take_due_queries(&self) -> Vec<(SampleKey, HostQuery)> {
+    fn take_due_queries(&self) -> Vec<(HostSampleKey, HostStatusQuery)> {
         let groups = self.query_cache.get(None);
         let sampled = groups.iter().filter(|(_, queries)| !queries.is_empty());
         let touched: BTreeMap<&GroupName, Moment> =
@@ -189,7 +195,8 @@ impl HostSampleCollector {
             for query in queries.iter() {
                 let key = (group.clone(), query.sample.clone(), query.host.clone());
                 let poll = term_state.entry(&key);
-                // A run may have changed replication, so it is sampled again as soon as the run has ended.
+                // Poll the replication status again as soon as a run has ended, because the run may have changed
+                // replication.
                 let is_outdated = query.replication.is_some() && touched.get(group) > Some(&poll.last_sent);
                 if poll.busy || (!is_outdated && poll.next.is_some_and(|next| now < next)) {
                     continue;
@@ -203,8 +210,9 @@ impl HostSampleCollector {
     }
 
     /// Sends one query and handles its response.
-    async fn poll_host(&self, key: SampleKey, query: &HostQuery, query_timeout: Duration) {
-        // Give replication samples a longer minimum timeout, because a timeout makes the standby count as not ready.
+    async fn poll_host(&self, key: HostSampleKey, query: &HostStatusQuery, query_timeout: Duration) {
+        // Give replication status queries a longer minimum timeout, because a timeout makes the standby count as not
+        // ready.
         let min_timeout = if query.replication.is_some() { REFRESH_QUERY_TIMEOUT } else { Duration::from_secs(1) };
         let query_timeout = query_timeout.min(query.every.to_std().max(min_timeout));
         let requested_at = self.proposer.now();
@@ -232,7 +240,8 @@ impl HostSampleCollector {
                 return;
             }
             poll.last_request = requested_at;
-            // Check whether the host's last response still has to be committed, even if its content had not changed.
+            // Find out whether the host's previous response is missing from the Raft log. It is committed below if the
+            // host has stopped responding or is no longer primary.
             let is_uncommitted =
                 |latest: &TimestampedHostSample| committed.as_ref().is_none_or(|stored| stored.seen < latest.seen);
             let uncommitted = poll.latest.clone().filter(is_uncommitted);
@@ -241,7 +250,8 @@ impl HostSampleCollector {
                     poll.fault = None;
                     poll.record_response(query, &response, committed.as_ref());
                     poll.latest = Some(response.clone());
-                    // Keep the host's last response as primary, because it determines when the outage began.
+                    // If the host is no longer primary, commit its last response as primary, which determines when the
+                    // outage began.
                     let last_as_primary = uncommitted.filter(|last| last.is_primary() && !response.is_primary());
                     last_as_primary
                         .into_iter()
@@ -265,12 +275,12 @@ impl HostSampleCollector {
         }
     }
 
-    /// Adds replication progress to a sample, computed from earlier samples. Below feature level 7 the progress cannot
-    /// be stored.
+    /// Adds replication progress to a host's status sample, computed from its earlier samples. Does nothing below
+    /// feature level 7, where the Raft log cannot store the progress.
     fn annotate(
         &self,
         group: &GroupName,
-        query: &HostQuery,
+        query: &HostStatusQuery,
         mut response: TimestampedHostSample,
     ) -> TimestampedHostSample {
         if query.replication.is_some()
@@ -284,7 +294,7 @@ impl HostSampleCollector {
         response
     }
 
-    fn group_queries(&self, group: &GroupName) -> Arc<Vec<HostQuery>> {
+    fn group_queries(&self, group: &GroupName) -> Arc<Vec<HostStatusQuery>> {
         self.query_cache.get(Some(group)).pop().map(|(_, questions)| questions).unwrap_or_default()
     }
 
@@ -299,7 +309,7 @@ impl HostSampleCollector {
         })
     }
 
-    /// The replication status and assessment of each member that a replication sample covers.
+    /// Returns the replication status and promotion readiness of each member whose replication is monitored.
     pub fn replication(&self, group: &GroupName) -> BTreeMap<MemberName, MemberReplicationStatus> {
         let queries = self.group_queries(group);
         let is_sampled = queries.iter().any(|query| query.replication.is_some());
@@ -307,21 +317,21 @@ impl HostSampleCollector {
             return BTreeMap::new();
         };
         let (samples, now, term_state) = (self.samples(group), self.proposer.now(), self.lock());
-        let failure = |query: &HostQuery| {
+        let failure = |query: &HostStatusQuery| {
             term_state.get(group, query).filter(|poll| poll.last_request >= times.last_run_end)?.fault.as_ref()
         };
         replication::assess_group(&queries, &samples, failure, &primary, times, now)
     }
 
-    fn committed(&self, (group, sample, host): &SampleKey) -> Option<TimestampedHostSample> {
+    fn committed(&self, (group, sample, host): &HostSampleKey) -> Option<TimestampedHostSample> {
         self.log.with(|replica| {
             let stored = replica.state.groups.get(group)?.samples.get(sample)?.get(host)?;
             Some(stored.latest.clone())
         })
     }
 
-    /// Commits a sample. If this fails, the next response retries.
-    async fn commit(&self, (group, sample, host): SampleKey, sampled: TimestampedHostSample) {
+    /// Commits a host's status sample to the Raft log. A failed commit is retried with the host's next response.
+    async fn commit(&self, (group, sample, host): HostSampleKey, sampled: TimestampedHostSample) {
         let command = LogCommand::RecordSample { group, sample, host, sampled };
         if let Err(error) = self.proposer.propose(self.proposer.local_actor(), "", None, command).await {
             tracing::debug!(%error, "failed to record the sample");
@@ -330,29 +340,31 @@ impl HostSampleCollector {
 
     /// Polls every host of the group now, and waits for the responses up to a timeout.
     pub async fn refresh(&self, group: &GroupName) {
-        // Refresh recent samples too: they may predate the failure that prompted this request.
+        // Poll even the hosts that responded recently, because their responses may predate the failure that prompted
+        // this request.
         self.refresh_where(group, |_| true, REFRESH_TIMEOUT).await;
     }
 
-    /// Takes the replication samples of the chosen members now.
+    /// Polls the chosen members for their replication status now.
     pub async fn refresh_members(&self, group: &GroupName, is_chosen: impl Fn(&MemberName) -> bool, timeout: Duration) {
-        let is_chosen =
-            |query: &HostQuery| query.replication.as_ref().is_some_and(|replication| is_chosen(&replication.member));
+        let is_chosen = |query: &HostStatusQuery| {
+            query.replication.as_ref().is_some_and(|replication| is_chosen(&replication.member))
+        };
         self.refresh_where(group, is_chosen, timeout).await;
     }
 
-    /// Takes the replication samples that were not taken since the last run ended.
+    /// Polls the replication status of the hosts that have not been polled since the last run ended.
     pub async fn refresh_outdated(&self, group: &GroupName) {
         let Some((_, times)) = self.primary_and_times(group) else { return };
-        let is_outdated = |query: &HostQuery| {
+        let is_outdated = |query: &HostStatusQuery| {
             let is_current = self.lock().get(group, query).is_some_and(|poll| poll.last_request >= times.last_run_end);
             query.replication.is_some() && !is_current
         };
         self.refresh_where(group, is_outdated, STATUS_TIMEOUT).await;
     }
 
-    async fn refresh_where(&self, group: &GroupName, is_chosen: impl Fn(&HostQuery) -> bool, timeout: Duration) {
-        let ask = |query: &HostQuery| {
+    async fn refresh_where(&self, group: &GroupName, is_chosen: impl Fn(&HostStatusQuery) -> bool, timeout: Duration) {
+        let ask = |query: &HostStatusQuery| {
             let (sampler, query) = (self.clone(), query.clone());
             let key = (group.clone(), query.sample.clone(), query.host.clone());
             // The request continues after the timeout, so that its result is still recorded.
@@ -364,7 +376,7 @@ impl HostSampleCollector {
         }
     }
 
-    /// All samples of the group: those in the log, and newer ones that this leader has received.
+    /// Returns all status samples of the group: those in the Raft log, and newer ones that this leader has received.
     pub fn samples(&self, group: &GroupName) -> GroupSamples {
         let mut samples = self
             .log
@@ -384,11 +396,11 @@ impl HostSampleCollector {
         samples
     }
 
-    /// Returns the role reports of the group's hosts, or `None` if no sample provides one.
+    /// Returns the role that each host of the group has recently reported, or `None` if no status sample reports roles.
     fn host_reports(
         &self,
         name: &GroupName,
-        select: impl Fn(&HostQuery, &HostSamplePollState) -> Option<HostRoleHistory>,
+        select: impl Fn(&HostStatusQuery, &HostStatusPollState) -> Option<HostRoleHistory>,
     ) -> Option<Vec<(HostName, HostRoleHistory)>> {
         let queries = self.query_cache.get(Some(name));
         let term_state = self.lock();
@@ -400,9 +412,9 @@ impl HostSampleCollector {
         (!reports.is_empty()).then_some(reports)
     }
 
-    /// Returns the group and the time of its last change, for role drift detection.
+    /// Returns the group and the time of its last change, for detecting a primary change made outside Baton.
     ///
-    /// Returns `None` while a run is open, because the run records its own role changes. Also returns `None` below
+    /// Returns `None` while a run is active, because the run records its own role changes. Also returns `None` below
     /// feature level 4, where the recorded primary cannot be corrected.
     fn idle_group(&self, name: &GroupName) -> Option<(state::Group, Moment)> {
         self.log.with(|replica| {
@@ -413,7 +425,7 @@ impl HostSampleCollector {
     }
 
     /// The primary according to the hosts, if it differs from the recorded one.
-    pub fn drift(&self, name: &GroupName) -> Option<RoleDrift> {
+    pub fn drift(&self, name: &GroupName) -> Option<PrimaryRoleDrift> {
         let reports = self.host_reports(name, |query, poll| query.identifies_primary().then_some(poll.role))?;
         let (group, touched) = self.idle_group(name)?;
         let definition = definitions::group_of(&group).ok()?;
@@ -435,13 +447,13 @@ impl HostSampleCollector {
         found().unwrap_or_default()
     }
 
-    /// Warnings about samples that are stale or lack the expected data.
+    /// Returns warnings about status samples that are stale or lack the expected data.
     pub fn warnings(&self, group: &GroupName, now: Moment) -> Vec<String> {
         let samples = self.samples(group);
         let queries = self.query_cache.get(Some(group));
         let term_state = self.lock();
         let stale = queries.iter().flat_map(|(_, queries)| queries.iter()).filter_map(|query| {
-            let HostQuery { sample, host, every, .. } = query;
+            let HostStatusQuery { sample, host, every, .. } = query;
             let poll = term_state.get(group, query);
             let role_error = poll.and_then(|poll| poll.role_error.as_ref());
             if let Some(reason) = role_error {
@@ -470,7 +482,7 @@ impl HostSampleCollector {
 }
 
 #[cfg(test)]
-impl HostSampleCollector {
+impl HostStatusSampler {
     /// Records a response as if the host had sent it.
     pub fn inject_response(&self, group: &GroupName, host: &str, response: &TimestampedHostSample) {
         let queries = self.query_cache.get(Some(group));

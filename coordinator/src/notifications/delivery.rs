@@ -1,14 +1,15 @@
 //! Delivers notifications from this coordinator to a webhook, a mail server or a local program.
 //!
-//! [`crate::notifications::notifier::AlertNotifier`] decides what each channel receives. Secrets are resolved here, only for the duration of
-//! one delivery, and never appear in errors. Only programs listed in this coordinator's own configuration are run.
+//! [`crate::notifications::notifier::AlertNotifier`] decides what each channel receives. Secrets are read only for the
+//! duration of one delivery, and never appear in errors. Only programs listed in this coordinator's own configuration
+//! are run.
 
 use std::{sync::Arc, time::Duration};
 
 use baton_model::{
     ids::ChannelName,
     notifications::{
-        Notification, NotificationChannel, NotificationConfig, NotificationSeverity, NotificationState,
+        AlertNotification, NotificationChannel, NotificationConfig, NotificationSeverity, NotificationState,
         webhook::{WebhookRequest, build_request},
     },
     outcome::Fault,
@@ -55,16 +56,16 @@ impl NotificationSender {
         Self { secrets, programs: Arc::new(config.notices.programs.clone()), webhook_client, clock }
     }
 
-    /// Sends one notification, or a batch if the channel supports that. After a timeout the receiver may still have
-    /// received them; it then gets them again under the same id.
-    pub async fn send(&self, channel: &NotificationChannel, notifications: &[Notification]) -> Result<(), Fault> {
+    /// Sends one notification, or a batch if the channel supports that. A delivery that times out may still have
+    /// arrived, so the receiver may get the same notifications again under the same id.
+    pub async fn send(&self, channel: &NotificationChannel, notifications: &[AlertNotification]) -> Result<(), Fault> {
         self.deliver_with_timeout(channel, notifications, false).await
     }
 
     async fn deliver_with_timeout(
         &self,
         channel: &NotificationChannel,
-        notifications: &[Notification],
+        notifications: &[AlertNotification],
         is_test: bool,
     ) -> Result<(), Fault> {
         tokio::time::timeout(DELIVERY_TIMEOUT, self.deliver(channel, notifications, is_test))
@@ -78,7 +79,8 @@ impl NotificationSender {
         tokio::time::timeout(DELIVERY_TIMEOUT, request).await.unwrap_or_else(|_| Err(timeout_error()))
     }
 
-    /// Sends a test notification, given the leader's notifications file, the channel name and this coordinator's name.
+    /// Sends a test notification to the channel `name`. `notifications` is the text of the leader's notifications file,
+    /// and `local_name` is this coordinator's name.
     pub async fn test_channel(&self, notifications: &str, name: &str, local_name: &str) -> Result<(), Fault> {
         let file = parse_notices("notices.yaml", notifications).map_err(|faults| {
             let faults: Vec<String> = faults.iter().map(ToString::to_string).collect();
@@ -95,14 +97,14 @@ impl NotificationSender {
         let test = test_notification(&file, name, local_name, Moment(self.clock.now_unix_ms()));
         self.deliver_with_timeout(channel, std::slice::from_ref(&test), true).await?;
         // Resolve the test notification immediately, so that an incident service does not keep it open.
-        let resolved = Notification { state: NotificationState::Ended, turn: 2, until: Some(test.since), ..test };
+        let resolved = AlertNotification { state: NotificationState::Ended, turn: 2, until: Some(test.since), ..test };
         if channel.form.uses_api_key() { self.send(channel, &[resolved]).await } else { Ok(()) }
     }
 
     async fn deliver(
         &self,
         channel: &NotificationChannel,
-        notifications: &[Notification],
+        notifications: &[AlertNotification],
         is_test: bool,
     ) -> Result<(), Fault> {
         if let Some(argv) = &channel.program {
@@ -177,8 +179,13 @@ fn timeout_error() -> Fault {
 }
 
 /// Builds a test notification.
-fn test_notification(file: &NotificationConfig, channel: &ChannelName, local_name: &str, now: Moment) -> Notification {
-    Notification {
+fn test_notification(
+    file: &NotificationConfig,
+    channel: &ChannelName,
+    local_name: &str,
+    now: Moment,
+) -> AlertNotification {
+    AlertNotification {
         watch: file.notices.clone(),
         key: format!("test/{channel}/{local_name}"),
         // Each test has a unique number, so that receivers do not drop it as a duplicate.

@@ -1,8 +1,8 @@
-//! Sends notifications: records persistent alerts, and delivers each channel's pending notifications.
+//! Records alerts that persist, and delivers each channel's pending notifications.
 //!
-//! The Raft log determines what is pending ([`baton_engine::notifications`]). A delivery is recorded only after it was sent,
-//! so the next leader resends unrecorded notifications under the same id. Channels do not block each other or any other
-//! task.
+//! The Raft log determines which notifications are pending ([`baton_engine::notifications`]). A delivery is recorded
+//! only after it was sent, so the next leader resends unrecorded notifications under the same id. A slow channel does
+//! not block other channels or any other task.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,7 +19,7 @@ use baton_log::RaftLog;
 use baton_model::{
     alert::Alert,
     ids::ChannelName,
-    notifications::{Notification, NotificationConfig},
+    notifications::{AlertNotification, NotificationConfig},
     outcome::Fault,
     parse::parse_notices,
     time::Moment,
@@ -41,8 +41,8 @@ use crate::{
 
 /// Interval between checks for pending notifications.
 const DELIVERY_INTERVAL: Duration = Duration::from_secs(1);
-/// Minimum interval between alert scans. A scan reads every group, so scanning is also limited to a tenth of the
-/// elapsed time.
+/// Minimum interval between scans for new and resolved alerts. A scan reads every group, so after a slow scan the
+/// notifier waits ten times its duration, up to `MAX_SCAN_INTERVAL`.
 const MIN_SCAN_INTERVAL: Duration = Duration::from_secs(2);
 /// Maximum interval between alert scans. The interval is capped because scans are slow when a coordinator is down, and
 /// that is when alerts are most urgent.
@@ -52,13 +52,14 @@ const MIN_RETRY_DELAY: Duration = Duration::from_secs(1);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(300);
 /// Maximum notifications batched into one human-readable message.
 const MAX_BATCH_SIZE: usize = 20;
-/// Failed deliveries after which a channel is reported as failing on the other channels.
+/// After this many failed deliveries, a notification channel is reported as failing through the other channels.
 const FAILURE_THRESHOLD: u32 = 3;
 /// A leader without quorum confirmation for this long may have lost leadership.
 const MAX_QUORUM_AGE: Duration = Duration::from_secs(15);
 /// Retry delay after a failed liveness ping.
 const PING_RETRY_DELAY: Duration = Duration::from_secs(10);
-/// Timeout for a peer to send a test notification or report its failure: 1.5 times the delivery timeout.
+/// How long to wait for a peer to send a test notification or report its failure. This covers two delivery timeouts,
+/// because a test may be followed by a notification that resolves it.
 const PEER_TEST_TIMEOUT: Duration = Duration::from_secs(22);
 
 /// Provides the open alerts, as `baton status` shows them.
@@ -66,8 +67,8 @@ const PEER_TEST_TIMEOUT: Duration = Duration::from_secs(22);
 pub trait AlertSource: Send + Sync {
     async fn alerts(&self) -> Vec<Alert>;
 
-    /// Returns the keys of alerts that must not be resolved yet, because the health of their components has not been
-    /// observed.
+    /// Returns the keys of alerts that must not be resolved yet, because no health probe has reported on their
+    /// components.
     async fn unverified_keys(&self) -> BTreeSet<String>;
 }
 
@@ -80,12 +81,12 @@ pub struct AlertNotifier {
     local_name: String,
     /// `None` in a test without other coordinators.
     peers: Option<PeerClients>,
-    term_state: Arc<Mutex<NotifierTermState>>,
+    term_state: Arc<Mutex<NotificationDeliveryState>>,
 }
 
-/// The notifier's state for one leader term.
+/// The notifier's alert tracking and delivery state. It is discarded when the leader term ends.
 #[derive(Default)]
-struct NotifierTermState {
+struct NotificationDeliveryState {
     term: u64,
     alert_tracker: AlertTracker,
     last_scan: Option<(Instant, Duration)>,
@@ -97,7 +98,7 @@ struct NotifierTermState {
     alive: MonitorHeartbeatView,
 }
 
-impl NotifierTermState {
+impl NotificationDeliveryState {
     /// Whether this leader term and this notifications file are still current.
     fn is_current(&self, term: u64, file: &Arc<NotificationConfig>) -> bool {
         let known = self.file.as_ref().and_then(|(_, known)| known.as_ref());
@@ -113,21 +114,21 @@ struct ChannelDeliveryState {
     failures: u32,
     /// When the channel started failing, and the last error.
     failure: Option<(Moment, String)>,
-    /// Notifications that the channel accepted but that are not yet recorded in the Raft log. Without quorum this can
-    /// last for hours.
+    /// Notifications that the channel accepted, but whose delivery is not yet recorded in the Raft log. If the cluster
+    /// has no quorum, they may stay unrecorded for hours.
     unrecorded: Vec<DeliveredNotification>,
 }
 
 /// Records alerts and sends notifications while this coordinator leads.
-pub struct NotifierTask {
+pub struct AlertNotifierTask {
     pub notifier: AlertNotifier,
     pub alert_source: Arc<dyn AlertSource>,
 }
 
-impl LeaderTask for NotifierTask {
+impl LeaderTask for AlertNotifierTask {
     const NAME: &'static str = "notifications";
     const INTERVAL: Duration = DELIVERY_INTERVAL;
-    type LeaseHolderDisconnectTimes = ();
+    type TermState = ();
 
     async fn tick(&mut self, LeaderTaskActivation { term, .. }: LeaderTaskActivation, _: &mut ()) -> Duration {
         let notifier = &self.notifier;
@@ -143,7 +144,8 @@ impl LeaderTask for NotifierTask {
     }
 
     fn reset(&mut self, term: Option<u64>) {
-        *self.notifier.lock() = NotifierTermState { term: term.unwrap_or_default(), ..NotifierTermState::default() };
+        *self.notifier.lock() =
+            NotificationDeliveryState { term: term.unwrap_or_default(), ..NotificationDeliveryState::default() };
     }
 }
 
@@ -162,7 +164,7 @@ impl AlertNotifier {
         Self { peers: Some(peers), ..self }
     }
 
-    fn lock(&self) -> MutexGuard<'_, NotifierTermState> {
+    fn lock(&self) -> MutexGuard<'_, NotificationDeliveryState> {
         self.term_state.lock().expect("the term state lock is not poisoned")
     }
 
@@ -268,7 +270,7 @@ impl AlertNotifier {
         pending: Vec<PendingNotification>,
     ) {
         let Some(channel) = file.channels.get(name) else { return };
-        let (notices, delivered): (Vec<Notification>, Vec<DeliveredNotification>) = pending
+        let (notices, delivered): (Vec<AlertNotification>, Vec<DeliveredNotification>) = pending
             .into_iter()
             .map(|PendingNotification { notification: notice, delivered }| (notice, delivered))
             .unzip();
@@ -302,8 +304,8 @@ impl AlertNotifier {
         }
     }
 
-    /// Records in the Raft log the notifications that a channel accepted. Returns those that could not be recorded, so
-    /// that this leader does not resend them.
+    /// Records in the Raft log that a channel accepted these notifications. Returns those that could not be recorded,
+    /// which the caller remembers so that this leader does not resend them.
     async fn record_delivery(
         &self,
         name: &ChannelName,
@@ -334,8 +336,8 @@ impl AlertNotifier {
         }
     }
 
-    /// Sends a liveness ping when it is due. A partitioned leader sends none, even if it still considers itself the
-    /// leader.
+    /// Sends a liveness ping to the external monitor when one is due. A leader that is cut off from the quorum sends
+    /// none, even if it still considers itself the leader.
     fn send_liveness_ping(&self, term: u64, file: &Arc<NotificationConfig>) {
         let Some(every) = file.alive.as_ref().map(|alive| alive.every.to_std()) else { return };
         let has_quorum = self.log.quorum_confirmation_age().is_some_and(|ago| ago < MAX_QUORUM_AGE);

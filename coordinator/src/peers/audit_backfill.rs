@@ -1,8 +1,10 @@
 //! Fetches missing lines of this coordinator's audit trail from its peers.
 //!
-//! A snapshot carries only the head of the trail, so a new coordinator, or one that was down for long, has a gap. A
-//! fetched line is stored only if the hash chain links it to a line or head that this coordinator already has. Only
-//! gaps between files are filled: a modified file is kept as evidence.
+//! A Raft snapshot carries only the position and hash of the trail's last line. A new coordinator, or one that was down
+//! for long, therefore has a gap. A fetched line is stored only if the hash chain links it to a hash that this
+//! coordinator already knows.
+//!
+//! Only gaps between audit files are filled. A file that was modified is kept as evidence.
 
 use std::{fs, io, path::Path, time::Duration};
 
@@ -25,7 +27,7 @@ use crate::{
     },
 };
 
-/// Maximum bytes of lines in one reply to a peer.
+/// Maximum total size, in bytes, of the audit trail lines in one reply to a peer.
 pub const REPLY_BYTES_MAX: usize = 256 << 10;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The initial retry delay for fetching missing audit lines. It doubles after each attempt that leaves a gap.
@@ -37,7 +39,7 @@ const WARN_AFTER: Duration = Duration::from_secs(10);
 
 /// A range of audit lines missing from the local files.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct AuditGap {
+struct AuditTrailGap {
     first: u64,
     /// The number and the digest of the last missing line.
     last: AuditChainHead,
@@ -79,7 +81,7 @@ async fn fill_gaps(log: &RaftLog<StateReplica>, trail: &AuditTrail, peers: &Peer
         }
         unfilled = unfilled.or(missing);
     }
-    unfilled.map_or(Ok(()), |AuditGap { first, last }| {
+    unfilled.map_or(Ok(()), |AuditTrailGap { first, last }| {
         Err(Fault::new(
             "BTN-0233",
             format!(
@@ -92,7 +94,7 @@ async fn fill_gaps(log: &RaftLog<StateReplica>, trail: &AuditTrail, peers: &Peer
 }
 
 /// Fetches the lines of the gap that this peer has.
-async fn fetch(peer: &PeerClient, gap: &AuditGap) -> Result<Vec<String>, Status> {
+async fn fetch(peer: &PeerClient, gap: &AuditTrailGap) -> Result<Vec<String>, Status> {
     let mut client = CoordinatorsClient::new(peer.channel());
     let (mut lines, mut from) = (Vec::new(), gap.first);
     while from <= gap.last.lines {
@@ -112,14 +114,15 @@ async fn fetch(peer: &PeerClient, gap: &AuditGap) -> Result<Vec<String>, Status>
 
 impl AuditTrail {
     /// Finds the missing line ranges before, between and after the local audit files, up to `head`.
-    fn gaps(&self, head: &AuditChainHead) -> Result<Vec<AuditGap>, Fault> {
+    fn gaps(&self, head: &AuditChainHead) -> Result<Vec<AuditTrailGap>, Fault> {
         let Some(directory) = &self.directory else { return Ok(Vec::new()) };
         self.flush();
         find_gaps(directory, head).map_err(|error| io_fault(directory, &error))
     }
 
-    /// Stores the suffix of `lines` that the hash chain verifies. Returns the remaining gap.
-    fn fill(&self, gap: &AuditGap, lines: &[String]) -> Result<Option<AuditGap>, Fault> {
+    /// Stores the fetched lines that the hash chain verifies, working backwards from the end of the gap. Returns the
+    /// part of the gap that remains.
+    fn fill(&self, gap: &AuditTrailGap, lines: &[String]) -> Result<Option<AuditTrailGap>, Fault> {
         let (mut last, mut start) = (gap.last.clone(), lines.len());
         for line in lines.iter().rev() {
             let is_proven = last.lines >= gap.first && Digest::of_bytes(line.as_bytes()) == last.digest;
@@ -130,19 +133,19 @@ impl AuditTrail {
             self.import(&lines[start..])?;
             tracing::info!(first = last.lines + 1, last = gap.last.lines, "fetched missing lines of the audit trail");
         }
-        Ok((last.lines >= gap.first).then_some(AuditGap { first: gap.first, last }))
+        Ok((last.lines >= gap.first).then_some(AuditTrailGap { first: gap.first, last }))
     }
 }
 
-fn find_gaps(directory: &Path, head: &AuditChainHead) -> io::Result<Vec<AuditGap>> {
+fn find_gaps(directory: &Path, head: &AuditChainHead) -> io::Result<Vec<AuditTrailGap>> {
     let (mut gaps, mut next) = (Vec::new(), 1);
     for (first, path) in list_files(directory)? {
         let text = fs::read_to_string(path)?;
         let previous = text.lines().next().and_then(previous_line).filter(|previous| previous.lines + 1 == first);
-        gaps.extend(previous.filter(|last| last.lines >= next).map(|last| AuditGap { first: next, last }));
+        gaps.extend(previous.filter(|last| last.lines >= next).map(|last| AuditTrailGap { first: next, last }));
         next = text.lines().rev().find_map(audit::record_number).unwrap_or(first) + 1;
     }
-    gaps.extend((head.lines >= next).then(|| AuditGap { first: next, last: head.clone() }));
+    gaps.extend((head.lines >= next).then(|| AuditTrailGap { first: next, last: head.clone() }));
     Ok(gaps)
 }
 
@@ -163,12 +166,12 @@ mod tests {
 
     #[test]
     fn audit_backfill_fills_gaps_before_between_and_after_files() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let (trail, lines) = (AuditTrail::in_directory(Some(directory.path().to_owned())), lines("a test", 10));
         add(&trail, &lines[2..4]);
         trail.flush();
         add(&trail, &lines[5..7]);
-        let gaps = trail.gaps(&lines[8].head()).expect("it is readable");
+        let gaps = trail.gaps(&lines[8].head()).expect("a readable audit trail");
         assert_eq!(gaps.iter().map(|gap| (gap.first, gap.last.lines)).collect::<Vec<_>>(), [(1, 2), (5, 5), (8, 9)]);
         for (gap, fetched) in gaps.iter().zip([&lines[..2], &lines[..5], &lines[7..9]]) {
             assert_eq!(trail.fill(gap, &texts(fetched)), Ok(None));
@@ -179,13 +182,13 @@ mod tests {
 
     #[test]
     fn audit_backfill_rejects_lines_outside_hash_chain() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let (trail, genuine) = (AuditTrail::in_directory(Some(directory.path().to_owned())), lines("a test", 5));
-        let gap = AuditGap { first: 1, last: genuine[4].head() };
+        let gap = AuditTrailGap { first: 1, last: genuine[4].head() };
         assert_eq!(trail.fill(&gap, &texts(&lines("another history", 5))), Ok(Some(gap.clone())));
         let mut edited = texts(&genuine);
         edited[2] = edited[2].replace("ana", "eva");
-        let rest = AuditGap { first: 1, last: genuine[2].head() };
+        let rest = AuditTrailGap { first: 1, last: genuine[2].head() };
         assert_eq!(trail.fill(&gap, &edited), Ok(Some(rest.clone())));
         assert_eq!(trail.gaps(&gap.last), Ok(vec![rest]));
         assert_eq!(trail.read_through(5), Ok(texts(&genuine[3..])));

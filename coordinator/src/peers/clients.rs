@@ -1,6 +1,6 @@
-//! Clients for the other coordinators in the Raft membership, with a check of each peer's identity.
+//! gRPC clients for the other coordinators in the Raft membership. Each client checks its peer's identity.
 //!
-//! An address may be wrong. A coordinator that responds at another's address would count twice, and could form a
+//! If an address is wrong, one coordinator may respond in place of another. It would then count twice, and could form a
 //! majority alone or be mistaken for an upgraded peer. Such responses are ignored.
 
 use std::{
@@ -79,8 +79,8 @@ impl PeerClient {
         self.channel.clone()
     }
 
-    /// Sends a request, which must have its own timeout. If the peer did not answer the previous request, only the
-    /// short timeout applies. Any response, even a late one, restores the normal timeout.
+    /// Sends a request to the peer. `request` must enforce its own timeout. If the peer did not answer the previous
+    /// request, this waits only for `short_timeout`. Any response, even a late one, restores the normal timeout.
     pub async fn call<T: Send + 'static>(
         &self,
         short_timeout: Duration,
@@ -201,7 +201,7 @@ mod tests {
                 .await;
         let node = |name: &str| RaftNode { name: name.to_owned(), address: address.to_string() };
         let announcer = CoordinatorAddressAnnouncer {
-            log: theirs.expect("it opens"),
+            log: theirs.expect("the Raft log opens"),
             cluster: "baton".to_owned(),
             node_id: 3,
             node: node("c3"),
@@ -223,8 +223,8 @@ mod tests {
         let log =
             RaftLog::open(RaftOptions::new(1, "c1"), storage("1.redb"), StateReplica::default(), unreachable_peer)
                 .await;
-        let log = log.expect("it opens");
-        // The Raft membership wrongly lists c3's address for c2. c4 appears only in a configuration file.
+        let log = log.expect("the Raft log opens");
+        // The Raft membership wrongly lists coordinator c3's address for c2, so c3 answers the requests for both.
         let members = [(1, node("c1")), (2, node("c2")), (3, node("c3"))];
         log.initialize(members.into()).await.expect("a cluster");
         let peers = PeerClients::new(log.clone(), connector);

@@ -1,6 +1,8 @@
-//! The time that a majority of the coordinators' clocks has reached, from the latest reading of each peer.
+//! Determines the time that a majority of the coordinators' clocks has reached, from the latest reading of each peer's
+//! clock.
 //!
-//! A reading advances with this machine's monotonic clock. So a jump of the local wall clock is outvoted at once.
+//! Each reading is extrapolated with this machine's monotonic clock, so the peers immediately outvote a jump of the
+//! local wall clock.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +17,7 @@ const TOLERANCE_MS: u64 = 2_000;
 /// A clock that differs from the majority's time by more than this raises an alert.
 const SKEW_MAX_MS: u64 = 5_000;
 
-/// A wall clock's time at a moment of the local monotonic clock.
+/// A coordinator's wall-clock time, paired with the local monotonic time at which it was read.
 #[derive(Debug, Clone, Copy)]
 pub struct ClockReading {
     pub wall: Moment,
@@ -33,7 +35,7 @@ pub struct PeerClocks {
     readings: BTreeMap<String, ClockReading>,
     /// The other coordinators that vote.
     voting_peers: BTreeSet<String>,
-    /// The number of all voters. Zero until the membership is known.
+    /// The number of voting coordinators, including this one. Zero until the membership is known.
     voters: usize,
 }
 
@@ -79,7 +81,7 @@ mod tests {
     const NOW: u64 = 1_800_000_000_000;
     const HOUR: u64 = 3_600_000;
 
-    /// Three voters. The peers were read at monotonic time 0.
+    /// Builds the clock readings of a cluster with three voters. Each peer's clock was read at monotonic time 0.
     fn clocks(peers: &[(&str, u64)]) -> PeerClocks {
         let mut clocks = PeerClocks::default();
         clocks.set_voters(["c2".to_owned(), "c3".to_owned()].into(), 3);

@@ -1,8 +1,8 @@
-//! Peer discovery: coordinators announce their node id and address. A coordinator announces itself to all reachable
-//! peers when its address has changed or its Raft log is empty.
+//! Peer discovery. A coordinator announces its node id and address to all reachable peers when its address has changed
+//! or its Raft log is empty.
 //!
-//! Raft only calls nodes whose correct address is in its log. An announcement is not trusted: before acting on one,
-//! check which peer responds at that address ([`identify_peer`]).
+//! Announcements are needed because Raft only calls nodes whose correct address is in its log. They are not trusted:
+//! before acting on one, use [`identify_peer`] to check which peer responds at that address.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -62,8 +62,8 @@ impl PeerAnnouncements {
         self.lock().values().filter(|announcement| announcement.at.elapsed() < ANNOUNCEMENT_TTL).cloned().collect()
     }
 
-    /// Returns the address even if the announcement has expired, because a peer stops announcing once its address is in
-    /// the Raft log.
+    /// Returns the address that the named peer last announced. An expired announcement still counts, because a peer
+    /// stops announcing once its address is in the Raft log.
     pub fn address_of(&self, name: &str) -> Option<String> {
         self.lock().get(name).map(|announcement| announcement.message.address.clone())
     }
@@ -122,8 +122,8 @@ impl CoordinatorAddressAnnouncer {
             if self.is_registered() {
                 continue;
             }
-            // Record this coordinator's own announcement too, so that as leader it updates its own address like a
-            // peer's.
+            // Also store this coordinator's own announcement. If it is the leader, it then updates its own address in
+            // the same way as a peer's.
             local.record(&self.node.name, self.announcement());
             let members = self.log.status().members;
             let peers = file.iter().chain(members.iter().map(|(id, member)| (id, &member.node)));

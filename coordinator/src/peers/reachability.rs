@@ -60,24 +60,24 @@ pub struct ReachabilityPoller {
 /// The responses of all coordinators to one reachability poll.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ReachabilitySnapshot {
-    /// Coordinator → the hosts that it has a session with. Coordinators that did not respond are omitted.
+    /// For each coordinator that responded, the hosts whose agents are connected to it.
     pub connected_hosts: BTreeMap<String, BTreeSet<HostName>>,
     /// The connected hosts of non-voting coordinators, which may become voters next.
     pub learner_hosts: BTreeMap<String, BTreeSet<HostName>>,
-    /// Coordinator → its wall clock time. Coordinators that did not respond are omitted.
+    /// The wall clock time of each coordinator that responded.
     pub clocks: BTreeMap<String, Moment>,
-    /// Coordinator → the component health that agents have reported to it.
+    /// For each coordinator, the component health that agents have reported to it.
     pub observations: BTreeMap<String, BTreeMap<HostName, Vec<ComponentProbeResult>>>,
     /// Coordinators that have been running long enough for all agents to connect. Only these can report a host as
     /// unreachable.
     pub warmed_up: BTreeSet<String>,
-    /// Coordinator → its certificate's expiry time, if reported.
+    /// The expiry time of each coordinator's certificate, if the coordinator reported it.
     pub certificates: BTreeMap<String, Moment>,
     /// Coordinators whose state differs from this one's at the same log index.
     pub diverged: BTreeSet<String>,
-    /// Coordinator → the CAs that it trusts, if reported. The first one signed its certificate.
+    /// For each coordinator, the CAs that it reports as trusted. The first CA signed the coordinator's own certificate.
     pub trusted_cas: BTreeMap<String, Vec<String>>,
-    /// Coordinator → how many milliseconds its clock is ahead of the majority's time, if the skew is large.
+    /// For each coordinator with a large clock skew, how many milliseconds its clock is ahead of the majority's time.
     pub clock_skews: BTreeMap<String, i64>,
     /// The feature level of each cluster member.
     pub levels: MemberFeatureLevels,
@@ -114,8 +114,8 @@ impl ReachabilitySnapshot {
         self.connected_hosts.iter().map(report).collect()
     }
 
-    /// The latest time that a majority of the coordinators' clocks has reached, so that one wrong clock decides
-    /// nothing. `None` if too few have responded.
+    /// Returns the latest time that a majority of the coordinators' clocks has reached, so one wrong clock cannot
+    /// change the result. Returns `None` if too few coordinators responded.
     pub fn time(&self) -> Option<Moment> {
         let mut clocks: Vec<Moment> = self.clocks.values().copied().collect();
         clocks.sort_unstable();
@@ -145,7 +145,6 @@ impl ReachabilityPoller {
         Self { log, sessions, local_name, clock, probes, peers: None, tls: None, peer_clocks: Arc::default() }
     }
 
-    /// Sets the peers to poll.
     pub fn with_peers(self, peers: PeerClients) -> Self {
         Self { peers: Some(peers), ..self }
     }
@@ -266,7 +265,8 @@ impl ReachabilityPoller {
         self.snapshot_with_timeout(UNRESPONSIVE_PEER_TIMEOUT).await
     }
 
-    /// Whether the other coordinator has applied entries that differ from this leader's, or that this leader lacks.
+    /// Whether the peer's state has diverged from this leader's: the peer has applied different Raft log entries, or
+    /// entries that the leader does not have.
     async fn has_diverged(&self, reply: &ReachedReply) -> bool {
         let is_ahead = || reply.state_index > self.log.last_log_position().1;
         if is_ahead() {
@@ -301,7 +301,7 @@ impl ReachabilityPoller {
                     assignment::parse_component_reports("ReachedReply", &observations).ok()?,
                 ))
             });
-            // The first version does not report its feature level.
+            // A coordinator of Baton's first release reports no feature level, so assume the first level.
             let level = FeatureLevel(reply.level).max(FeatureLevel::FIRST);
             let expiry = certificate_expiry(reply.certificate_ends_unix_s);
             (peer, hosts, Moment(reply.now_unix_ms), observations.collect(), reply.settled, level, expiry)
@@ -380,8 +380,8 @@ pub fn certificate_expiry(unix_s: u64) -> Option<Moment> {
 mod tests {
     use super::*;
 
-    fn survey(connected_hosts: &[(&str, &[&str])], coordinators: usize) -> ReachabilitySnapshot {
-        let host = |name: &&str| HostName::new(*name).expect("a host's name");
+    fn snapshot_with_connections(connected_hosts: &[(&str, &[&str])], coordinators: usize) -> ReachabilitySnapshot {
+        let host = |name: &&str| HostName::new(*name).expect("a valid host name");
         let connected_hosts = connected_hosts
             .iter()
             .map(|(name, hosts)| ((*name).to_owned(), hosts.iter().map(host).collect()))
@@ -404,11 +404,14 @@ mod tests {
 
     #[test]
     fn host_is_unreachable_only_if_majority_agrees() {
-        let host = HostName::new("db1").expect("a host's name");
-        assert_eq!(survey(&[("c1", &[]), ("c2", &["db1"]), ("c3", &["db1"])], 3).unreachable(&host), None);
+        let host = HostName::new("db1").expect("a valid host name");
+        assert_eq!(
+            snapshot_with_connections(&[("c1", &[]), ("c2", &["db1"]), ("c3", &["db1"])], 3).unreachable(&host),
+            None
+        );
         // The peers do not respond, and one coordinator of three is not a majority.
-        assert_eq!(survey(&[("c1", &[])], 3).unreachable(&host), None);
-        let agreed = survey(&[("c1", &[]), ("c2", &[]), ("c3", &["db1"])], 3).unreachable(&host);
+        assert_eq!(snapshot_with_connections(&[("c1", &[])], 3).unreachable(&host), None);
+        let agreed = snapshot_with_connections(&[("c1", &[]), ("c2", &[]), ("c3", &["db1"])], 3).unreachable(&host);
         assert_eq!(agreed, Some(vec!["c1".to_owned(), "c2".to_owned()]));
     }
 }

@@ -17,7 +17,7 @@ use baton_platform::{
     address::HostPort,
     dial::{DialError, Dialer, FailedConnectAttempt},
 };
-use baton_proto::v1::{TriedConnection, tried_connection::Result as Tried};
+use baton_proto::v1::{TriedConnection, tried_connection::Result as ProbeResultKind};
 use futures::{StreamExt as _, stream};
 
 /// Limit on endpoints that are probed concurrently.
@@ -116,9 +116,9 @@ pub fn truncate_reason(text: &str) -> String {
 /// Converts a probe result to its gRPC form.
 pub fn to_wire(observed: EndpointConnectionResult) -> TriedConnection {
     let (result, detail) = match observed.connection {
-        ConnectionOutcome::Made => (Tried::Made, String::new()),
-        ConnectionOutcome::NotMade { why: detail } => (Tried::NotMade, detail),
-        ConnectionOutcome::CannotTell { why: detail } => (Tried::CannotTell, detail),
+        ConnectionOutcome::Made => (ProbeResultKind::Made, String::new()),
+        ConnectionOutcome::NotMade { why: detail } => (ProbeResultKind::NotMade, detail),
+        ConnectionOutcome::CannotTell { why: detail } => (ProbeResultKind::CannotTell, detail),
     };
     TriedConnection { endpoint: observed.endpoint, result: result.into(), why: detail }
 }
@@ -127,9 +127,9 @@ pub fn to_wire(observed: EndpointConnectionResult) -> TriedConnection {
 pub fn from_wire(tried: TriedConnection) -> EndpointConnectionResult {
     let detail = truncate_reason(&tried.why);
     let connection = match tried.result() {
-        Tried::Made => ConnectionOutcome::Made,
-        Tried::NotMade => ConnectionOutcome::NotMade { why: detail },
-        Tried::CannotTell | Tried::Unspecified => ConnectionOutcome::CannotTell { why: detail },
+        ProbeResultKind::Made => ConnectionOutcome::Made,
+        ProbeResultKind::NotMade => ConnectionOutcome::NotMade { why: detail },
+        ProbeResultKind::CannotTell | ProbeResultKind::Unspecified => ConnectionOutcome::CannotTell { why: detail },
     };
     EndpointConnectionResult { endpoint: tried.endpoint, connection }
 }

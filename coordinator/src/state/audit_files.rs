@@ -32,11 +32,11 @@ const RECENT_MAX: usize = 50_000;
 pub struct AuditTrail {
     /// Lines not yet written to a file, oldest first.
     recent: Mutex<VecDeque<AuditRecord>>,
-    /// `None`: the trail is only in memory, as in a simulation.
+    /// The directory of the audit files. `None` if the audit trail is kept only in memory, as in a simulation.
     pub(crate) directory: Option<PathBuf>,
     /// Held while a file is written.
     writing: Mutex<()>,
-    /// Wakes the backfill task.
+    /// Wakes the backfill task, which fetches missing audit lines from the other coordinators.
     pub(crate) may_have_gaps: Notify,
 }
 
@@ -54,7 +54,7 @@ impl AuditTrail {
     }
 
     fn recent(&self) -> MutexGuard<'_, VecDeque<AuditRecord>> {
-        self.recent.lock().expect("nothing panics while it holds the lines")
+        self.recent.lock().expect("the audit buffer lock is not poisoned")
     }
 
     pub fn add(&self, line: AuditRecord) {
@@ -69,7 +69,7 @@ impl AuditTrail {
     /// not block a failover.
     pub fn flush(&self) {
         let Some(directory) = &self.directory else { return };
-        let _writing = self.writing.lock().expect("nothing panics while it writes");
+        let _writing = self.writing.lock().expect("the audit file lock is not poisoned");
         let lines: Vec<AuditRecord> = self.recent().iter().cloned().collect();
         let Some(last) = lines.last().map(|line| line.line) else { return };
         match append_lines(directory, &lines) {
@@ -78,9 +78,11 @@ impl AuditTrail {
         }
     }
 
-    /// The lines from this number on, as far as they fit into `bytes_max`, but at least one if there is any.
+    /// Reads audit lines starting at line number `from`, up to `bytes_max` bytes. The first line is returned even if it
+    /// exceeds the limit.
     pub fn read(&self, from: u64, bytes_max: usize) -> Result<AuditPage, Fault> {
-        // Copy these before reading the files, so that lines flushed meanwhile are not missed.
+        // Copy the buffered lines before reading the files. Otherwise, lines that are flushed to disk in between would
+        // be missed.
         let recent: Vec<AuditRecord> = self.recent().iter().cloned().collect();
         let mut part = AuditPage { lines: Vec::new(), next: from };
         let mut budget = bytes_max;
@@ -116,7 +118,7 @@ impl AuditTrail {
     /// Stores lines from a peer or a backup in new files. No existing file is replaced.
     pub fn import(&self, lines: &[String]) -> Result<(), Fault> {
         let Some(directory) = &self.directory else { return Ok(()) };
-        let _writing = self.writing.lock().expect("nothing panics while it writes");
+        let _writing = self.writing.lock().expect("the audit file lock is not poisoned");
         let create = |(first, text): (u64, String)| {
             fs::create_dir_all(directory)?;
             let path = file_path(directory, first);
@@ -291,7 +293,7 @@ pub(crate) mod tests {
 
     #[test]
     fn unflushed_audit_lines_are_rebuilt_after_power_cut() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a temporary directory");
         let open = || AuditTrail::in_directory(Some(directory.path().join("audit")));
         let lines = lines("no power", 9);
         // The power is cut before or after the snapshot is persisted. Either way the log is replayed from the latest
@@ -310,7 +312,7 @@ pub(crate) mod tests {
 
     #[test]
     fn long_audit_trail_can_be_read_from_any_line() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a temporary directory");
         let trail = AuditTrail::in_directory(Some(directory.path().to_owned()));
         let lines = lines(&"x".repeat(FILE_BYTES_MAX / 3), 12);
         for lines in lines.chunks(2) {
@@ -327,7 +329,7 @@ pub(crate) mod tests {
 
     #[test]
     fn audit_trail_does_not_repair_gaps_or_modified_files() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a temporary directory");
         let trail = AuditTrail::in_directory(Some(directory.path().to_owned()));
         let lines = lines("no power", 9);
         add(&trail, &lines[..3]);
@@ -348,8 +350,8 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn audit_trail_copy_for_backup_can_be_imported() {
-        let (original, directory) = (AuditTrail::default(), tempfile::tempdir().expect("a folder"));
+    fn audit_trail_can_be_restored_from_backup_copy() {
+        let (original, directory) = (AuditTrail::default(), tempfile::tempdir().expect("a temporary directory"));
         add(&original, &lines(&"x".repeat(FILE_BYTES_MAX / 3), 6));
         let restored = AuditTrail::in_directory(Some(directory.path().join("audit")));
         restored.import(&original.read_through(5).expect("it is readable")).expect("imported");
@@ -361,14 +363,14 @@ pub(crate) mod tests {
 
     #[test]
     fn unwritable_audit_directory_loses_no_lines() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a temporary directory");
         let taken = directory.path().join("audit");
         fs::write(&taken, "a file").expect("written");
         let trail = AuditTrail::in_directory(Some(taken.clone()));
         add(&trail, &lines("no power", 3));
         trail.flush();
         assert_eq!(trail.recent().len(), 3);
-        assert_eq!(trail.read(1, 1).expect_err("it is no folder").code, "BTN-0222");
+        assert_eq!(trail.read(1, 1).expect_err("the path is not a directory").code, "BTN-0222");
         fs::remove_file(&taken).expect("removed");
         trail.flush();
         // Call `check` before `recent`, because `recent` keeps the lines locked until the end of the statement.

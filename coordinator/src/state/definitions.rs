@@ -96,7 +96,8 @@ pub fn check_fencing_gaps(
     }
 }
 
-/// Keeps the stored paths if no text has changed, so that applying the same files from another directory is a no-op.
+/// Reuses the stored file paths if the contents of the files are unchanged. Applying the same files from another
+/// directory is then a no-op.
 pub fn reuse_stored_paths(new: GroupDefinition, stored: Option<&state::Group>) -> GroupDefinition {
     match stored.map(|stored| &stored.definition) {
         Some(stored) if texts(&new) == texts(stored) => {
@@ -142,7 +143,7 @@ pub fn accepts_two_primaries(group: &Group) -> bool {
     matches!(&group.automatic, Some(AutomaticFailoverSetting::Policy(policy)) if policy.two_primaries.is_some())
 }
 
-/// Diagnostics for exclusive components that an agent could not reliably stop.
+/// Returns an error for each exclusive component (primary-only service) that an agent could not reliably stop.
 fn check_stoppable(path: &str, group: &Group, stored: Option<&Group>) -> Vec<ConfigDiagnostic> {
     let situation = GroupPlanningState {
         primary: group.primary.clone(),
@@ -167,7 +168,8 @@ fn check_stoppable(path: &str, group: &Group, stored: Option<&Group>) -> Vec<Con
         .collect()
 }
 
-/// Extracts the rule that the engine needs from the group's automatic failover policy, if that policy may start runs.
+/// Converts the group's automatic failover policy into the rule that the engine stores. Returns `None` unless the
+/// policy's mode is `on`.
 fn automatic_of(group: &Group) -> Option<AutomaticFailoverRule> {
     match &group.automatic {
         Some(AutomaticFailoverSetting::Policy(policy)) if policy.mode == FailoverPolicyMode::On => {
@@ -190,8 +192,8 @@ pub fn group_of(group: &state::Group) -> Result<Arc<Group>, Fault> {
     parsed::of(&group.definition).group()
 }
 
-/// The group for display, and the errors of any files that this version cannot parse. Everything else still works,
-/// including other groups.
+/// Returns the group for display, and an error for each of its files that this version cannot parse. An unparsable file
+/// does not prevent this group or other groups from being shown.
 pub fn group_for_display(name: &GroupName, group: &state::Group) -> (Arc<Group>, Vec<Fault>) {
     let read = group_of(group);
     let mut faults: Vec<Fault> = read.as_ref().err().cloned().into_iter().collect();
@@ -210,10 +212,10 @@ fn skeleton_group(name: &GroupName, group: &state::Group) -> Group {
     });
     let members = Value::Object(members.collect::<Map<_, _>>());
     let outline = json!({ "group": name, "primary": group.primary, "members": members, "hosts": {} });
-    serde_json::from_value(outline).expect("names, and nothing else is needed")
+    serde_json::from_value(outline).expect("a minimal group needs only names")
 }
 
-/// The group's replicated state, as far as plans and samples depend on it.
+/// Extracts the parts of a group's replicated state that are needed to build plans and to sample replication status.
 pub fn situation_of(group: &state::Group) -> GroupPlanningState {
     let standings = group.standings.iter();
     GroupPlanningState {
@@ -226,8 +228,8 @@ pub fn situation_of(group: &state::Group) -> GroupPlanningState {
 }
 
 /// A short description of a member's condition, for the list of candidates in a plan.
-fn describe_condition(condition: &MemberUnavailability) -> baton_planner::MemberUnavailability {
-    use baton_planner::MemberUnavailability::{Detached, Lost};
+fn describe_condition(condition: &MemberUnavailability) -> baton_planner::MemberUnavailableReason {
+    use baton_planner::MemberUnavailableReason::{Detached, Lost};
     match condition {
         MemberUnavailability::Detached { by, because, .. } if because.is_empty() => {
             Detached(format!("detached since {by}"))

@@ -1,8 +1,8 @@
-//! The clock for log entry timestamps. It never goes backwards and never stands still.
+//! The clock for Raft log entry timestamps. It never goes backwards and never stands still.
 //!
-//! All deadlines, delays and cooldowns in the replicated state depend on it. If a clock is an hour ahead for one entry
-//! and is then corrected, they must not stall for an hour. So the time keeps advancing from the latest entry, and never
-//! exceeds both the wall clock and that entry by more than the elapsed time.
+//! All deadlines, delays and cooldowns in the replicated state depend on this clock. If the wall clock is an hour ahead
+//! for one entry and is then corrected, those timers must not stall for an hour. Log time therefore keeps advancing
+//! from the latest entry. It never exceeds both the wall clock and that entry by more than the elapsed time.
 
 use baton_model::time::Moment;
 

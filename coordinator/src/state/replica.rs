@@ -53,15 +53,16 @@ impl StateReplica {
         Self { observer, audit: Arc::new(audit), ..Self::default() }
     }
 
-    /// Copies all groups without their runs, for use outside the log lock. Files are shared, not copied.
+    /// Copies all groups without their runs, for use outside the Raft log lock. The copy shares the groups' definition
+    /// files with the original.
     pub fn groups(&self) -> ReplicatedState {
         ReplicatedState { groups: self.state.groups.clone(), ..self.header_only() }
     }
 
-    /// Copies one group and its relevant runs, so that a view can be built outside the log lock.
+    /// Copies one group and its relevant runs, so that a view can be built outside the Raft log lock.
     ///
-    /// The relevant runs are the open run, the last one that moved the role or left changes behind, and the one that
-    /// disarmed automatic failover.
+    /// The relevant runs are the unfinished run, the last run that moved the primary role or left changes behind, and
+    /// the run that disarmed automatic failover.
     pub fn group(&self, name: &GroupName) -> ReplicatedState {
         let group = self.state.groups.get_key_value(name);
         let open = group.and_then(|(_, group)| group.open_run.as_ref());
@@ -115,7 +116,8 @@ fn decode_error(item: &str, error: &StateCodecError) -> String {
 impl RaftApplication for StateReplica {
     fn apply(&mut self, entry: AppliedEntry<'_>) -> Result<Vec<u8>, String> {
         let position = LogPosition { index: entry.index, term: entry.term };
-        // Skipping this entry would make the node diverge from those that can decode it.
+        // Fail if the entry cannot be decoded. Skipping it would make this node's state diverge from the nodes that can
+        // decode it.
         let proposal = codec::decode_proposal(entry.payload)
             .map_err(|error| decode_error(&format!("entry {} of the log", entry.index), &error))?;
         let answer = self.apply_observed(position, &proposal);
@@ -215,12 +217,12 @@ mod tests {
         };
         let first = |replica: &StateReplica| {
             let read = replica.state.groups.values().next().map(|group| group_of(group).expect("the file is valid"));
-            read.expect("it is there").description.clone()
+            read.expect("the group exists").description.clone()
         };
         let mut follower = with(UNFENCED);
         assert_eq!(first(&follower), "");
         let leader = with(&format!("{UNFENCED}description: moved\n"));
-        follower.restore(&leader.freeze()()).expect("it is understood");
+        follower.restore(&leader.freeze()()).expect("the snapshot decodes");
         assert_eq!(first(&follower), "moved");
     }
 
@@ -232,7 +234,7 @@ mod tests {
 
     #[test]
     fn audit_trail_is_persisted_before_snapshot() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a temporary directory");
         let open = || StateReplica::new(None, AuditTrail::in_directory(Some(directory.path().to_owned())));
         let raise = |generation: u64| json!({ "command": "raise_generation", "generation": generation });
         let mut replica = open();
@@ -243,11 +245,11 @@ mod tests {
         }
         let snapshot = replica.freeze()();
         let mut reopened = open();
-        reopened.restore(&snapshot).expect("it is understood");
+        reopened.restore(&snapshot).expect("the snapshot decodes");
         apply_to(&mut reopened, 5, raise(4)).expect("an answer");
         let mut check = AuditTrailVerifier::new(reopened.state.audit.trail.clone());
         let part = reopened.audit.read(1, 1 << 20).expect("it is readable");
-        part.lines.iter().for_each(|line| check.read(line.as_bytes()).expect("it follows"));
+        part.lines.iter().for_each(|line| check.read(line.as_bytes()).expect("the line continues the audit chain"));
         assert_eq!(check.finish().expect("the trail is intact").1.lines, 5);
     }
 

@@ -39,7 +39,8 @@ pub async fn propagate(log: RaftLog<StateReplica>, tls: Arc<ReloadableTlsIdentit
 }
 
 fn to_tls_revocations(revoked: &BTreeMap<String, Moment>) -> RevocationList {
-    // Round up, because the stolen certificate may have been issued in that same second.
+    // Round the revocation time up to a whole second, because the revoked certificate may have been issued within that
+    // same second.
     let seconds = |since: &Moment| i64::try_from(since.0.div_ceil(1_000)).unwrap_or(i64::MAX);
     let convert =
         |(subject, since): (&String, &Moment)| Some((subject.parse::<CertificateSubject>().ok()?, seconds(since)));

@@ -2,7 +2,8 @@
 //! failure condition has held long enough.
 //!
 //! No single coordinator's view is decisive. [`baton_engine::failure_detection`] decides whether the condition holds,
-//! and the engine decides whether a run may start when it applies the log entry. Only that run sends orders.
+//! and the engine decides whether a run may start when it applies the log entry. Only the resulting run sends commands
+//! to agents.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -35,7 +36,7 @@ use crate::{
     agents::sessions::AgentSessionRegistry,
     blocking,
     leader_task::{LeaderTask, LeaderTaskActivation, LeaderTaskActivationReason},
-    monitoring::sampler::HostSampleCollector,
+    monitoring::sampler::HostStatusSampler,
     peers::reachability::{ReachabilityPoller, ReachabilitySnapshot},
     proposer::{ProposalError, RaftProposer},
     state::{definitions, replica::StateReplica},
@@ -43,8 +44,8 @@ use crate::{
 
 /// Interval for polling the coordinators while a group is monitored and no failure is suspected.
 const POLL_INTERVAL: TimeSpan = TimeSpan(250);
-/// Maximum pause after a poll. Each poll is followed by a pause of the same length, so that a flapping component does
-/// not keep all coordinators busy.
+/// Maximum pause after a poll. The monitor pauses for as long as the poll took, so that a flapping component does not
+/// keep all coordinators busy.
 const MAX_POLL_PAUSE: Duration = Duration::from_millis(50);
 /// Retry delay after a rejected start. It grows linearly with each rejection, up to six times this value.
 const RETRY_BACKOFF_STEP: TimeSpan = TimeSpan::from_secs(10);
@@ -57,17 +58,17 @@ pub struct AutomaticFailoverMonitor {
     log: RaftLog<StateReplica>,
     proposer: RaftProposer,
     reachability: ReachabilityPoller,
-    sampler: HostSampleCollector,
+    sampler: HostStatusSampler,
     sessions: AgentSessionRegistry,
     clock: Arc<dyn Clock>,
     /// How long a host may be unreachable while its agent restarts.
     agent_restart_grace: TimeSpan,
-    term_state: Arc<Mutex<FailoverTermState>>,
+    term_state: Arc<Mutex<FailoverMonitorState>>,
 }
 
 /// Failure detection state for one leader term.
 #[derive(Default)]
-struct FailoverTermState {
+struct FailoverMonitorState {
     watched: BTreeMap<GroupName, GroupFailureDetector>,
     /// Groups for which a run is being started.
     starting: BTreeSet<GroupName>,
@@ -98,7 +99,7 @@ struct MonitoredFailoverPolicy {
 impl LeaderTask for AutomaticFailoverMonitor {
     const NAME: &'static str = "automatic failover";
     const INTERVAL: Duration = Duration::from_millis(POLL_INTERVAL.0);
-    type LeaseHolderDisconnectTimes = Option<FailureDetectionPollTimer>;
+    type TermState = Option<FailureDetectionPollTimer>;
 
     async fn tick(
         &mut self,
@@ -125,7 +126,7 @@ impl LeaderTask for AutomaticFailoverMonitor {
     }
 
     fn reset(&mut self, _: Option<u64>) {
-        *self.lock() = FailoverTermState::default();
+        *self.lock() = FailoverMonitorState::default();
     }
 }
 
@@ -134,7 +135,7 @@ impl AutomaticFailoverMonitor {
         log: RaftLog<StateReplica>,
         proposer: RaftProposer,
         reachability: ReachabilityPoller,
-        sampler: HostSampleCollector,
+        sampler: HostStatusSampler,
         sessions: AgentSessionRegistry,
         clock: Arc<dyn Clock>,
         agent_restart_grace: TimeSpan,
@@ -142,7 +143,7 @@ impl AutomaticFailoverMonitor {
         Self { log, proposer, reachability, sampler, sessions, clock, agent_restart_grace, term_state: Arc::default() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, FailoverTermState> {
+    fn lock(&self) -> MutexGuard<'_, FailoverMonitorState> {
         self.term_state.lock().expect("the term state lock is not poisoned")
     }
 
@@ -175,7 +176,7 @@ impl AutomaticFailoverMonitor {
         for (name, group, policy) in read {
             let grace = policy.as_ref().map_or(TimeSpan(0), |monitored| monitored.policy.grace);
             let detector = match term_state.watched.remove(&name) {
-                // Keep the existing failure detector. Only a stored fact or a member's status changed, so its
+                // Keep the existing failure detector. The group was monitored before and still is, so the detector's
                 // observations remain valid.
                 Some(known) if known.policy.is_some() && policy.is_some() => known.detector,
                 _ => FailureDetector::start(group.epoch.0, now, grace),
@@ -350,8 +351,8 @@ impl AutomaticFailoverMonitor {
         }
     }
 
-    /// Delays the next failover attempt after a rejection, because each attempt writes a large plan to the Raft log.
-    /// The delay ends no later than the cooldown.
+    /// Delays the next failover attempt after a rejection, because each attempt writes a large plan to the Raft log. If
+    /// the group's failover cooldown is running, the delay ends with the cooldown.
     fn back_off(&self, name: &GroupName) {
         let now = self.now();
         let wall_clock = self.proposer.now();
@@ -386,7 +387,8 @@ impl AutomaticFailoverMonitor {
         }
     }
 
-    /// Rechecks the failure condition of a committed automatic run before the run may act.
+    /// Checks again that the failure which triggered an automatic failover run still exists. The run is already in the
+    /// Raft log, but may not act until this check confirms the failure.
     pub fn recheck(&self, run: &RunId) {
         if !self.lock().rechecking.insert(run.clone()) {
             return;
@@ -435,8 +437,8 @@ impl AutomaticFailoverMonitor {
     }
 }
 
-/// Whether automatic failover is suspended for the group. This includes an unconfirmed primary after disaster recovery,
-/// because a failover would otherwise start right after the confirmation.
+/// Whether automatic failover is suspended for the group. It is also suspended after disaster recovery until the
+/// primary is confirmed. Otherwise a failover would start right after the confirmation.
 fn is_failover_suspended(group: &state::Group) -> bool {
     let automatic = &group.automatic;
     let is_stopped = automatic.paused.is_some() || automatic.limited.is_some();
@@ -450,8 +452,8 @@ fn monitored_policy(group: &state::Group) -> Option<MonitoredFailoverPolicy> {
     if policy.mode == FailoverPolicyMode::Off {
         return None;
     }
-    // The policy moves the role to `to`. If that member is already primary, there is nothing to monitor, and "baton
-    // status" reports that.
+    // The policy may name a fixed failover target in `to`. If that member is already primary, there is nothing to
+    // monitor, and "baton status" says so.
     let to: Option<&MemberName> = policy.to.as_ref();
     if to.is_some_and(|to| *to == group.primary) {
         return None;

@@ -1,12 +1,12 @@
-//! Starts scheduled runs on time. Each run is planned again, and starts only if the new plan is equivalent to the one
-//! that was shown.
+//! Starts scheduled runs on time. Each run is planned again, and starts only if the new plan is equivalent to the plan
+//! that the operator saw when scheduling it.
 //!
-//! If the plan differs, the run never starts. If the run is blocked (another run is open, a host is unreachable, or it
-//! would halt after the role transfer), it is retried for 15 minutes; a later start would be unexpected. Both cases
-//! raise an alert.
+//! If the plan differs, the run never starts. If the run is blocked (another run is unfinished, a host is unreachable,
+//! or it would halt after the role transfer), it is retried for 15 minutes; a later start would be unexpected. Both
+//! cases raise an alert.
 //!
-//! The scheduler also schedules the drills configured in group files, a week in advance so that operators can cancel
-//! them.
+//! The scheduler also schedules the failover drills configured in group files. It does so a week in advance, so that
+//! operators can cancel them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -38,7 +38,7 @@ use crate::{
     authorization::{AuthorizationTarget, OperatorApiCall, access_denial, host_access},
     blocking,
     leader_task::{LeaderTask, LeaderTaskActivation},
-    monitoring::sampler::HostSampleCollector,
+    monitoring::sampler::HostStatusSampler,
     notifications::notifier::AlertSource,
     peers::reachability::{ReachabilityPoller, ReachabilitySnapshot},
     proposer::{ProposalError, RaftProposer},
@@ -61,8 +61,8 @@ const MAX_START_DELAY: TimeSpan = TimeSpan::from_secs(15 * 60);
 /// The reason recorded when an outdated drill is cancelled.
 const OUTDATED: &str =
     "the drill settings in the group file have changed, or the primary role has moved since the drill was scheduled";
-/// The key that marks a scheduled plan as required to complete: see [`require_completion`]. It is stored in the plan's
-/// expression scope, where older coordinators ignore it.
+/// The key that marks a scheduled plan whose run must be able to finish without halting: see [`require_completion`]. It
+/// is stored among the plan's expression variables, where older coordinators ignore it.
 const MUST_COMPLETE_KEY: &str = "must_end";
 
 /// Starts scheduled runs and schedules drills. Cheap to clone.
@@ -71,7 +71,7 @@ pub struct RunScheduler {
     pub log: RaftLog<StateReplica>,
     pub proposer: RaftProposer,
     pub reachability: ReachabilityPoller,
-    pub sampler: HostSampleCollector,
+    pub sampler: HostStatusSampler,
     pub sessions: AgentSessionRegistry,
 }
 
@@ -91,7 +91,7 @@ pub struct SchedulerTask {
 
 /// The scheduler's state for one leader term.
 #[derive(Default)]
-pub struct RunSchedulerTermState {
+pub struct RunSchedulerState {
     /// For each scheduled run that failed to start: the retry time and the reason.
     retries: BTreeMap<u64, (Moment, String)>,
     ticks: u64,
@@ -100,10 +100,10 @@ pub struct RunSchedulerTermState {
 impl LeaderTask for SchedulerTask {
     const NAME: &'static str = "scheduled runs";
     const INTERVAL: Duration = TICK_INTERVAL;
-    type LeaseHolderDisconnectTimes = RunSchedulerTermState;
+    type TermState = RunSchedulerState;
 
-    async fn tick(&mut self, _: LeaderTaskActivation, progress: &mut RunSchedulerTermState) -> Duration {
-        let (scheduler, RunSchedulerTermState { retries, ticks }) = (&self.scheduler, progress);
+    async fn tick(&mut self, _: LeaderTaskActivation, progress: &mut RunSchedulerState) -> Duration {
+        let (scheduler, RunSchedulerState { retries, ticks }) = (&self.scheduler, progress);
         let now = scheduler.proposer.now();
         if ticks.is_multiple_of(DRILL_CHECK_TICKS) {
             scheduler.schedule_drills(now).await;
@@ -122,7 +122,7 @@ impl LeaderTask for SchedulerTask {
         let is_ready = |(_, scheduled): &(GroupName, ScheduledRun)| {
             retries.get(&scheduled.number).is_none_or(|(retry_at, _)| *retry_at <= now)
         };
-        // Fetch the alerts only once for all due runs, because that reads every group.
+        // Fetch the alerts once for all due runs, because computing the alerts reads every group.
         let any_ready = due.iter().any(is_ready);
         let alerts = if any_ready { self.watch.alerts().await } else { Vec::new() };
         let mut starting = Vec::new();
@@ -270,8 +270,8 @@ impl RunScheduler {
     }
 }
 
-/// Marks a plan that is about to be scheduled, so that its run does not start if it would halt after the role transfer.
-/// Runs scheduled by older versions start without this check.
+/// Marks a plan that is about to be scheduled, so that its run starts only if it would not halt after moving the
+/// primary role. Runs scheduled by older Baton versions lack this mark and start without the check.
 pub fn require_completion(plan: &mut ExecutionPlan) {
     plan.scope.insert(MUST_COMPLETE_KEY.to_owned(), true.into());
 }
@@ -335,8 +335,8 @@ pub fn schedule_drill_command(name: &GroupName, drills: &DrillSchedule, at: Mome
     LogCommand::BookDrill { group: name.clone(), at, there: drills.there.clone(), back: drill_failback(drills) }
 }
 
-/// Why an unattended role transfer must not start now. A drill also waits while automatic failover is paused, because
-/// an operator is then working on the group.
+/// Returns the reason why a scheduled run must not move the primary role now. A critical alert blocks every such run. A
+/// failover drill is also blocked while automatic failover is paused, because an operator is then working on the group.
 fn unattended_transfer_blocker(
     group: &state::Group,
     scheduled: &ScheduledRun,
@@ -381,7 +381,8 @@ fn temporarily_blocked(fault: &Fault) -> ScheduledRunBlocker {
     ScheduledRunBlocker::Temporary(fault.to_string())
 }
 
-/// Plans the run again, and fails if the plan differs from the one that was shown.
+/// Plans a scheduled run again. Fails if the new plan differs from the plan that the operator saw when scheduling the
+/// run.
 fn replan(
     name: &GroupName,
     group: &state::Group,

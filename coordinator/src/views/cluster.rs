@@ -29,8 +29,8 @@ pub fn view(
     let revocation_ids = log.with(|replica| replica.state.revocation_ids.clone());
     let levels = &snapshot.levels;
     let quarantined = log.quarantined().borrow().clone();
-    // An unreachable coordinator does not count as lagging behind the cluster's feature level, because that level never
-    // decreases.
+    // An unreachable coordinator is not reported as too old for a feature level that the cluster has already reached.
+    // The cluster's feature level never decreases, so that coordinator must support it.
     let behind =
         |name: &str| if level < FeatureLevel::SUPPORTED { levels.behind(name, FeatureLevel::SUPPORTED) } else { None };
     let is_member = |name: &str| status.members.values().any(|member| member.node.name == name);
@@ -69,12 +69,12 @@ pub fn view(
             .collect(),
         waiting: waiting.collect(),
         audit,
-        // The leader's notifier adds the failing notification channels later.
+        // Left empty here. The leader's notifier later fills in the notification channels that are failing.
         mute: Vec::new(),
         now,
         revoked,
         revocation_ids,
-        // `RecoveryStatus` later adds the hosts that have seen newer state.
+        // Left empty here. `RecoveryStatus` later fills in the hosts that have seen a newer cluster state.
         hosts_ahead: Default::default(),
         restore_pending: None,
     }

@@ -39,8 +39,8 @@ pub fn mark(components: &mut [ComponentView], definition: &Group, group: &state:
     }
 }
 
-/// Whether the run is making progress. A run that waits for an operator or a maintenance window is not, and may leave a
-/// component down for hours.
+/// Whether the run is making progress. A run that waits for an operator or a maintenance window does not count, because
+/// it may leave a component down for hours.
 fn is_progressing(run: &Run) -> bool {
     let waits = run.steps.values().any(|step| matches!(step.verdict, StepVerdict::Waiting | StepVerdict::AwaitsWindow));
     run.phase == RunPhase::Aborting || (run.phase == RunPhase::Running && !waits)
@@ -85,7 +85,7 @@ mod tests {
     use crate::{state::definitions::tests::stored, views::tests::group_file};
 
     #[test]
-    fn component_raises_no_alert_while_alert_when_is_false() {
+    fn failed_component_raises_no_alert_if_its_alert_condition_is_false() {
         for (home, expected) in [("a", None), ("b", Some(ExpectedDownReason::Configured))] {
             let file = group_file()
                 .replace("name: db } } }", &format!("name: db }} }}, alert_when: \"group.primary == '{home}'\" }}"));

@@ -1,8 +1,8 @@
-//! The view of the hosts that a role transfer is waiting for: which components are not yet stopped on each host of the
-//! old primary, and how long the wait may last.
+//! Shows which hosts a role transfer is waiting for: the components that are not yet stopped on each host of the old
+//! primary, and how long the wait may last.
 //!
-//! This is not in the Raft log. Agents report it with their heartbeats, and the leader knows which leases it has
-//! granted. The view shows the data on which the leader's fencing decision is based.
+//! This data is not in the Raft log. Agents report it with their heartbeats, and the leader knows which leases it has
+//! granted. The leader bases its fencing decision on the same data.
 
 use std::collections::BTreeSet;
 
@@ -34,10 +34,10 @@ pub struct PendingRoleTransfer {
     guards: Option<Vec<String>>,
     /// The `baton` commands that override the safety checks for unreachable hosts.
     commands: Vec<RunCommandView>,
-    holders: Vec<PendingLeaseHolder>,
+    holders: Vec<HostAwaitingFencing>,
 }
 
-struct PendingLeaseHolder {
+struct HostAwaitingFencing {
     host: HostName,
     exclusive: Vec<ComponentName>,
     /// Why the host cannot be fenced by lease expiry. `None` if its agent has acknowledged the lease.
@@ -46,7 +46,7 @@ struct PendingLeaseHolder {
     stop_failure: Option<String>,
 }
 
-/// The run's currently waiting transfer, if any.
+/// Returns the run's role transfer if it is currently waiting for the old primary to be fenced.
 pub fn pending_transfer(state: &ReplicatedState, run: &Run) -> Option<PendingRoleTransfer> {
     if run.phase != RunPhase::Running {
         return None;
@@ -62,7 +62,7 @@ pub fn pending_transfer(state: &ReplicatedState, run: &Run) -> Option<PendingRol
     // If the group file no longer has a lease, only previously granted leases count, and they simply expire.
     let has_lease = group.definition.lease.is_some();
     let holders =
-        assign::lease_holders(group).filter(|host| !ended.contains_key(*host)).map(|host| PendingLeaseHolder {
+        assign::lease_holders(group).filter(|host| !ended.contains_key(*host)).map(|host| HostAwaitingFencing {
             host: host.clone(),
             exclusive: definition
                 .as_ref()
@@ -114,7 +114,8 @@ impl PendingRoleTransfer {
     ) {
         let now = view.now;
         let observed = sessions.observations();
-        // A connected host reports when it has stopped, so it needs no override.
+        // Offer the override command only for unreachable hosts. A connected host reports by itself when its components
+        // have stopped.
         let is_unreachable = |host: &HostName| sessions.session_of(host).is_none();
         let commands =
             if self.holders.iter().any(|holder| is_unreachable(&holder.host)) { &self.commands[..] } else { &[] };
@@ -155,10 +156,11 @@ impl PendingRoleTransfer {
         }
     }
 
-    /// The host's exclusive components that are not confirmed stopped, with the agent's observation of each.
+    /// Returns the host's exclusive components (primary-only services) that are not confirmed stopped, each with the
+    /// agent's latest probe result.
     fn unstopped_components<'a>(
         &'a self,
-        holder: &'a PendingLeaseHolder,
+        holder: &'a HostAwaitingFencing,
         observed: &'a [ComponentProbeResult],
     ) -> impl Iterator<Item = (&'a ComponentName, Option<&'a ComponentProbeResult>)> {
         holder.exclusive.iter().filter_map(move |component| {
@@ -171,7 +173,7 @@ impl PendingRoleTransfer {
 
     fn describe_connected_host(
         &self,
-        holder: &PendingLeaseHolder,
+        holder: &HostAwaitingFencing,
         sessions: &AgentSessionRegistry,
         observed: &[ComponentProbeResult],
     ) -> String {
@@ -196,7 +198,7 @@ impl PendingRoleTransfer {
 }
 
 fn describe_unreachable_host(
-    holder: &PendingLeaseHolder,
+    holder: &HostAwaitingFencing,
     expired_for: Result<TimeSpan, TimeSpan>,
 ) -> (String, Option<TimeSpan>) {
     match (&holder.fencing_risk, expired_for) {
@@ -227,9 +229,9 @@ mod tests {
         text.parse().expect("a name")
     }
 
-    fn awaited(risk: Option<&str>) -> PendingRoleTransfer {
+    fn pending_transfer_with_risk(risk: Option<&str>) -> PendingRoleTransfer {
         let exclusive = vec![name("redis"), name("vip")];
-        let holder = PendingLeaseHolder {
+        let holder = HostAwaitingFencing {
             host: name("redis1"),
             exclusive,
             fencing_risk: risk.map(str::to_owned),
@@ -278,7 +280,7 @@ mod tests {
                     what: (*what).to_owned(),
                 })
                 .collect();
-            let awaited = awaited(None);
+            let awaited = pending_transfer_with_risk(None);
             awaited.describe_connected_host(&awaited.holders[0], &sessions, &observed)
         };
         let stopped = ("vip", ComponentHealth::Stopped, "");
@@ -312,7 +314,7 @@ mod tests {
         let unstopped = describe(&[alert("db", 5, true), alert("vip", 6, false)]);
         assert_eq!(unstopped.as_deref(), Some("could not stop db: refused"));
         assert_eq!(describe(&[alert("db", 5, true), alert("db", 6, false)]), None);
-        let mut awaited = awaited(None);
+        let mut awaited = pending_transfer_with_risk(None);
         awaited.holders[0].stop_failure = unstopped;
         let (sessions, _events) = AgentSessionRegistry::new();
         let host: HostName = name("redis1");
@@ -345,7 +347,7 @@ mod tests {
         let (sessions, _events) = AgentSessionRegistry::new();
         let shown = |world: &RunFixture| {
             let mut view = crate::views::run::view(world.run(), world.state.level, &sessions, Moment(2_000));
-            let awaited = super::pending_transfer(&world.state, world.run()).expect("it waits");
+            let awaited = super::pending_transfer(&world.state, world.run()).expect("the role transfer is waiting");
             awaited.add_to_view(&mut view, &sessions, |_, _| Err(TimeSpan(7_000)));
             view
         };
@@ -357,15 +359,15 @@ mod tests {
         assert_eq!(wait.command.as_deref(), Some(override_command));
         let commands: Vec<&str> = view.words.iter().map(|offered| offered.command.as_str()).collect();
         assert_eq!(commands, [override_command, "baton abort shop-1 --reason …"]);
-        // The lease was removed from the group file. The transfer then only waits for expiry, regardless of what the
-        // agent had acknowledged.
+        // Remove the lease from the group file. The role transfer then waits only for the granted lease to expire, even
+        // if the agent never acknowledged that lease.
         let mut dropped = world.clone();
         for group in dropped.state.groups.values_mut() {
             group.lease_before = Arc::make_mut(&mut group.definition).lease.take();
             group.holding.clear();
         }
         assert_eq!(shown(&dropped).steps[0].waits[0].until, Some(Moment(9_000)));
-        // With older coordinators, the override is only accepted at the start of a run.
+        // At feature level 2, the lease override is accepted only at the start of a run.
         world.state.level = baton_engine::level::FeatureLevel(2);
         let view = shown(&world);
         let [abort] = &view.words[..] else { panic!("only abort should be offered: {view:?}") };
@@ -373,16 +375,18 @@ mod tests {
     }
 
     #[test]
-    fn remaining_lease_is_shown_only_if_expiry_fences_the_host() {
+    fn remaining_lease_time_is_hidden_if_expiry_cannot_fence_host() {
         let describe = |risk, over| {
-            let (reason, left) = describe_unreachable_host(&awaited(risk).holders[0], over);
+            let (reason, left) = describe_unreachable_host(&pending_transfer_with_risk(risk).holders[0], over);
             (reason.contains("an operator must check"), left)
         };
         assert_eq!(describe(None, Err(TimeSpan(7_000))), (false, Some(TimeSpan(7_000))));
         assert_eq!(describe(None, Ok(TimeSpan(1))), (false, None), "an expired lease needs no operator");
         assert_eq!(describe(Some("its agent cannot stop vip"), Err(TimeSpan(7_000))), (true, None));
-        let (reason, _) =
-            describe_unreachable_host(&awaited(Some("its agent cannot stop vip")).holders[0], Ok(TimeSpan(1)));
+        let (reason, _) = describe_unreachable_host(
+            &pending_transfer_with_risk(Some("its agent cannot stop vip")).holders[0],
+            Ok(TimeSpan(1)),
+        );
         assert!(reason.ends_with(": its agent cannot stop vip"), "{reason}");
     }
 }

@@ -88,7 +88,8 @@ pub fn view(
     let mut components = health::components(name, &definition, sessions);
     expected_down::mark(&mut components, &definition, group, state.open_run(name));
     let automatic = health::automatic(state, group, &definition);
-    // The warnings omit the remedy, because the error code's manual page has it and `baton check` shows the location.
+    // These warnings omit the remedy to stay short. The manual page of the error code has the remedy, and `baton check`
+    // shows the location in the file.
     let gaps = definition.fencing_gaps().into_iter().chain(definition.unverifiable_stops());
     let gaps = gaps.map(|gap| format!("{} ({})", gap.message, gap.code));
     // Also warn about stop commands that cannot be verified. They exist only in groups stored before such commands were
@@ -134,7 +135,8 @@ pub fn view(
         limits: restrictions(automatic.as_ref(), group),
         warnings,
         dual_active: health::dual_active(&components, &group.primary),
-        // The sampler later fills in role drift from the hosts' responses.
+        // Left empty here. The replication status sampler later reports whether the hosts' actual roles differ from the
+        // recorded ones.
         drift: None,
         unsettled: group.unsettled,
         disputed: group.disputed.clone(),
@@ -154,7 +156,8 @@ pub fn view(
     }
 }
 
-/// Marks runbooks without a usable target as not ready, because the readiness check runs only every few minutes.
+/// Marks role-transfer runbooks as not ready if the group has no usable standby. The regular readiness check runs only
+/// every few minutes, so its result may be outdated.
 pub fn mark_runbooks_without_target(view: &mut GroupView, group: &Group) {
     let is_usable = |member: &MemberView| {
         let problem = member.replication.as_ref().and_then(|standby| standby.problem);
@@ -184,7 +187,7 @@ fn skipped_hosts(group: &Group) -> Vec<SkippedHostView> {
     present.map(view).collect()
 }
 
-/// The outage of the last measured role transfer.
+/// Returns the downtime caused by the most recent role transfer whose downtime was measured.
 fn outage(state: &ReplicatedState, name: &GroupName, group: &Group) -> Option<Outage> {
     let open = state.open_run(name).and_then(|run| run.outage);
     open.or_else(|| group.ended.iter().rev().find_map(|run| run.outage))
@@ -197,7 +200,8 @@ fn last_successful_transfer(name: &GroupName, group: &Group, runbook: &RunbookNa
     Some(LastTransferView { run, at: last.ended, drill: last.drill, outage: last.outage })
 }
 
-/// The deadline for the next role transfer, according to the group's objective.
+/// Returns when the next failover drill is due: the last successful role transfer plus the `drill_every` interval of
+/// the group's recovery objective.
 pub(super) fn drill_due(objective: Option<&RecoveryObjective>, group: &Group) -> Option<Moment> {
     let every = objective?.drill_every?;
     Some(group.last_successful_transfer().plus(every.span()))
@@ -233,17 +237,19 @@ pub fn disconnected_since(host: &HostName, sessions: &AgentSessionRegistry, now:
 /// Lists what blocks the next role transfer, and which members cannot become primary. Monitoring tools read this list.
 fn restrictions(automatic: Option<&AutoFailoverView>, group: &Group) -> Vec<String> {
     let conditions = group.standings.iter().map(|(member, condition)| describe_restriction(member, condition));
-    // Ignore the run that disarmed automatic failover while it is still open, because its outcome is unknown.
+    // Do not list automatic failover as disarmed while the run that disarmed it is still in progress, because the
+    // outcome of that run is not known yet.
     let has_finished = |limited: &&FailoverDisarmedView| group.open_run.as_ref() != Some(&limited.by);
     let limited = automatic.and_then(|automatic| automatic.limited.as_ref()).filter(has_finished);
     let limited = limited.map(|limited| format!("{}, since {}", limited.describe(), limited.since.utc()));
     limited.into_iter().chain(conditions).collect()
 }
 
-/// Returns the command that makes the member a healthy standby again, and whether it also makes the member primary.
+/// Returns the command that makes the member a healthy standby again, and whether the command also makes the member
+/// primary.
 ///
-/// Runbooks that do not move the role are preferred. Others are offered only as `baton plan`, so that copying the line
-/// does not start them.
+/// Runbooks that do not move the primary role are preferred. A runbook that does move it is offered only as `baton
+/// plan`, so that pasting the command does not start a run.
 fn rejoin_command(
     name: &GroupName,
     runbooks: &[(&RunbookName, Arc<Runbook>)],

@@ -21,7 +21,7 @@ use crate::{
     leases::fencing::{format_stop_failure, recorded_fencing_risk},
 };
 
-/// Limit on the agent interventions that are shown. The Raft log has all of them.
+/// Maximum number of agent interventions (actions that an agent took on its own) to show. The Raft log has all of them.
 const MAX_ALERTS_SHOWN: usize = 10;
 
 pub fn components(name: &GroupName, definition: &Group, sessions: &AgentSessionRegistry) -> Vec<ComponentView> {
@@ -106,7 +106,8 @@ pub fn fencing_warnings(name: &GroupName, group: &state::Group, sessions: &Agent
     }
     let reason = |host: &HostName| {
         let report = sessions.last_report(host, name).filter(|report| report.lease_report.epoch == group.epoch);
-        // A connected agent may still need a moment to report.
+        // An agent that has just connected may not have reported yet. For a connected host, warn only if the Raft log
+        // records a specific doubt about its fencing.
         let is_connected = sessions.session_of(host).is_some();
         let recorded = if is_connected { group.doubted.get(host).cloned() } else { recorded_fencing_risk(group, host) };
         report.and_then(|report| report.lease_report.unable.as_deref().map(format_stop_failure)).or(recorded)
@@ -217,7 +218,7 @@ mod tests {
     };
 
     #[test]
-    fn unfenceable_host_produces_warning_before_any_failure() {
+    fn host_that_cannot_be_fenced_produces_warning_before_any_failure() {
         let file = UNFENCED.replace("name: db } } }", "name: db } }, exclusive: true }\nlease: 10s");
         let (definition, mut group) = stored(&file, "runbook: failover\nsteps:\n  - role.transfer: {}\n");
         let (sessions, _events) = AgentSessionRegistry::new();
@@ -286,9 +287,10 @@ mod tests {
         assert_eq!(found(&[shared]), "");
     }
 
-    /// Automatic failover is recorded as disarmed before the failover run's first step.
+    /// The replicated state marks automatic failover as disarmed before the failover run's first step. The status must
+    /// not show this until the run ends.
     #[test]
-    fn automatic_failover_is_not_shown_disarmed_while_failover_runs() {
+    fn automatic_failover_is_not_shown_as_disarmed_during_failover() {
         let mut world = RunFixture::start(&group_file(), "steps:\n  - confirm: Is it so\n  - role.transfer: {}\n");
         let limited =
             AutomaticFailoverLockout { by: world.run.clone(), since: Moment(1), why: "db is dead".to_owned() };

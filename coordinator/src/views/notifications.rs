@@ -14,7 +14,8 @@ use baton_model::{
     },
 };
 
-/// Builds the view from the parsed notifications file, the failing channels, and the state of the liveness pings.
+/// Builds the view of the notification channels from the parsed notifications file, the failing channels, and the state
+/// of the heartbeats sent to an external monitor.
 pub fn view(
     state: &ReplicatedState,
     notices: &NotificationState,

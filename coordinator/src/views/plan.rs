@@ -8,7 +8,7 @@ use baton_model::{
 };
 use baton_planner::window_overlap::check_window_overlap;
 
-/// Lists the blockers of the start, and the prechecks that currently fail.
+/// Lists the reasons why the run would not start, and the prechecks that currently fail.
 pub fn start_problems(plan: &ExecutionPlan, observed: &[TaskDryRunResult], blockers: &[Fault]) -> Vec<String> {
     let prechecks = plan.stages.iter().filter(|stage| stage.precheck).flat_map(|stage| &stage.steps);
     // Prechecks that can reject the start are reported elsewhere, with their remedy.

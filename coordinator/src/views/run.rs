@@ -19,7 +19,8 @@ use baton_model::{
 use super::{run_commands::available_commands, waits::RunWaitContext};
 use crate::agents::sessions::AgentSessionRegistry;
 
-/// A normal role transfer takes less than this, so shorter waits are not shown.
+/// A normal role transfer takes less than this. A wait for the old primary to be fenced is shown only once it has
+/// lasted this long.
 const TYPICAL_TRANSFER_TIME: TimeSpan = TimeSpan::from_secs(3);
 
 pub fn summary(run: &Run, now: Moment) -> RunSummary {
@@ -132,7 +133,7 @@ fn is_continuing(run: &Run) -> bool {
     !run.phase.is_finished() && !run.phase.is_abort()
 }
 
-/// Whether the step of a continuing run is waiting for its maintenance window.
+/// Whether the step is waiting for its maintenance window, in a run that has not finished and is not being aborted.
 fn awaits_window(run: &Run, state: &StepState) -> bool {
     state.verdict == StepVerdict::AwaitsWindow && is_continuing(run)
 }
@@ -224,7 +225,8 @@ fn awaited_leases(ended: &BTreeMap<HostName, String>) -> String {
     format!("waits until the old primary's lease is released or has expired{so_far}")
 }
 
-/// Whether the step was waiting when the run was aborted. It then no longer waits or prompts.
+/// Whether the step was still waiting when its run was aborted. Such a step is no longer shown as waiting, and does not
+/// prompt the operator.
 fn is_abandoned(run: &Run, verdict: &StepVerdict) -> bool {
     let waits = match verdict {
         StepVerdict::Waiting
@@ -265,8 +267,8 @@ fn step_status(run: &Run, state: &StepState) -> StepDisplayState {
     }
 }
 
-/// Why a due task has definitely not been dispatched yet. `None` if its host is disconnected, which is reported
-/// instead.
+/// Returns the reason why a task that is ready to run has not been sent to its agent yet. Returns `None` if the task
+/// may have been sent, or if its host is disconnected, which is reported separately.
 fn undispatched_reason(
     run: &Run,
     task: &TaskState,
@@ -327,7 +329,8 @@ fn task_view(run: &Run, step: &StepId, task: &TaskState, (sessions, now): (&Agen
         output: report.map(|report| report.output.clone()).unwrap_or_default(),
         data: report.map(|report| report.data.clone()).unwrap_or_default(),
         attachments: report.map(|report| report.attachments.clone()).unwrap_or_default(),
-        // While a new attempt is in progress, the report belongs to the previous one.
+        // Show the duration only for a finished task. While a retry is running, the stored report belongs to the
+        // previous attempt.
         took: report.filter(|_| task.status.is_finished()).map(|report| report.ended.since(report.started)),
     }
 }

@@ -1,5 +1,5 @@
-//! The commands that a run currently accepts, and their effects. The engine accepts each exactly as shown, if the
-//! operator has permission.
+//! Lists the `baton` commands that an operator can currently give for a run (such as retry, skip and abort), and their
+//! effects. The engine accepts each command exactly as shown, if the operator has permission.
 
 use baton_engine::{
     level::FeatureLevel,
@@ -72,7 +72,7 @@ pub fn confirm_command(run: &Run, id: &StepId) -> Option<RunCommandView> {
 /// failed host. Otherwise one command skips all unfinished hosts.
 fn skip_commands(run: &Run, blocker: &RunBlocker) -> Vec<RunCommandView> {
     let (work, state) = (run.planned_step(&blocker.step).map(|step| &step.work), run.steps.get(&blocker.step));
-    // The transfer cannot be skipped.
+    // A role transfer step cannot be skipped.
     if matches!(work, Some(StepOperation::Transfer { .. })) {
         return Vec::new();
     }

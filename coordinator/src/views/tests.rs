@@ -42,7 +42,7 @@ pub fn planned(group: &str, steps: &str) -> (state::Group, ExecutionPlan) {
     (group, plan.unwrap_or_else(|fault| panic!("{fault}")))
 }
 
-/// A run started by the operator ana, with the surrounding state.
+/// A test fixture: a run started by the operator "ana", and the replicated state that contains it.
 #[derive(Clone)]
 pub struct RunFixture {
     pub state: ReplicatedState,

@@ -1,5 +1,7 @@
-//! What the steps of a run are waiting for: an operator, a window, or disconnected agents. [`super::holders`] adds the
-//! hosts that a transfer is waiting for, because those are known only to the agents and the leader, not to the log.
+//! What the steps of a run are waiting for: an operator, a maintenance window, or disconnected agents.
+//!
+//! [`super::fencing_waits`] adds the hosts that a role transfer is waiting for. Only the agents and the leader know
+//! those hosts; the Raft log does not.
 
 use baton_engine::{
     due,
@@ -59,8 +61,8 @@ impl RunWaitContext<'_> {
         step_wait.into_iter().chain(state.tasks.iter().filter_map(|task| self.disconnected_wait(task))).collect()
     }
 
-    /// Describes the wait of a task whose host is disconnected, and so can neither receive the task order nor
-    /// acknowledge a fence.
+    /// Describes why a task is waiting if its host is disconnected. Such a host can neither receive the task nor
+    /// acknowledge a fencing token.
     fn disconnected_wait(&self, task: &TaskState) -> Option<StepWaitConditionView> {
         let awaited = matches!(task.status, TaskStatus::Due { .. } | TaskStatus::Fencing { .. });
         if !awaited || self.sessions.session_of(&task.host).is_some() {

@@ -61,8 +61,8 @@ async fn coordinator_binary_applies_settings_from_sample_config() {
     issued.write(&path("db1")).expect("written");
 
     // Use a single member, so that there is no election and no peer to call.
-    let (own, rest) = SAMPLE.split_once("[members.2]").expect("there are three");
-    let (_, rest) = rest.split_once("\n# The remaining settings").expect("more may be said");
+    let (own, rest) = SAMPLE.split_once("[members.2]").expect("the sample has a second member");
+    let (_, rest) = rest.split_once("\n# The remaining settings").expect("the sample has further settings");
     let text = [
         ("cluster = \"baton\"", "cluster = \"shop\"".to_owned()),
         ("listen = \"0.0.0.0:7400\"", "listen = \"127.0.0.1:0\"".to_owned()),
@@ -142,7 +142,8 @@ async fn coordinator_binary_applies_settings_from_sample_config() {
     let address = address.split(' ').next().unwrap_or_default().parse::<HostPort>().expect("an address");
     wait_for_log_line(&path("log"), "cluster created cluster=\"shop\"").await;
     assert!(path("data/log.redb").exists());
-    // The coordinator is still running, so a restore on another machine would take over its hosts.
+    // A restore must be refused while a coordinator of the old cluster is still running, because the restored cluster
+    // would take over its hosts.
     let text = fs::read_to_string(path("restored.toml")).expect("read");
     let text = text.replace(&format!("{:?}", path("restored")), &format!("{:?}", path("beside")));
     fs::write(path("beside.toml"), format!("{text}\n[members.2]\nname = \"c2\"\naddress = \"{address}\"\n"))
@@ -167,7 +168,7 @@ async fn coordinator_binary_applies_settings_from_sample_config() {
     let channel = MtlsConnector::new(Arc::new(TcpDialer), tls, ConnectOptions::default()).channel(&address);
     let (up, messages) = tokio::sync::mpsc::channel(1);
     let hello = pb::Hello { version: "0".into(), boot: "1".into(), cluster: "another".into() };
-    up.try_send(pb::FromAgent { message: Some(Up::Hello(hello)) }).expect("there is room");
+    up.try_send(pb::FromAgent { message: Some(Up::Hello(hello)) }).expect("the channel has capacity");
     let session = AgentSessionsClient::new(channel).session(ReceiverStream::new(messages)).await;
     let first = session.expect("a session").into_inner().message().await.expect("a message");
     let welcome = pb::Welcome { coordinator: "c1".into(), heartbeat_ms: 700 };
@@ -181,11 +182,11 @@ async fn coordinator_binary_applies_settings_from_sample_config() {
 async fn wait_for_leader_metrics(address: &str) {
     let started = Instant::now();
     loop {
-        let mut stream = TcpStream::connect(address).expect("it listens");
-        stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").expect("it reads");
+        let mut stream = TcpStream::connect(address).expect("the HTTP listener accepts the connection");
+        stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").expect("the request is sent");
         let mut response = String::new();
-        stream.read_to_string(&mut response).expect("it answers");
-        let (head, page) = response.split_once("\r\n\r\n").expect("a head and a page");
+        stream.read_to_string(&mut response).expect("the response is read");
+        let (head, page) = response.split_once("\r\n\r\n").expect("HTTP headers and a body");
         assert!(head.starts_with("HTTP/1.0 200") || head.starts_with("HTTP/1.1 200"), "{response}");
         let series = format::series(page);
         let leads = series.get("baton_coordinator_leading") == Some(&1.0);

@@ -1,8 +1,9 @@
 //! Generates `proto/src/generated` from the `.proto` files, without protoc.
 //!
-//! The output is committed, so building Baton does not require building a protobuf compiler. This is a separate crate
-//! because its dependencies would enable different features of `baton-proto`'s dependencies in tests than in binaries,
-//! and compile them twice.
+//! The output is committed, so building Baton does not require building a protobuf compiler.
+//!
+//! The generator is a separate crate to save build time. Inside `baton-proto`, its dependencies would enable different
+//! Cargo features in tests than in binaries, so the shared dependencies would be compiled twice.
 
 use std::{error::Error, fs, path::Path};
 

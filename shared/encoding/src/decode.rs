@@ -2,12 +2,12 @@
 
 use std::borrow::Cow;
 
-/// The remedy for an [`EncodingError`].
+/// The remedy for an [`TextDecodingError`].
 pub const REMEDY: &str = "save the file as UTF-8";
 
 /// The cause and position of a failure to decode a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct EncodingError {
+pub struct TextDecodingError {
     /// 1-based line number.
     pub line: usize,
     /// 1-based column, in characters.
@@ -18,8 +18,8 @@ pub struct EncodingError {
 
 /// Decodes a file's bytes as text. UTF-8 is returned unchanged, including its byte order mark, so that it still equals
 /// a stored copy of the file.
-pub fn decode(bytes: Vec<u8>) -> Result<String, EncodingError> {
-    let error_at_start = |message: &str| EncodingError { line: 1, column: 1, message: message.to_owned() };
+pub fn decode(bytes: Vec<u8>) -> Result<String, TextDecodingError> {
+    let error_at_start = |message: &str| TextDecodingError { line: 1, column: 1, message: message.to_owned() };
     match bytes.as_slice() {
         [0xFF, 0xFE, 0, 0, ..] | [0, 0, 0xFE, 0xFF, ..] => Err(error_at_start("the file is saved as UTF-32")),
         [0xFF, 0xFE, rest @ ..] => decode_utf16(rest, u16::from_le_bytes),
@@ -33,14 +33,14 @@ pub fn decode(bytes: Vec<u8>) -> Result<String, EncodingError> {
     }
 }
 
-fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, EncodingError> {
+fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, TextDecodingError> {
     let (units, rest) = bytes.as_chunks::<2>();
     let text: String = char::decode_utf16(units.iter().map(|pair| unit(*pair))).map_while(Result::ok).collect();
     if rest.is_empty() && text.encode_utf16().count() == units.len() {
         return Ok(text);
     }
     let (line, column) = end_position(&text);
-    Err(EncodingError {
+    Err(TextDecodingError {
         line,
         column,
         message: "the file starts with a UTF-16 byte order mark but contains invalid UTF-16".to_owned(),
@@ -48,11 +48,11 @@ fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, Encodi
 }
 
 /// Builds the error for invalid UTF-8. `valid` is the number of valid bytes before the error.
-fn invalid_utf8_error(bytes: &[u8], valid: usize) -> EncodingError {
+fn invalid_utf8_error(bytes: &[u8], valid: usize) -> TextDecodingError {
     let (line, column) = end_position(&String::from_utf8_lossy(&bytes[..valid]));
     let byte = bytes[valid];
     let hint = windows_1252(byte).map_or_else(String::new, |character| format!(", in Windows-1252 {character:?}"));
-    EncodingError { line, column, message: format!("the file is not valid UTF-8 (byte 0x{byte:02X}{hint})") }
+    TextDecodingError { line, column, message: format!("the file is not valid UTF-8 (byte 0x{byte:02X}{hint})") }
 }
 
 /// Decodes a non-ASCII byte as Windows-1252, the most common legacy encoding in editors.

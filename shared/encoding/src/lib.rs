@@ -6,6 +6,6 @@ mod decode;
 mod lookalike;
 mod text;
 
-pub use decode::{EncodingError, REMEDY, decode, normalize_line_endings};
+pub use decode::{REMEDY, TextDecodingError, decode, normalize_line_endings};
 pub use lookalike::{find_stray_character, hint_for_message, name_of, remedy};
 pub use text::{join_truncated, to_hex, truncate_bytes, truncate_chars, truncate_list};

@@ -131,7 +131,8 @@ impl AccessRules {
         self.operators.get(operator).cloned().or_else(|| self.others.map(unrestricted))
     }
 
-    /// The canonical name of a person who may hold several certificates.
+    /// Returns the canonical name of the person behind an operator identity. One person may hold certificates under
+    /// several names.
     pub fn person<'a>(&'a self, operator: &'a str) -> &'a str {
         let other = self.operators.get(operator).and_then(|permissions| permissions.same_as.as_ref());
         other.map_or(operator, OperatorName::as_str)
@@ -143,7 +144,7 @@ impl OperatorPermissions {
         self.groups.as_ref().is_none_or(|groups| groups.iter().any(|pattern| pattern.matches(group.as_str())))
     }
 
-    /// Whether `hosts` matches this host. False if `hosts` is not set.
+    /// Whether the operator's `hosts` patterns match this host. Returns false if no `hosts` patterns are set.
     pub fn grants_host(&self, host: &HostName) -> bool {
         self.hosts.iter().flatten().any(|pattern| pattern.matches(host.as_str()))
     }

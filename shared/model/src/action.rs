@@ -87,7 +87,8 @@ pub struct ActionCatalogueEntry {
     pub schema: Schema,
 }
 
-/// Whether an action can change the host. Only read-only actions are allowed in samples and comparisons.
+/// Whether an action can change the host. Only read-only actions may be used to sample replication status or to compare
+/// host configurations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ActionEffect {
     ReadOnly,

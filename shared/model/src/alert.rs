@@ -40,10 +40,10 @@ const NAMED_MAX: usize = 4;
 /// Number of leading words of a warning that form its alert key.
 const KEY_WORDS: usize = 5;
 
-/// The message prefix of a split-brain alert.
+/// The text that every split-brain alert message starts with.
 const TWO_ACTIVE: &str = "TWO ACTIVE";
 
-/// Ordered from most to least severe.
+/// The severity of an alert. The variants are ordered from most to least severe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AlertSeverity {
@@ -59,7 +59,7 @@ pub struct Alert {
     /// A stable identifier for the alert's lifetime: `orders/run`, `orders/member/db1`.
     pub key: String,
     pub grade: AlertSeverity,
-    /// `None` for alerts about the coordinators.
+    /// The group that the alert is about. `None` for alerts about the coordinators.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<GroupName>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -178,8 +178,8 @@ fn collect_group_alerts(group: &GroupView) -> Vec<Alert> {
     found.extend(schedule::missed(group));
     found.extend(warnings(group));
     if let Some(unconfirmed) = recovery::unconfirmed_primary(group) {
-        // Remove the commands that the other alerts suggest, because they would start runs or rely on the recorded
-        // primary.
+        // While the primary is unconfirmed after disaster recovery, remove the commands that the other alerts suggest.
+        // They would start runs or rely on the recorded primary, which may be wrong.
         found.iter_mut().for_each(|alert| alert.command = None);
         found.push(unconfirmed);
     }
@@ -212,8 +212,8 @@ fn blocked_run(group: &GroupView) -> Option<Alert> {
     let run = group.open_run.as_ref()?;
     let needs_attention = run.waiting || (run.phase == "running" && !run.why.is_empty());
     let reason = if run.why.is_empty() { String::new() } else { format!(": {}", run.why) };
-    // A partly completed run may have left the service down. It is only a warning if nothing has changed yet, or if the
-    // run is waiting for a maintenance window.
+    // A partly completed run may have left the service down, so the alert is critical. It is only a warning if the run
+    // has changed nothing yet, or is waiting for a maintenance window.
     let severity = if run.changed && !run.until_window { AlertSeverity::Critical } else { AlertSeverity::Warning };
     let message = format!("{} ({}) is {}{reason}", run.id, run.runbook, run.phase);
     needs_attention.then(|| {
@@ -257,7 +257,7 @@ fn automatic_failover_alerts(group: &GroupView) -> Vec<Alert> {
             Alert::for_group(group, "automatic/paused", AlertSeverity::Warning, message).with_since(Some(paused.when));
         alert.with_command(format!("baton auto resume {}", group.name))
     });
-    // While the run that disarmed automatic failover is still open, only that run is reported.
+    // Do not report automatic failover as disarmed while the run that disarmed it is still in progress.
     let is_running = |by: &RunId| group.open_run.as_ref().is_some_and(|run| run.id == *by);
     let limited = automatic.limited.as_ref().filter(|limited| !is_running(&limited.by)).map(|limited| {
         let message = format!("limited: {}", limited.describe());
@@ -266,11 +266,12 @@ fn automatic_failover_alerts(group: &GroupView) -> Vec<Alert> {
             .with_since(Some(limited.since))
             .with_command(rearm)
     });
-    // A past failover decision is relevant only while a watched component is still unhealthy and the role has not
-    // changed since. Older coordinators do not list the watched components.
+    // A blocked automatic failover is reported only while a component that triggers failover is still unhealthy, and
+    // the primary has not changed since. Older coordinators do not list these components, so then every component
+    // counts.
     let is_relevant = |view: &&ComponentView| {
         let is_watched = automatic.watches.is_empty() || automatic.watches.contains(&view.component);
-        // A component on a shared host counts for every member.
+        // A component on a host that belongs to no member is shared, so it always counts.
         is_watched && view.member.as_ref().is_none_or(|member| *member == group.primary)
     };
     let healthy = group.components.iter().filter(is_relevant).all(|view| view.health == Some(ComponentHealth::Healthy));

@@ -1,5 +1,5 @@
-//! The group assignments that an agent receives and the status it reports back. The agent persists its assignments and
-//! follows them even when disconnected.
+//! The role assignments that an agent receives (its host's role in each group), and the status that it reports back.
+//! The agent persists its role assignments and follows them even when disconnected.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -15,7 +15,8 @@ use crate::{
 
 /// Maximum number of groups per host.
 pub const GROUPS_MAX: usize = 256;
-/// Maximum interventions per message. The agent sends the oldest first, and the rest once those are stored.
+/// Maximum number of agent interventions (actions that an agent took on its own) per message. The agent sends the
+/// oldest first, and the rest once those are stored.
 pub const INTERVENTIONS_MAX: usize = 64;
 /// Maximum length of the text in which an agent describes a component's state or an action that it took on its own.
 pub const DESCRIPTION_BYTES_MAX: usize = 1024;
@@ -42,11 +43,12 @@ pub struct RoleAssignment {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member: Option<MemberName>,
     pub part: HostRole,
-    /// The host is releasing the role for a forced run: a component still running after `stop_within` is killed. Older
-    /// agents ignore this field.
+    /// True if the host is giving up the primary role because of a forced failover. A component that is still running
+    /// after `stop_within` is then killed. Older agents ignore this field.
     #[serde(default, skip_serializing_if = "is_false")]
     pub forced: bool,
-    /// The group's lease, if any. Standbys receive it too, because they must also reject stale task orders.
+    /// The group's lease settings, if any. Standbys receive them too, because in a group with a lease they must also
+    /// reject stale commands from the coordinators.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<Lease>,
     pub components: Vec<AssignedComponent>,
@@ -90,10 +92,10 @@ pub struct AssignedComponent {
     pub stop: Option<StopAction>,
 }
 
-/// Serializes a probe so that all agent versions can parse it.
+/// Serializes a component probe so that all agent versions can parse it.
 ///
-/// The `stopped` expression is placed next to the command, because older agents reject unknown keys inside it. They use
-/// the exit code instead.
+/// A command probe's `stopped` expression is written beside the probe instead of inside it, because older agents reject
+/// unknown keys inside a probe. Those agents ignore the expression and use the exit code.
 mod asked {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -181,18 +183,19 @@ pub struct LeaseReport {
     pub index: u64,
     /// Remaining lease time; zero if the host holds no lease.
     pub lease_left: TimeSpan,
-    /// True if the host's role assignment forbids exclusive components, and all of them have been seen stopped since it
-    /// arrived.
+    /// True if the host's role forbids primary-only services, and the agent has seen all of them stopped since it
+    /// received that role.
     pub quiet: bool,
-    /// Why this agent could not stop exclusive components on lease expiry. If set, an unreachable host cannot be
-    /// assumed fenced. Not sent by older agents.
+    /// Why this agent would be unable to stop its primary-only services when its lease expires. If set, the host cannot
+    /// be assumed fenced when it is unreachable. Older agents do not send this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unable: Option<String>,
     /// Lists exclusive components that start at boot regardless of role, with a remedy. Not sent by older agents.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub starts_at_boot: Option<String>,
-    /// The agent has not yet checked whether it can stop exclusive components, because it just started or was just
-    /// assigned one. The earlier result still applies if the host becomes unreachable. Not sent by older agents.
+    /// True if the agent has not yet checked whether it can stop its primary-only services, because it just started or
+    /// was just given a new one. If the host becomes unreachable, the result of the previous check applies. Older
+    /// agents do not send this.
     #[serde(default, skip_serializing_if = "is_false")]
     pub untried: bool,
     /// Software on this host that is older than the agent supports. Not sent by older agents.
@@ -226,7 +229,7 @@ pub struct AgentIntervention {
     pub at: Moment,
     /// A description, e.g. "stopped daemon: it ran on dm2, which is not primary".
     pub what: String,
-    /// The intervention failed and needs attention.
+    /// True if the agent's action failed and needs an operator's attention.
     pub failed: bool,
 }
 

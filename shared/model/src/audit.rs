@@ -32,7 +32,7 @@ pub struct AuditRecord {
 impl AuditRecord {
     /// The record as written to a file, without the trailing newline.
     pub fn text(&self) -> String {
-        serde_json::to_string(self).expect("numbers and strings")
+        serde_json::to_string(self).expect("an audit record always serializes")
     }
 
     /// The head of a trail that ends with this record.

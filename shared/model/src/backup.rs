@@ -20,8 +20,8 @@ pub struct BackupManifest {
     pub entry: u64,
     pub generation: u64,
     pub groups: usize,
-    /// The cluster's feature level. An older binary may not support it; `version` identifies the binary that wrote the
-    /// backup.
+    /// The cluster's feature level when the backup was made. An older binary may not support this level; `version`
+    /// identifies the binary that wrote the backup.
     pub level: u32,
     pub version: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -32,7 +32,7 @@ pub struct BackupManifest {
     pub coordinators: Vec<String>,
 }
 
-/// The first line, as JSON. The format version comes first so that the file is easy to identify.
+/// The first line of a backup file, as JSON. The format version comes first so that the file is easy to identify.
 #[derive(Serialize, Deserialize)]
 struct BackupHeader {
     backup: u32,
@@ -88,7 +88,7 @@ pub fn write(manifest: BackupManifest, state: &[u8], audit_trail: Vec<String>) -
         sha256: Digest::of_bytes(state),
         audit_trail,
     };
-    let mut file = serde_json::to_vec(&header).expect("numbers and strings");
+    let mut file = serde_json::to_vec(&header).expect("a backup header always serializes");
     file.push(b'\n');
     file.extend_from_slice(state);
     file
@@ -161,7 +161,7 @@ mod tests {
         assert_eq!(read(&file), Ok((manifest, &state[..])));
         assert_eq!(read(&file[..file.len() - 3]), Err(BackupError::Truncated { found: 5, expected: 8 }));
         let mut changed = file.clone();
-        *changed.last_mut().expect("it has an end") = b'2';
+        *changed.last_mut().expect("the file is not empty") = b'2';
         assert_eq!(read(&changed), Err(BackupError::Corrupt));
         assert_eq!(read(&[&file[..], b" "].concat()), Err(BackupError::Corrupt));
         assert_eq!(read(b"{\"backup\":2,\"of\":\"tomorrow\"}\n"), Err(BackupError::UnsupportedFormat { found: 2 }));

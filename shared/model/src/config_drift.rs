@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn truncated_or_unnamed_results_cannot_be_compared() {
+    fn drift_check_rejects_truncated_results_and_rows_without_name() {
         for (result, expected) in [
             (json!({ "rows": [{ "name": "a" }], "left_out": 3 }), "truncated by 3 rows"),
             (json!({ "rows": [{ "login": "a" }], "left_out": 0 }), "no column \"name\""),

@@ -1,12 +1,16 @@
-//! The data-loss estimate: what a failover without the old primary would lose, based on host samples.
+//! The data-loss estimate: what a failover without the old primary would lose, based on the replication status that the
+//! hosts last reported.
 //!
-//! Only earlier samples are used. A value that was never observed is *unknown*, and ranks as worse than any number.
+//! Only earlier reports (samples) are used. A value that was never observed is *unknown*, and ranks as worse than any
+//! number.
 //!
 //! The rules follow Microsoft's documentation on monitoring availability groups and on forced failover. The loss in
 //! time is the primary's last commit minus the target's, both by the primary's clock. Comparing the target's hardened
 //! LSN with the primary's end of log distinguishes an idle primary from a lagging target. `is_failover_ready` implies
-//! no loss only if the target was up when the primary failed. The worst database decides, because a forced failover
-//! moves them all. The `server` module has the rules for PostgreSQL.
+//! no loss only if the target was up when the primary failed.
+//!
+//! The worst database decides, because a forced failover moves them all. The `server` module has the rules for
+//! PostgreSQL.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,11 +31,11 @@ mod server;
 mod display;
 
 pub use display::format_duration;
-use sample::SampleDataLossEstimator;
+use sample::DataLossEstimator;
 pub(crate) use sqlserver::parse_timestamp_ms as server_time_ms;
 
-/// A sample from a host. Its timestamp is taken by the coordinator before the request, so that its age is never
-/// understated.
+/// A status sample from a host, such as its replication position. The coordinator takes the timestamp before it sends
+/// the request, so that the sample's age is never understated.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct TimestampedHostSample {
     pub seen: Moment,
@@ -65,8 +69,8 @@ impl TimestampedHostSample {
     }
 }
 
-/// Limits a sample to [`SAMPLE_BYTES_MAX`] by dropping rows about other replicas. If it is still too large, returns its
-/// size as the error.
+/// Limits a replication status sample to [`SAMPLE_BYTES_MAX`] by dropping its rows about other replicas. If the sample
+/// is still too large, returns its size as the error.
 pub fn limit_sample_size(mut data: Value) -> Result<Value, usize> {
     if data.to_string().len() > SAMPLE_BYTES_MAX
         && let Some(rows) = data.get_mut("databases").and_then(Value::as_array_mut)
@@ -88,7 +92,7 @@ pub struct DataLossAcceptance {
     pub bill: DataLossEstimate,
 }
 
-/// The stored samples of one host.
+/// The replication status samples that are stored for one host.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct HostSamples {
     pub latest: TimestampedHostSample,
@@ -119,13 +123,13 @@ impl HostSamples {
     }
 }
 
-/// All stored samples of a group, by sample name and host.
+/// All stored replication status samples of a group, by sample name and host.
 pub type GroupSamples = BTreeMap<SampleName, BTreeMap<HostName, HostSamples>>;
 
 /// The old and new primary hosts of a failover.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct FailoverHosts {
-    /// The hosts that each of the group's samples queries.
+    /// For each status sample that the group defines, the hosts that it is collected from.
     pub sampled_hosts: BTreeMap<SampleName, Vec<HostName>>,
     /// The hosts of the current primary member.
     pub old: BTreeSet<HostName>,
@@ -235,7 +239,8 @@ pub enum FailoverTargetEligibility {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum EstimatedLoss {
-    /// The target reports that it is ready for a failover. Nothing is lost if it was up when the primary failed.
+    /// The target replica reports that it is ready for a failover. Nothing is lost if the target was up when the
+    /// primary failed.
     NothingIfReady {
         seen: Moment,
     },
@@ -253,14 +258,14 @@ pub enum EstimatedLoss {
 /// The data-loss estimate for one database.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DatabaseLossEstimate {
-    /// The sample that reported it.
+    /// The name of the replication status sample that reported this database.
     pub sample: SampleName,
     pub name: String,
     pub old: ReplicaPosition,
     pub target: ReplicaPosition,
     pub failover_ready: ObservedOrUnknown<bool>,
     pub fitness: FailoverTargetEligibility,
-    /// Log that the primary had not yet sent to the target when last sampled.
+    /// Kilobytes of transaction log that the primary had not yet sent to the target replica when it was last sampled.
     pub unsent_kb: ObservedOrUnknown<u64>,
     pub loss: EstimatedLoss,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -278,7 +283,8 @@ pub struct DataLossEstimate {
     pub cautions: Vec<String>,
 }
 
-/// If the loss grows by more than this between the estimate and the start of the run, it must be accepted again.
+/// If the estimated data loss grows by more than this between the operator's acceptance and the start of the run, the
+/// operator must accept it again.
 const LOSS_GROWTH_TOLERANCE: TimeSpan = TimeSpan::from_secs(60);
 
 impl DataLossEstimate {
@@ -293,7 +299,7 @@ impl DataLossEstimate {
         let empty = BTreeMap::new();
         for (name, hosts) in &failover_hosts.sampled_hosts {
             let stored = samples.get(name).unwrap_or(&empty);
-            SampleDataLossEstimator { name, hosts, samples: stored, failover_hosts, now }.add_to(&mut estimate);
+            DataLossEstimator { name, hosts, samples: stored, failover_hosts, now }.add_to(&mut estimate);
         }
         estimate
             .databases
@@ -301,7 +307,8 @@ impl DataLossEstimate {
         estimate
     }
 
-    /// The estimate for a technology that reports only the lag of the standby as a whole.
+    /// Estimates the data loss for a replication technology that reports one lag value for the whole standby, not one
+    /// per database.
     pub fn from_lag(primary: Option<&MemberReplicationStatus>, target: &MemberReplicationStatus, now: Moment) -> Self {
         let side = |member: &MemberReplicationStatus| ReplicaPosition {
             host: Some(member.host.clone()),

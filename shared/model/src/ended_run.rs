@@ -1,5 +1,5 @@
-//! The summary retained after a run is pruned. It is sufficient for a yearly report on role changes, downtime and data
-//! loss.
+//! The summary of a run that is kept after its details are deleted. It is sufficient for a yearly report on role
+//! changes, downtime and data loss.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -38,8 +38,8 @@ pub struct FinishedRunSummary {
 }
 
 impl FinishedRunSummary {
-    /// Whether the run demonstrated that the role can move. An adoption does not: it only records a move made outside
-    /// Baton.
+    /// Whether the run demonstrated that the primary role can move. A `baton adopt` run does not count, because it only
+    /// records a move made outside Baton.
     pub fn is_successful_transfer(&self) -> bool {
         self.moved_to.is_some() && self.end == RunResult::Succeeded && self.runbook.as_str() != ADOPT
     }

@@ -1,6 +1,7 @@
-//! Names and classes for the error codes that decide what a program does next.
+//! Names and classes for the error codes that callers branch on.
 //!
-//! Code compares a fault with a name or a class from this file, never with a literal. `docs/errors` explains each code.
+//! Code compares an error's code with a constant or a class from this file, never with a string literal. `docs/errors`
+//! explains each code.
 
 pub const MEMBER_DETACHED: &str = "BTN-0103";
 pub const TARGET_LOST: &str = "BTN-0104";
@@ -57,7 +58,7 @@ pub enum ErrorCodeClass {
     Identity,
     /// The host's policy rejects the action, or a secret is missing. Nothing was attempted.
     RejectedByHost,
-    /// A rejection by the host that no earlier step of a run can resolve.
+    /// The host rejects the action, and no earlier step of a run could change that.
     PermanentlyRejectedByHost,
     /// The query failed because of its own settings, such as its CA file, login or parameters, and not because of the
     /// server. This includes queries that were cancelled or would have side effects.

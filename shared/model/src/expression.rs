@@ -28,7 +28,7 @@ mod value;
 pub(crate) use explain::RESERVED;
 pub use quoted::escape_quoted_values;
 pub use renderer::TemplateRenderer;
-pub use template::{RenderedValue, StringTemplate, escape, render};
+pub use template::{RenderedTemplateValue, StringTemplate, escape, render};
 
 /// The root variables available to an expression, by name.
 pub type ExpressionScope = BTreeMap<String, Value>;
@@ -78,7 +78,8 @@ pub enum ExpressionError {
 
 /// The cause of an [`ExpressionError`].
 ///
-/// The engine stores this text in halt reasons. Rewording it needs a feature level, and a variant of its own.
+/// The engine stores this text in the replicated state as the reason why a run halted, so all coordinators must produce
+/// the same text. To reword a message, add a new variant and enable it with a new feature level.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ExpressionErrorReason {
     #[error("use {expected:?} instead of {found:?}")]
@@ -121,7 +122,7 @@ pub struct Expression(Arc<ParsedExpression>);
 struct ParsedExpression {
     source: String,
     tree: IdedExpr,
-    /// Each static path that the expression reads, and whether it is only tested for presence.
+    /// Each variable path (such as `vars.port`) that the expression reads, and whether it is only tested for presence.
     paths: Vec<(Vec<String>, bool)>,
     mentions_secret: bool,
 }

@@ -1,15 +1,15 @@
-//! Fencing tokens, which let agents reject stale orders.
+//! Fencing tokens, which let agents reject stale commands from a former leader.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The fencing token of a task order. Agents compare it with the highest token they have seen, and never rely on the
-/// sequence in which messages arrive.
+/// The fencing token sent with each task. Agents compare it with the highest token they have seen, and never rely on
+/// the sequence in which messages arrive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct FencingToken {
-    /// The cluster generation. Only disaster recovery increments it, after which agents reject all task orders from the
-    /// old quorum.
+    /// The cluster generation. Only disaster recovery increments it, after which agents reject all tasks from the
+    /// coordinators of the old cluster.
     pub generation: u64,
     /// The Raft term of the sending leader.
     pub term: u64,

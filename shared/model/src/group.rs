@@ -1,4 +1,5 @@
-//! A group: the hosts that fail over together, and their policies. Fully validated, except for runbook names.
+//! A group: the hosts that fail over together, and their policies. A parsed group is fully validated, except for the
+//! names of its runbooks.
 //!
 //! Only the group file names site-specific hosts, so that a product's runbooks can be reused unchanged.
 
@@ -26,7 +27,7 @@ mod sample;
 mod window;
 
 pub use automatic::{
-    AutomaticFailoverSetting, FailoverCondition, FailoverPolicy, FailoverPolicyMode, RawAutomaticFailover,
+    AutomaticFailoverFileSection, AutomaticFailoverSetting, FailoverCondition, FailoverPolicy, FailoverPolicyMode,
     SplitBrainAcceptance,
 };
 pub use comparison::{DriftReportingMode, HostComparison};

@@ -1,8 +1,9 @@
 //! Classifies the text that the engine stores in run history, step notes and the audit trail.
 //!
-//! Stored text is never rewritten, so this module recognises the wording of every feature level.
+//! The wording has changed between Baton's feature levels, and stored text is never rewritten. This module therefore
+//! recognises the old wordings too.
 
-/// The event that a stored line describes.
+/// The kind of event that a line of a run's history or the audit trail describes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HistoryLineKind<'a> {
     /// The run or its abort halted.
@@ -39,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn history_wording_of_every_feature_level_is_recognised() {
+    fn history_lines_are_classified_in_old_and_new_wording() {
         for (line, kind) in [
             ("aborted", HistoryLineKind::Finished),
             ("the run is over: succeeded", HistoryLineKind::Finished),

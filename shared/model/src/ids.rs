@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
      letter or digit",
     letters = if is_certificate_name(kind) { "lower-case letters" } else { "letters" }
 )]
-pub struct InvalidName {
+pub struct InvalidNameError {
     pub kind: &'static str,
     pub value: String,
 }
@@ -23,12 +23,16 @@ fn is_certificate_name(kind: &str) -> bool {
     matches!(kind, "host" | "operator")
 }
 
-fn check_name(kind: &'static str, value: &str) -> Result<(), InvalidName> {
+fn check_name(kind: &'static str, value: &str) -> Result<(), InvalidNameError> {
     let lower_only = is_certificate_name(kind);
     let plain = |c: char| c.is_ascii_alphanumeric() && !(lower_only && c.is_ascii_uppercase());
     let begins = value.chars().next().is_some_and(plain);
     let allowed = value.chars().all(|c| plain(c) || matches!(c, '-' | '_' | '.'));
-    if begins && allowed && value.len() <= 63 { Ok(()) } else { Err(InvalidName { kind, value: value.to_owned() }) }
+    if begins && allowed && value.len() <= 63 {
+        Ok(())
+    } else {
+        Err(InvalidNameError { kind, value: value.to_owned() })
+    }
 }
 
 macro_rules! name {
@@ -40,7 +44,7 @@ macro_rules! name {
 
         impl $type {
             /// Validates the name. This is the only constructor.
-            pub fn new(value: impl Into<String>) -> Result<Self, InvalidName> {
+            pub fn new(value: impl Into<String>) -> Result<Self, InvalidNameError> {
                 let value = value.into();
                 check_name($kind, &value)?;
                 Ok(Self(value))
@@ -55,14 +59,14 @@ macro_rules! name {
             }
         }
         impl FromStr for $type {
-            type Err = InvalidName;
-            fn from_str(value: &str) -> Result<Self, InvalidName> {
+            type Err = InvalidNameError;
+            fn from_str(value: &str) -> Result<Self, InvalidNameError> {
                 Self::new(value)
             }
         }
         impl TryFrom<String> for $type {
-            type Error = InvalidName;
-            fn try_from(value: String) -> Result<Self, InvalidName> {
+            type Error = InvalidNameError;
+            fn try_from(value: String) -> Result<Self, InvalidNameError> {
                 Self::new(value)
             }
         }
@@ -222,7 +226,7 @@ mod tests {
 
     #[test]
     fn run_id_preserves_dashes_in_group_name() {
-        let id: RunId = "desktone-org1000-12".parse().expect("a run's name");
+        let id: RunId = "desktone-org1000-12".parse().expect("a valid run id");
         assert_eq!(id.group.as_str(), "desktone-org1000");
         assert_eq!(id.number, 12);
         assert_eq!(id.to_string(), "desktone-org1000-12");

@@ -1,4 +1,4 @@
-//! The core data model: ids, fences, groups, runbooks, plans, orders and reports.
+//! The core data model: ids, fencing tokens, groups, runbooks, plans, the commands sent to agents, and their reports.
 //!
 //! This crate is pure: it has no async runtime, network, clock, randomness or file access, so every decision over these
 //! types can be tested with a function call.

@@ -150,7 +150,7 @@ pub fn check_files(files: &[(String, String)]) -> Vec<ConfigDiagnostic> {
                     group,
                     name,
                     runbook,
-                    uses_position(&groups, path, name),
+                    runbook_reference_position(&groups, path, name),
                     &mut diagnostics,
                 );
             }
@@ -238,7 +238,7 @@ pub fn to_diagnostic(path: &str, text: &str, gap: GroupConfigIssue) -> ConfigDia
     }
 }
 
-fn uses_position(groups: &[(&str, Group, CrossFileReferences)], path: &str, name: &str) -> SourcePosition {
+fn runbook_reference_position(groups: &[(&str, Group, CrossFileReferences)], path: &str, name: &str) -> SourcePosition {
     let of_group = groups.iter().find(|(group, _, _)| *group == path).map(|(_, _, uses)| uses);
     let found = of_group.and_then(|uses| uses.runbooks.iter().find(|(runbook, _, _)| runbook == name));
     found.map_or(SourcePosition { line: 1, column: 1 }, |(_, _, at)| *at)
@@ -377,7 +377,8 @@ fn check_vars(
     diagnostics: &mut Vec<ConfigDiagnostic>,
 ) {
     let mut faults = DiagnosticSink::new(path);
-    // A group's connections may use variables that its runbooks define, so they cannot be checked without the runbook.
+    // A group's connections may use variables that its runbooks define. An unknown variable is therefore not reported
+    // when a group with runbooks is checked on its own.
     let defaults = runbook.map(|runbook| runbook.vars.keys()).into_iter().flatten();
     let known: Vec<&str> = group.vars.keys().chain(defaults).map(String::as_str).collect();
     for (name, at) in &uses.vars {

@@ -21,7 +21,7 @@ pub mod mail;
 mod notice;
 
 pub(crate) use notice::FIELDS;
-pub use notice::{Notification, NotificationState};
+pub use notice::{AlertNotification, NotificationState};
 pub use webhook::WebhookFormat;
 
 /// Maximum number of channels. The leader runs one task per channel.
@@ -107,7 +107,8 @@ pub struct NotificationChannel {
 }
 
 impl NotificationChannel {
-    /// Whether simultaneous notifications are batched into one message, as on channels that people read.
+    /// Whether simultaneous notifications are batched into one message. This applies to channels that people read, such
+    /// as mail.
     pub fn supports_batching(&self) -> bool {
         self.mail.is_some() || (self.webhook.is_some() && self.body.is_none() && self.form.supports_batching())
     }

@@ -1,4 +1,4 @@
-//! Orders: the commands that a coordinator sends to an agent.
+//! Task orders: the commands that a coordinator sends to an agent.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

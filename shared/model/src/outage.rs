@@ -17,12 +17,13 @@ pub struct Outage {
 }
 
 impl Outage {
-    /// The maximum possible duration.
+    /// Returns the longest that the outage can have lasted. An ongoing outage is measured up to `now`.
     pub fn max_duration(&self, now: Moment) -> TimeSpan {
         self.to.unwrap_or(now).since(self.from)
     }
 
-    /// Whether the outage met the objective; `None` while that is undecided or within the measurement uncertainty.
+    /// Whether the outage met the downtime objective. Returns `None` if the outage is ongoing and still within the
+    /// objective, or if the measurement is too imprecise to decide.
     pub fn meets_objective(&self, objective: TimeSpan, now: Moment) -> Option<bool> {
         let longest = self.max_duration(now);
         let shortest = TimeSpan(longest.0.saturating_sub(self.within.0));
@@ -35,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn downtime_objective_verdict_is_withheld_within_measurement_uncertainty() {
+    fn downtime_objective_is_undecided_when_measurement_is_too_imprecise() {
         let outage = |to: Option<u64>| Outage { from: Moment(10_000), to: to.map(Moment), within: TimeSpan(5_000) };
         let meets = |to, now| outage(to).meets_objective(TimeSpan(20_000), Moment(now));
         assert_eq!((meets(Some(30_000), 99_000), meets(Some(35_001), 99_000)), (Some(true), Some(false)));

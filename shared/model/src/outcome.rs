@@ -9,7 +9,8 @@ use crate::{
     time::Moment,
 };
 
-/// The result of `observe`, which compares the current and desired state without side effects.
+/// The result of an action's dry run (`observe`), which compares the host's current state with the desired state and
+/// changes nothing.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "observed")]
 pub enum DryRunObservation {
@@ -56,8 +57,8 @@ pub const OUTPUT_HEAD_BYTES: usize = 6 * 1024;
 /// Maximum structured data per task stored in the Raft log.
 pub const DATA_BYTES_MAX: usize = 16 * 1024;
 
-/// The head and tail of a task's output, limited to [`OUTPUT_BYTES_MAX`]. A file on the host has the full output, up to
-/// its own limit.
+/// The beginning and end of a task's output, limited to [`OUTPUT_BYTES_MAX`]. The full output is in a file on the host,
+/// which has its own size limit.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct TaskOutput {
     pub head: String,
@@ -73,7 +74,7 @@ fn is_zero(value: &u64) -> bool {
 }
 
 impl TaskOutput {
-    /// Keeps head and tail of `text` within the bound, cutting at character boundaries.
+    /// Truncates `text` to [`OUTPUT_BYTES_MAX`] by keeping its beginning and end. Cuts only at character boundaries.
     pub fn bounded(text: &str) -> Self {
         if text.len() <= OUTPUT_BYTES_MAX {
             return Self { head: text.to_owned(), omitted_bytes: 0, tail: String::new() };
@@ -89,7 +90,7 @@ impl TaskOutput {
     pub fn is_empty(&self) -> bool {
         self.head.is_empty() && self.tail.is_empty()
     }
-    /// Keeps only the last `bytes`, which are usually the most informative.
+    /// Truncates the output to its last `bytes` bytes, because the end is usually the most informative part.
     pub fn keep_last(&mut self, bytes: usize) {
         let last = if self.tail.is_empty() { &self.head } else { &self.tail };
         let tail = last[last.ceil_char_boundary(last.len().saturating_sub(bytes))..].to_owned();
@@ -121,32 +122,33 @@ impl Fault {
         Self { code: code.to_owned(), message: message.into(), remedy: remedy.into() }
     }
 
-    /// The host had no session with the leading coordinator.
+    /// Whether the request failed because the host's agent was not connected to the coordinator leader.
     pub fn is_unreachable(&self) -> bool {
         self.code == error_code::HOST_UNREACHABLE
     }
-    /// The host did not respond, so the fault says nothing about the request itself.
+    /// Whether the host was unreachable or timed out. Such an error does not show whether the request itself is valid.
     pub fn is_no_response(&self) -> bool {
         self.is_unreachable() || self.code == error_code::HOST_TIMED_OUT
     }
-    /// The agent was overloaded and rejected the request.
+    /// Whether the agent rejected the request because it was overloaded.
     pub fn is_busy(&self) -> bool {
         self.code == error_code::AGENT_BUSY
     }
-    /// A program is missing or not executable.
+    /// Whether the error is that a program is missing or not executable.
     pub fn is_unstartable_program(&self) -> bool {
         self.code == error_code::PROGRAM_NOT_STARTED
     }
-    /// The database server is too old for the action.
+    /// Whether the error is that the database server is too old for the action.
     pub fn is_unsupported(&self) -> bool {
         self.code == error_code::SERVER_TOO_OLD
     }
-    /// The host's policy forbids the action, or a required secret is missing on the host. Nothing was executed.
+    /// Whether the host refused the action without executing anything, because its policy forbids the action or a
+    /// required secret is missing.
     pub fn is_refusal(&self) -> bool {
         ErrorCodeClass::RejectedByHost.contains(&self.code)
     }
-    /// Whether the host refused the action for a reason that no earlier step could resolve. A missing path is not such
-    /// a reason, because a step could create it.
+    /// Whether the host refused the action for a reason that no earlier runbook step could fix. A missing path does not
+    /// count, because an earlier step could create it.
     pub fn is_permanent_refusal(&self) -> bool {
         ErrorCodeClass::PermanentlyRejectedByHost.contains(&self.code)
     }
@@ -204,10 +206,10 @@ mod tests {
         assert_eq!(last, once);
     }
 
-    /// Includes the host policy refusal for a PostgreSQL server, whose error code is outside the usual range for
-    /// refusals.
+    /// The cases include the error for a PostgreSQL server that the host policy does not allow. Its code is outside the
+    /// usual range for refusals.
     #[test]
-    fn host_refusals_are_distinguished_from_failures_by_code() {
+    fn error_code_determines_whether_fault_is_a_refusal() {
         for (code, refusal, permanent) in [
             ("BTN-0403", true, true),
             ("BTN-0420", true, true),

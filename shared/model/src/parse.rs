@@ -1,8 +1,8 @@
 //! Parses a file into a group or runbook, or reports all of its errors.
 //!
-//! The structure (keys, types, names) is validated against the types' own JSON Schemas, so validation, the schemas
-//! published for editors and decoding cannot diverge. Rules that a schema cannot express are checked on the same YAML
-//! tree, with positions.
+//! Keys, types and names are validated against the JSON Schemas generated from the Rust types. Editors use the same
+//! schemas, so they always agree with the parser. Rules that a schema cannot express are checked on the YAML tree, so
+//! that errors have line numbers.
 
 use baton_encoding::join_truncated;
 
@@ -169,6 +169,6 @@ impl<'a> DiagnosticSink<'a> {
 }
 
 /// Joins up to fifteen names for a message.
-pub(crate) fn format_names(names: &[&str]) -> String {
+pub fn format_names(names: &[&str]) -> String {
     if names.is_empty() { "none".to_owned() } else { join_truncated(names, 15) }
 }

@@ -1,7 +1,7 @@
 //! Masks passwords in command lines, scripts and file diffs, based on the keywords that precede them.
 //!
-//! Unlike the agent's redactor, this module does not know the secret values, so it errs on the side of masking too
-//! much.
+//! This module does not know the actual secret values, unlike the agent's redactor. It therefore prefers masking too
+//! much to masking too little.
 
 use std::{borrow::Cow, sync::LazyLock};
 
@@ -14,32 +14,31 @@ pub const HIDDEN: &str = "[hidden]";
 const NAMES: &str =
     r"passw|passphrase|passcode|pwd|secret|token|credential|requirepass|masterauth|(?:private|api|access)[ ._-]?key";
 
-/// Matches a password key such as `password=`. Capture group 1 is the key and everything up to its value.
+/// Matches a password key such as `password=` in file content. Capture group 1 is the key and everything up to its
+/// value.
 ///
-/// The word `pass` matches only before a separator, which excludes nginx's `proxy_pass http://…`. A `[secret NAME]`
+/// The word `pass` matches only before a separator, so nginx's `proxy_pass http://…` does not match. A `[secret NAME]`
 /// placeholder is not treated as a key.
 static NAMED: LazyLock<Regex> = LazyLock::new(|| {
     let rest = r#"["']?[ \t]*"#;
     let name = format!(r#"(?:(?:{NAMES})[\w.-]*{rest}[=:>]*|(?:\b|_)pass{rest}[=:>]+)[ \t]*["']?"#);
     let named = format!(r"(?i)\[secret [\w.-]+\]|({name})");
-    Regex::new(&named).expect("the pattern is fixed and a test uses it")
+    Regex::new(&named).expect("valid regex")
 });
 /// Matches a password key only if `=` or `:` follows it, because words such as "password" are common in ordinary
 /// messages.
 static ASSIGNED: LazyLock<Regex> = LazyLock::new(|| {
     let named = format!(r#"(?i)(?:(?:{NAMES})[\w.-]*|(?:\b|_)pass)["']?\s*[=:]\s*"#);
-    Regex::new(&named).expect("the pattern is fixed and a test uses it")
+    Regex::new(&named).expect("valid regex")
 });
 /// Matches the password in a URL of the form `scheme://user:password@host`.
-static IN_URL: LazyLock<Regex> =
-    LazyLock::new(|| Regex::new(r#"(://[^\s:/@"']*:)[^\s/"']+@"#).expect("the pattern is fixed and a test uses it"));
+static IN_URL: LazyLock<Regex> = LazyLock::new(|| Regex::new(r#"(://[^\s:/@"']*:)[^\s/"']+@"#).expect("valid regex"));
 /// Matches the next key in a connection string, which ends the current value.
-static NEXT: LazyLock<Regex> =
-    LazyLock::new(|| Regex::new(r"\s+[\w.-]+\s*=").expect("the pattern is fixed and a test uses it"));
+static NEXT: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"\s+[\w.-]+\s*=").expect("valid regex"));
 
-/// Programs and their password options whose names do not reveal that they take a password. The password is either
-/// attached to the option or is the next argument.
-const OPTIONS: &[(&str, &[&str])] = &[
+/// Short command-line options that take a password, each with the programs that use it. The password is either attached
+/// to the option or is the next argument.
+const PASSWORD_OPTIONS: &[(&str, &[&str])] = &[
     ("-a", &["redis-cli", "valkey-cli"]),
     ("-p", &["mysql", "mysqldump", "mysqladmin", "mariadb", "mariadb-dump", "mariadb-admin", "sshpass"]),
     ("-P", &["sqlcmd", "bcp", "osql", "isql"]),
@@ -55,7 +54,8 @@ pub fn is_password_key(name: &str) -> bool {
 /// Joins the arguments into a command line, with passwords masked.
 pub fn mask_arguments(arguments: &[String]) -> String {
     let program = arguments.first().map(|program| program_name(program)).unwrap_or_default();
-    let option = OPTIONS.iter().find(|(_, programs)| programs.contains(&program.as_str())).map(|(option, _)| *option);
+    let option =
+        PASSWORD_OPTIONS.iter().find(|(_, programs)| programs.contains(&program.as_str())).map(|(option, _)| *option);
     let mut is_next = false;
     let mut masked = Vec::with_capacity(arguments.len());
     for (number, argument) in arguments.iter().enumerate() {
@@ -127,7 +127,7 @@ pub fn mask_file_content(text: &str) -> String {
         return text.to_owned();
     }
     let mut masked = String::with_capacity(text.len());
-    let mut continuation = PasswordValueContinuation::Nothing;
+    let mut continuation = MultilinePasswordState::Nothing;
     for whole in text.split_inclusive('\n') {
         let line = whole.trim_end_matches(['\n', '\r']);
         if continuation.covers(line) {
@@ -139,7 +139,7 @@ pub fn mask_file_content(text: &str) -> String {
             match NAMED.captures_iter(&line).find_map(|found| found.get(1)) {
                 Some(named) => {
                     let value = &line[named.end()..];
-                    continuation = PasswordValueContinuation::of(&line, named.as_str(), value.trim());
+                    continuation = MultilinePasswordState::of(&line, named.as_str(), value.trim());
                     masked.push_str(&line[..named.end()]);
                     masked.push_str(if value.trim().is_empty() { value } else { HIDDEN });
                 }
@@ -157,7 +157,7 @@ fn indent(line: &str) -> usize {
 
 /// How a password value continues on the lines after its key.
 #[derive(Debug, Clone, Copy)]
-enum PasswordValueContinuation {
+enum MultilinePasswordState {
     Nothing,
     /// The value continues on the next line, and on further lines as long as each ends in a backslash.
     Continued,
@@ -167,7 +167,7 @@ enum PasswordValueContinuation {
     Until(&'static str),
 }
 
-impl PasswordValueContinuation {
+impl MultilinePasswordState {
     fn of(line: &str, named: &str, value: &str) -> Self {
         if line.contains("-----BEGIN") {
             return Self::Until("-----END");

@@ -83,16 +83,16 @@ impl ExecutionPlan {
     pub fn losing_hosts(&self) -> BTreeSet<HostName> {
         self.tasks().filter(|task| loses_data(&task.action)).map(|task| task.host.clone()).collect()
     }
-    /// Whether a step without a `when` condition marks `member` as a valid standby again before the primary role is
-    /// transferred.
+    /// Whether the plan always marks `member` as a valid standby again before it transfers the primary role. Steps with
+    /// a `when` condition do not count.
     pub fn rejoins_before_transfer(&self, member: &MemberName) -> bool {
         let before = self.steps().take_while(|step| !matches!(step.work, StepOperation::Transfer { .. }));
         before
             .filter(|step| step.condition == StepCondition::Always)
             .any(|step| matches!(&step.work, StepOperation::Rejoin { member: back } if back == member))
     }
-    /// Returns the unconditional steps that come after the primary role transfer and halt the run if they fail. The
-    /// transfer can no longer be undone when they run. Empty if the plan has no transfer.
+    /// Returns the steps after the primary role transfer that always run and that halt the run if they fail. Empty if
+    /// the plan has no transfer.
     pub fn halting_after_transfer(&self) -> impl Iterator<Item = &PlanStep> {
         let first_after = self.transfer_stage().map_or(self.stages.len(), |transfer| transfer + 1);
         let steps = self.stages.iter().skip(first_after).flat_map(|stage| &stage.steps);
@@ -141,11 +141,11 @@ pub struct PlanStep {
     /// Stores the result data in the group as `facts.NAME`, so that it outlives the run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keep: Option<String>,
-    /// The element of the `for` list that this step was generated for. Expressions evaluated during the run read it as
-    /// `item`.
+    /// If the runbook step has a `for` loop, the list element that this copy of the step handles. Expressions read it
+    /// as `item`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub item: Option<Value>,
-    /// The step, and therefore its whole stage, starts only while this maintenance window is open.
+    /// The maintenance window that must be open before this step, and therefore its whole stage, can start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub window: Option<StepMaintenanceWindow>,
     /// Set for a precheck that must pass before the run is created.
@@ -154,12 +154,12 @@ pub struct PlanStep {
     /// The tasks that `abort` runs to undo this step, if the role has not been transferred yet.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub undo: Vec<PlannedTask>,
-    /// Set if the runbook declares that the step destroys the data of the member it runs on. Added in cluster feature
+    /// Set if the runbook declares that this step destroys the data of the member it runs on. Requires cluster feature
     /// level 7.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overwrite: Option<DataOverwriteDeclaration>,
-    /// Whether the step relies on changes made by earlier steps. If so, its failure in a dry run is not meaningful.
-    /// Added in cluster feature level 7.
+    /// Whether the step relies on changes made by earlier steps. A dry run makes no changes, so such a step may fail
+    /// there harmlessly. Requires cluster feature level 7.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub depends_on_earlier_steps: bool,
 }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{error_code::ErrorCodeClass, outcome::Fault, time::Moment};
 
-/// Whether an error that makes a runbook not ready is already reported by a separate alert.
+/// Whether this cause of a failed runbook readiness check already has its own alert.
 pub fn has_own_alert(because: &Fault) -> bool {
     ErrorCodeClass::AlertedSeparately.contains(&because.code)
 }

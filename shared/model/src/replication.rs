@@ -1,7 +1,8 @@
 //! Replication health: one technology-independent status per host, and one assessment per standby.
 //!
-//! A [`ReplicationStatusSource`] converts the result of a group's sample into a [`ReplicationStatus`]. [`assess`] compares
-//! the standbys with the primary. Status, alerts, metrics, the data-loss estimate and admission all use that result.
+//! A [`ReplicationStatusSource`] converts the result of a periodic status query (a sample) into a
+//! [`ReplicationStatus`]. [`assess`] compares the standbys with the primary. The status output, alerts, metrics,
+//! data-loss estimate and checks before a run all use that assessment.
 
 mod assessment;
 mod availability_group;

@@ -86,8 +86,8 @@ impl Runbook {
         self.all_steps().any(|step| matches!(step.work, StepOperationDefinition::Transfer { .. }))
     }
 
-    /// Whether a step without a `when` condition marks the new primary as a valid standby before `role.transfer`. If
-    /// so, a detached member may be chosen as the new primary.
+    /// Whether the runbook always marks the new primary as a valid standby again (`role.rejoined`) before
+    /// `role.transfer`. Such a runbook may promote a member that is currently detached.
     pub fn rejoins_target(&self) -> bool {
         let before = self.all_steps().take_while(|step| !matches!(step.work, StepOperationDefinition::Transfer { .. }));
         let rejoins = |work: &StepOperationDefinition| matches!(work, StepOperationDefinition::Rejoined { member } if member.replace(' ', "") == "${new.name}");
@@ -97,8 +97,8 @@ impl Runbook {
 
 /// The names of the overridable safety checks (guards) that every runbook has.
 pub const BUILT_IN_GUARDS: [&str; 3] = ["window", "detached", "lease"];
-/// The built-in guard that blocks a run when the primary role was moved outside Baton. A runbook may define a guard of
-/// the same name.
+/// The name of the built-in safety check that blocks a run if the primary was changed outside Baton. A runbook may
+/// define its own check with the same name.
 pub const MOVED_GUARD: &str = "moved";
 /// The name of the safety check with which coordinators block a transfer of the primary role to a standby that is not
 /// ready.
@@ -165,7 +165,8 @@ pub struct StepDefinition {
     pub register: Option<String>,
     pub keep: Option<String>,
     pub window: Option<String>,
-    /// For a precheck: a failure blocks the start of the run, and this hint is shown. May contain templates.
+    /// Set on a precheck whose failure prevents the run from starting. The text tells the operator what to do, and may
+    /// contain templates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refuse: Option<String>,
     /// The name by which an operator can override the step for one run.
@@ -209,7 +210,8 @@ pub enum StepOperationDefinition {
     },
     /// Re-arms automatic failover for the group.
     Rearm,
-    /// Checks that no coordinator can connect. `params` is an [`UnreachableCheckParams`] with templates unresolved.
+    /// Checks that no coordinator can connect to the given endpoints. `params` is an [`UnreachableCheckParams`] with
+    /// templates unresolved.
     Unreachable {
         params: Value,
     },

@@ -86,8 +86,8 @@ pub fn group_schema() -> Value {
         });
     }
     let probe = published(probe_types(), &mut definitions, "probe");
-    // In the published schema, a probe's query may also be a template, so the query's own schema is the first `anyOf`
-    // alternative. Allow a connection name in it.
+    // In the published schema, a probe's query is an `anyOf` of the query schema and a template. Patch the first
+    // alternative so that it accepts a connection name.
     let query = definitions.get_mut("probe.Query");
     if let Some(connection) = query.and_then(|query| query.pointer_mut("/anyOf/0/properties/connection")) {
         *connection = allow_connection_name(connection);

@@ -72,7 +72,7 @@ mod tests {
     fn number_in_string_field_is_rejected_with_quoting_hint() {
         let set: Result<std::collections::BTreeMap<String, TextWithSecrets>, _> =
             serde_json::from_str(r#"{ "release": 9.1 }"#);
-        let refused = set.expect_err("a number is no text").to_string();
+        let refused = set.expect_err("a number is not a string").to_string();
         assert!(refused.contains("expected a string") && refused.contains("in quotes: \"9.10\""), "{refused}");
     }
 }

@@ -1,7 +1,7 @@
-//! API response types: the documents that `-o json` prints and that tables are rendered from.
+//! API response types. `-o json` prints them as they are, and the CLI renders its tables from them.
 //!
-//! They are separate from the replicated state, so that each can change independently. Fields may be added, but never
-//! renamed.
+//! They are separate from the Raft-replicated state, so that each can change independently. Fields may be added, but
+//! never renamed.
 
 use std::collections::BTreeMap;
 
@@ -135,7 +135,8 @@ pub struct RunView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub accepted_loss: Option<DataLossAcceptance>,
     pub steps: Vec<StepView>,
-    /// The operator commands that the run currently accepts. Older coordinators omit this.
+    /// The operator commands, such as `resume` or `abort`, that the run currently accepts. Older coordinators omit this
+    /// field.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub words: Vec<RunCommandView>,
     pub history: Vec<ChangeHistoryEntry>,
@@ -152,13 +153,13 @@ pub struct RunCommandView {
     pub step: Option<StepId>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<HostName>,
-    /// The effect of the command.
+    /// A description of what the operator command does.
     pub says: String,
     /// The command line to type; `…` is a placeholder for the reason.
     pub command: String,
     /// The minimum role required: operator or approver.
     pub role: String,
-    /// Why the access file denies this command to the caller.
+    /// Set if the access rules do not allow the caller to use this command. Holds the reason.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused: Option<String>,
 }
@@ -186,10 +187,10 @@ pub struct StepView {
     /// Everything that the step is waiting for: an operator, a maintenance window or hosts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub waits: Vec<StepWaitConditionView>,
-    /// Hosts of the old primary that block the role transfer because they may still be serving.
+    /// Hosts of the old primary that block the transfer of the primary role, because they may still be serving clients.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub holders: Vec<LeaseHolderView>,
-    /// When the blocked transfer times out and the run halts.
+    /// The time at which the step stops waiting for the old primary's hosts and halts the run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gives_up: Option<Moment>,
     /// The safety checks that `baton override` currently accepts for this waiting step. `None` if the cluster's feature
@@ -229,14 +230,14 @@ pub struct StepWaitConditionView {
     pub command: Option<String>,
 }
 
-/// A host of the old primary that may still be serving.
+/// A host of the old primary that may still be serving clients.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseHolderView {
     pub host: HostName,
-    /// The component that is not confirmed stopped, or a note that the host is unreachable.
+    /// Why the host may still be serving clients: a component is not confirmed stopped, or the host is unreachable.
     pub why: String,
-    /// When the host's lease is guaranteed to have expired. `None` if the lease has already expired, or if expiry is
-    /// not enough and the agent must confirm that its components have stopped.
+    /// The time by which the host's primary lease has certainly expired. `None` if it has already expired, or if the
+    /// agent must also confirm that its components have stopped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<Moment>,
 }
@@ -284,7 +285,7 @@ pub enum TaskDisplayState {
     /// Sent to the agent but not yet acknowledged.
     Dispatched,
     Running,
-    /// The task was cancelled, and the host has not yet confirmed that it will not run the task any further.
+    /// The task was cancelled, but its agent has not yet confirmed that the task has stopped or will never start.
     Fencing,
     Unchanged,
     Changed,
@@ -330,11 +331,12 @@ pub struct ClusterView {
     pub term: u64,
     pub generation: u64,
     pub applied: u64,
-    /// The feature level that all coordinators support. Older leaders omit it.
+    /// The cluster feature level: the log format and behavior that all coordinators support. Older leaders omit this
+    /// field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub level: Option<u32>,
     pub members: Vec<CoordinatorView>,
-    /// Coordinators that have no Raft log and are waiting to be added.
+    /// New coordinators that have no Raft log yet and are waiting to be added to the cluster.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub waiting: Vec<JoiningCoordinatorView>,
     /// The head of the audit trail's hash chain. Older leaders omit it.
@@ -349,14 +351,16 @@ pub struct ClusterView {
     /// Revocation times by identity, such as `agent/db1`. Certificates issued before that time are rejected.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub revoked: BTreeMap<String, Moment>,
-    /// Connected hosts that have seen newer state than the leader, each with the evidence.
+    /// Connected hosts whose agents have seen newer cluster state than the leader has. Each maps to a description of
+    /// the evidence.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub hosts_ahead: BTreeMap<HostName, String>,
-    /// The reason why a cluster that was restored from a backup has not yet taken over from the original cluster.
+    /// Set if this cluster was restored from a backup and has not yet taken over from the original cluster. Holds the
+    /// reason for the delay.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore_pending: Option<String>,
-    /// The ID of each identity's latest certificate revocation. If an identity has an entry, only certificates that
-    /// carry this ID are accepted, and its time in `revoked` is not used.
+    /// The ID of each identity's latest certificate revocation. An identity listed here must present a certificate that
+    /// carries this ID. Its revocation time in `revoked` is then ignored.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub revocation_ids: BTreeMap<String, String>,
 }
@@ -375,14 +379,14 @@ pub struct CoordinatorView {
     /// Why this coordinator may prevent the cluster from moving to a newer feature level.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub behind: Option<FeatureLevelUpgradeBlocker>,
-    /// The coordinator did not respond to the request made for this view.
+    /// Whether the coordinator failed to respond to the status request.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub silent: bool,
-    /// Set if the coordinator is running but quarantined from the cluster.
+    /// Set if the coordinator is running but its peers exclude it from the Raft cluster (quarantine).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub apart: Option<QuarantineReason>,
-    /// Whether the coordinator's disk was rolled back to an earlier state. If so, `apart` holds the quarantine reason
-    /// `disk`.
+    /// Whether the coordinator's disk was rolled back to an earlier state. Such a coordinator is also reported as
+    /// quarantined, with the reason `disk`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub rolled_back: bool,
     /// Whether the coordinator's replicated state differs from the leader's at the same Raft log index.
@@ -450,7 +454,7 @@ pub struct AuditExportPage {
     pub next: u64,
 }
 
-/// Why a coordinator may not support a newer feature level.
+/// Why a coordinator may block the cluster's upgrade to a newer feature level (log format and behavior).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FeatureLevelUpgradeBlocker {

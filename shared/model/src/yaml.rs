@@ -101,7 +101,7 @@ impl YamlNode {
     pub fn get(&self, key: &str) -> Option<&YamlNode> {
         self.entry(key).map(|entry| &entry.node)
     }
-    /// The tree without positions.
+    /// Converts the YAML tree to JSON, dropping the source positions.
     pub fn to_json(&self) -> Value {
         match &self.content {
             YamlContent::Scalar(scalar) => scalar.value.clone(),
@@ -163,7 +163,7 @@ struct YamlTreeBuilder<'a> {
     faults: Vec<ConfigDiagnostic>,
 }
 
-type ParseFlow = std::ops::ControlFlow<()>;
+type YamlParserControlFlow = std::ops::ControlFlow<()>;
 
 impl YamlTreeBuilder<'_> {
     fn report_error(
@@ -183,7 +183,7 @@ impl YamlTreeBuilder<'_> {
         });
     }
 
-    fn handle_event(&mut self, event: Event<'_>, span: Span) -> ParseFlow {
+    fn handle_event(&mut self, event: Event<'_>, span: Span) -> YamlParserControlFlow {
         let at = position(&span);
         match event {
             Event::Nothing | Event::StreamStart | Event::StreamEnd | Event::DocumentEnd => {}
@@ -196,7 +196,7 @@ impl YamlTreeBuilder<'_> {
                         "multiple YAML documents (---) in one file are not supported",
                         remedy,
                     );
-                    return ParseFlow::Break(());
+                    return YamlParserControlFlow::Break(());
                 }
             }
             Event::Alias(_) => {
@@ -218,7 +218,7 @@ impl YamlTreeBuilder<'_> {
                         format!("the file has more than {NODES_MAX} values"),
                         "split it",
                     );
-                    return ParseFlow::Break(());
+                    return YamlParserControlFlow::Break(());
                 }
                 self.attach_node(YamlNode { at, content: YamlContent::Scalar(scalar) });
             }
@@ -234,7 +234,7 @@ impl YamlTreeBuilder<'_> {
                 }
             }
         }
-        ParseFlow::Continue(())
+        YamlParserControlFlow::Continue(())
     }
 
     fn reject_anchor_and_tag(&mut self, at: SourcePosition, anchor: usize, tagged: bool) {
@@ -256,7 +256,13 @@ impl YamlTreeBuilder<'_> {
         }
     }
 
-    fn begin_collection(&mut self, at: SourcePosition, anchor: usize, tagged: bool, content: YamlContent) -> ParseFlow {
+    fn begin_collection(
+        &mut self,
+        at: SourcePosition,
+        anchor: usize,
+        tagged: bool,
+        content: YamlContent,
+    ) -> YamlParserControlFlow {
         self.reject_anchor_and_tag(at, anchor, tagged);
         if self.open.len() >= DEPTH_MAX {
             self.report_error(
@@ -265,10 +271,10 @@ impl YamlTreeBuilder<'_> {
                 format!("values are nested more than {DEPTH_MAX} levels deep"),
                 "reduce the nesting",
             );
-            return ParseFlow::Break(());
+            return YamlParserControlFlow::Break(());
         }
         self.open.push(UnfinishedYamlCollection { at, content, key: None, dropped: false });
-        ParseFlow::Continue(())
+        YamlParserControlFlow::Continue(())
     }
 
     /// Adds a finished node to its parent collection, or makes it the root.

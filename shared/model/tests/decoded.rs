@@ -58,7 +58,7 @@ fn sample_group_file_parses_to_expected_values() {
     assert_eq!(group.windows["maintenance"].days, [DayOfWeek::Sat, DayOfWeek::Sun]);
     assert_eq!(group.lease.map(|lease| lease.lasts), Some(TimeSpan::from_secs(15)));
     assert_eq!(group.components["daemon"].probe, json!({ "service": { "name": "POM" } }));
-    let stop = group.components["daemon"].stop_action().expect("the opposite of its probe");
+    let stop = group.components["daemon"].stop_action().expect("a stop action derived from the probe");
     assert_eq!(stop, ("service.stop".to_owned(), json!({ "name": "POM" })));
     assert_eq!(group.components["port"].stop_action(), None);
     assert_eq!(group.components["page"].checks, 3);
@@ -67,9 +67,9 @@ fn sample_group_file_parses_to_expected_values() {
     let named = |wanted: &'static str| move |component: &ComponentName| component.as_str() == wanted;
     let never = |_: &ComponentName| false;
     assert!(policy.condition.holds(named("daemon"), never));
-    assert!(!policy.condition.holds(never, named("port")), "one of all is not all");
+    assert!(!policy.condition.holds(never, named("port")), "a single failure does not satisfy the all list");
     assert!(policy.condition.holds(never, |component| component.as_str() != "daemon"));
-    assert!(!policy.condition.holds(named("port"), never), "somewhere is not everywhere");
+    assert!(!policy.condition.holds(named("port"), never), "a component in the all list must fail on every host");
     assert_eq!((policy.grace, policy.cooldown), (TimeSpan::from_secs(30), TimeSpan::from_secs(1200)));
 }
 
@@ -149,7 +149,7 @@ fn omitted_runbook_fields_use_defaults() {
 }
 
 #[test]
-fn when_and_for_keys_accept_expressions_with_optional_braces() {
+fn step_condition_and_loop_expressions_parse_with_or_without_braces() {
     for when in ["vars.on", "\"${vars.on}\"", "\"${ vars.on }\""] {
         let runbook = runbook_of(&format!("runbook: r\nsteps:\n  - confirm: x\n    when: {when}\n"));
         assert_eq!(first(&runbook).when.as_deref(), Some("vars.on"), "{when}");
@@ -192,7 +192,7 @@ steps:
 }
 
 #[test]
-fn host_selector_can_reference_member_named_by_runbook_input() {
+fn step_can_select_hosts_of_member_given_as_input() {
     let text = "runbook: r\ninputs: { back: { type: member } }\nsteps:\n  - { on: input.back.pom, service.stop: { name: x } }\n  - role.rejoined: { member: \"${input.back}\" }\n";
     let runbook = runbook_of(text);
     assert_eq!(first(&runbook).on, [HostSelector::Input { name: "back".to_owned(), role: role("pom") }]);

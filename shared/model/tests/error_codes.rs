@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Product source directories. `tests/` is excluded because operators never see its codes.
+/// The directories of production code. `tests/` is excluded, because operators never see error codes from tests.
 const SOURCES: &[&str] = &["proto/src", "shared", "coordinator", "agent", "cli/src", "cli/console/src"];
 
 fn root() -> PathBuf {

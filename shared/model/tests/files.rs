@@ -53,7 +53,7 @@ fn malformed_file_diagnostics_match_golden_files() {
     let regenerate = std::env::var_os("BATON_REGENERATE").is_some();
     let mut errors = Vec::new();
     let mut names: Vec<String> = fs::read_dir(test_dir("malformed"))
-        .expect("the folder")
+        .expect("the directory is readable")
         .map(|entry| entry.expect("an entry").file_name().into_string().expect("a plain name"))
         .filter(|name| name.ends_with(".yaml"))
         .collect();
@@ -78,10 +78,11 @@ fn malformed_file_diagnostics_match_golden_files() {
             errors.push(format!("{name}:\n{answer}"));
         }
     }
-    assert!(errors.is_empty(), "not as in the golden texts:\n{}", errors.join("\n"));
+    assert!(errors.is_empty(), "diagnostics differ from the golden files:\n{}", errors.join("\n"));
 }
 
-/// Returns the validation errors and the fencing gaps of a two-member group file that ends with `more`.
+/// Lints a two-member group file with the YAML text `more` appended. Returns the validation errors, and the warnings
+/// about missing fencing.
 fn errors_and_fencing_gaps(more: &str) -> (String, String) {
     let text = format!(
         "group: shop\nmembers:\n  a: {{ hosts: {{ database: a1 }} }}\n  b: {{ hosts: {{ database: b1, page: b1 }} }}\nprimary: a\n\
@@ -114,7 +115,8 @@ fn automatic_failover_without_fencing_is_reported() {
     }
     let fenced = unfenced.replace("name: db } }", "name: db } }, exclusive: true") + "lease: 15s\n";
     assert_eq!(errors_and_fencing_gaps(&fenced), fine);
-    // Only member b has a host with the role `page`, so no component is stopped when member a loses the primary role.
+    // Move the component to the host role `page`, which only member b has. Then member a has no component to stop, so
+    // nothing fences it.
     let elsewhere = fenced.replace("on: database", "on: page");
     let (_, gaps) = errors_and_fencing_gaps(&elsewhere);
     assert!(gaps.contains("no component is exclusive on a; set exclusive: true"), "{gaps}");
@@ -129,7 +131,7 @@ fn automatic_failover_without_fencing_is_reported() {
 }
 
 #[test]
-fn unused_stop_action_on_non_exclusive_component_is_reported() {
+fn stop_action_is_reported_unless_component_is_primary_only() {
     let component = "components:\n  web:\n    on: database\n    probe: { tcp: { host: 127.0.0.1, port: 80 } }\n    \
                      stop: { service.stop: { name: web } }\n";
     let (errors, gaps) = errors_and_fencing_gaps(component);
@@ -158,7 +160,7 @@ fn hosts_with_duplicate_address_produce_warning() {
     assert_eq!(warnings_for("127.0.0.1"), "", "loopback addresses are common in test setups");
 }
 
-/// A switchover stops the old primary first, which is impossible when its host is down.
+/// A runbook that first stops the old primary cannot be used for automatic failover, because that host may be down.
 #[test]
 fn warns_when_automatic_failover_runbook_needs_old_primary() {
     let warnings = |mode: &str, stop: &str| {
@@ -215,7 +217,6 @@ fn impossible_or_infrequent_drill_schedule_produces_warning() {
     assert!(seldom.starts_with("shop.yaml:12:11: BTN-0009 the objective requires a drill every 30d"), "{seldom}");
 }
 
-/// One mistyped key should not cause follow-up errors.
 #[test]
 fn misspelled_members_key_does_not_cause_cascading_errors() {
     let text = "group: shop\nprimary: a\nmembres: { a: { hosts: { database: a1 } } }\nhosts: { a1: { address: 10.0.0.1 } }\n\
@@ -226,7 +227,7 @@ fn misspelled_members_key_does_not_cause_cascading_errors() {
 }
 
 #[test]
-fn suspicious_runbook_constructs_produce_warnings_not_errors() {
+fn lint_warns_about_suspicious_runbook_steps_without_rejecting_them() {
     let query_step = "- { on: a, sql.query: { connection: c, sql: select 1 as n }, register: found";
     let read = "- { on: a, when: 'found.rows[0].n == 1', service.stop: { name: x } }";
     let sure = read.replace("found.rows", "found != null && found.rows");
@@ -279,7 +280,7 @@ fn suspicious_runbook_constructs_produce_warnings_not_errors() {
 }
 
 #[test]
-fn misleading_yaml_values_produce_warnings_not_errors() {
+fn lint_warns_about_misleading_yaml_values_without_rejecting_them() {
     let group = |address: &str, vars: &str| {
         format!(
             "group: shop\nmembers: {{ a: {{ hosts: {{ app: h1 }} }} }}\nprimary: a\nhosts: {{ h1: {{ address: {address} }} }}\nvars: {{ {vars} }}\n"
@@ -335,15 +336,15 @@ fn misleading_yaml_values_produce_warnings_not_errors() {
                    \x20 - { on: app, name: “Go”, exec.run: { argv: [/bin/a] } }\n  - { on: app, exec.run: { argv: [/bin/b] } }\n";
     let files = [("r".to_owned(), runbook.to_owned())];
     assert_eq!(format_diagnostics(&lint::check_files(&files)), "");
-    let places: Vec<String> =
+    let positions: Vec<String> =
         lint::check_values(&files).iter().map(|item| format!("{}:{}", item.line, item.column)).collect();
-    assert_eq!(places, ["3:12", "4:43"], "each value is reported once, and step names are ignored");
+    assert_eq!(positions, ["3:12", "4:43"], "each value is reported once, and step names are ignored");
 }
 
 #[test]
 fn yaml_syntax_error_identifies_invisible_or_typographic_character() {
     let space = "a no-break space";
-    for (text, place, name) in [
+    for (text, position, name) in [
         ("group:\u{a0}shop\n", "1:1", space),
         ("group: shop\n\u{a0}\u{a0}port: 1\n", "2:1", space),
         ("group: shop\nhosts: { h1:\u{a0}{ address: a } }\n", "2:13", space),
@@ -354,7 +355,7 @@ fn yaml_syntax_error_identifies_invisible_or_typographic_character() {
         ("```yaml\ngroup: shop\n```\n", "1:1", "three backticks"),
     ] {
         let faults = lint::check_files(&[("g".to_owned(), text.to_owned())]);
-        let found = faults.iter().find(|fault| format!("{}:{}", fault.line, fault.column) == place);
+        let found = faults.iter().find(|fault| format!("{}:{}", fault.line, fault.column) == position);
         let found = found.unwrap_or_else(|| panic!("{text:?}\n{}", format_diagnostics(&faults))).to_string();
         assert!(found.contains(name), "{text:?}\n{found}");
     }
@@ -366,7 +367,11 @@ fn yaml_syntax_error_identifies_invisible_or_typographic_character() {
 /// A minimal JSON Schema validator for checking the samples. An unknown keyword fails the test.
 fn validate_schema(root: &Value, schema: &Value, value: &Value) -> Result<(), String> {
     let Value::Object(fields) = schema else {
-        return if *schema == Value::Bool(true) { Ok(()) } else { Err(format!("nothing may stand here: {value}")) };
+        return if *schema == Value::Bool(true) {
+            Ok(())
+        } else {
+            Err(format!("the schema allows no value here: {value}"))
+        };
     };
     for (keyword, rule) in fields {
         let list = || rule.as_array().into_iter().flatten();

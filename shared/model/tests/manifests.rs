@@ -1,5 +1,5 @@
-//! Checks the Cargo manifests: crate layering is respected, every dependency is used, and no test is in a target with
-//! tests disabled.
+//! Checks the Cargo manifests: crates depend only on lower layers, every dependency is used, and no `#[test]` is in a
+//! target that has `test = false`.
 
 use std::{
     collections::BTreeMap,
@@ -112,9 +112,9 @@ impl WorkspacePackage {
             || self.directory.ancestors().skip(1).take(2).any(|parent| parent.ends_with("tests"))
     }
 
-    fn source(&self, folders: &[&str]) -> String {
+    fn source(&self, directories: &[&str]) -> String {
         let mut text = String::new();
-        folders.iter().for_each(|directory| read(&self.directory.join(directory), &mut text));
+        directories.iter().for_each(|directory| read(&self.directory.join(directory), &mut text));
         text
     }
 }
@@ -122,7 +122,8 @@ impl WorkspacePackage {
 /// Appends all Rust source under `path` to `text`.
 fn read(path: &Path, text: &mut String) {
     if path.is_dir() {
-        let entries = fs::read_dir(path).expect("a folder").map(|entry| entry.expect("an entry").path());
+        let entries =
+            fs::read_dir(path).expect("the directory is readable").map(|entry| entry.expect("an entry").path());
         entries.for_each(|entry| read(&entry, text));
     } else if path.is_file() && path.extension().is_some_and(|extension| extension == "rs") {
         text.push_str(&fs::read_to_string(path).expect("Rust is text"));
@@ -177,14 +178,14 @@ fn model_checker_crate_depends_only_on_pure_crates() {
 fn cargo_manifests_have_no_unused_dependencies() {
     let mut unused = Vec::new();
     for package in WorkspacePackage::all() {
-        for (table, folders) in [
+        for (table, directories) in [
             ("[dependencies]", &["src"][..]),
             ("[target.'cfg(unix)'.dependencies]", &["src"]),
             ("[target.'cfg(windows)'.dependencies]", &["src"]),
             ("[dev-dependencies]", &["src", "tests"]),
             ("[build-dependencies]", &["build.rs"]),
         ] {
-            let source = package.source(folders);
+            let source = package.source(directories);
             for dependency in package.dependencies(table) {
                 if !mentions_crate(&source, dependency)
                     && !GENERATED_CODE_DEPENDENCIES.contains(&(package.name(), dependency))

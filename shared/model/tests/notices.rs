@@ -5,7 +5,7 @@ use std::{fs, path::Path};
 use baton_model::{
     lint::{check_files, check_values},
     notifications::{
-        Notification, NotificationChannel, NotificationSeverity, NotificationState, webhook::build_request,
+        AlertNotification, NotificationChannel, NotificationSeverity, NotificationState, webhook::build_request,
     },
     parse::parse_notices,
     text::{TextSegment, TextWithSecrets},
@@ -104,7 +104,7 @@ fn unknown_notification_field_or_unused_secret_produces_warning() {
         let text = format!("notices: n\nchannels: {{ c: {{ webhook: https://a/, {channel} }} }}\n");
         assert_eq!(format_errors(&text), "", "the file is valid");
         let warnings = check_values(&[("n".to_owned(), text)]);
-        warnings.iter().map(|doubt| format!("{doubt}\n")).collect::<String>()
+        warnings.iter().map(|warning| format!("{warning}\n")).collect::<String>()
     };
     let unknown = warnings("body: { text: [\"${notice.grade}: ${notice.text}\"] }");
     assert!(
@@ -142,7 +142,7 @@ fn malformed_mail_address_or_server_produces_warning() {
 }
 
 #[test]
-fn second_notifications_file_is_rejected() {
+fn cluster_accepts_only_one_notification_config_file() {
     let file = |name: &str| (name.to_owned(), "notices: n\nchannels: { c: { program: [/bin/a] } }\n".to_owned());
     let found = check_files(&[file("a"), file("b")]);
     assert_eq!(found.len(), 1);
@@ -160,8 +160,8 @@ fn second_notifications_file_is_rejected() {
     assert!(format_errors("notices: Our shop\n").contains("the name of an installation"));
 }
 
-fn notice(state: NotificationState) -> Notification {
-    Notification {
+fn notice(state: NotificationState) -> AlertNotification {
+    AlertNotification {
         watch: "watch-room".parse().expect("a name"),
         key: "orders/serving/db".to_owned(),
         number: 41,
@@ -185,7 +185,7 @@ fn webhook_payloads_match_golden_files() {
         for state in [NotificationState::Open, NotificationState::Ended] {
             let channel = json!({ "webhook": "https://a/", "form": form });
             let channel: NotificationChannel = serde_json::from_value(channel).expect("a channel");
-            let request = build_request(&channel, &[notice(state)], Some("KEY")).expect("a letter");
+            let request = build_request(&channel, &[notice(state)], Some("KEY")).expect("a webhook request");
             let headers: Vec<String> = request.headers.iter().map(|(name, value)| format!("{name}: {value}")).collect();
             let expected = json!({ "path": request.path, "headers": headers, "body": request.body });
             let file = format!("tests/notices/{form}-{}.json", state.as_str());
@@ -204,27 +204,30 @@ fn slack_channel_batches_notifications_into_one_request() {
     let several = [notice(NotificationState::Open), notice(NotificationState::Ended)];
     let of = |fields: Value| -> NotificationChannel { serde_json::from_value(fields).expect("a channel") };
     let slack = of(json!({ "webhook": "https://a/", "form": "slack" }));
-    let expected = build_request(&slack, &several, None).expect("a letter");
+    let expected = build_request(&slack, &several, None).expect("a webhook request");
     assert_eq!(expected.body["text"].as_str().map(|text| text.lines().count()), Some(4));
     assert!(expected.id != several[0].id() && slack.supports_batching());
     let own = json!({ "text": "${notice.grade}: ${notice.says}", "until": "${notice.until}", "to": ["ops"] });
     let own = of(json!({ "webhook": "https://a/", "form": "plain", "body": own }));
     let mut brief = notice(NotificationState::Open);
     brief.message = "service is down ${secret('pager')}".to_owned();
-    let expected = build_request(&own, &[brief], None).expect("a letter").body;
+    let expected = build_request(&own, &[brief], None).expect("a webhook request").body;
     let text = "critical: service is down ${secret('pager')}";
     assert_eq!(expected, json!({ "text": text, "until": "", "to": ["ops"] }), "substituted text is not evaluated");
     assert!(!own.supports_batching());
 }
 
-/// A Teams workflow accepts an oversized card but displays nothing.
+/// Microsoft Teams accepts an oversized message card without an error, but then displays nothing.
 #[test]
 fn teams_card_with_many_notifications_fits_size_limit() {
     let teams = json!({ "webhook": "https://a/", "form": "teams" });
     let teams: NotificationChannel = serde_json::from_value(teams).expect("a channel");
-    let long = Notification { message: "no coordinator reaches it ".repeat(42), ..notice(NotificationState::Open) };
-    let card = |notices: &[Notification]| build_request(&teams, notices, None).expect("a letter").body.to_string();
-    let site: Vec<Notification> = std::iter::repeat_n(long.clone(), 20).collect();
+    let long =
+        AlertNotification { message: "no coordinator reaches it ".repeat(42), ..notice(NotificationState::Open) };
+    let card = |notices: &[AlertNotification]| {
+        build_request(&teams, notices, None).expect("a webhook request").body.to_string()
+    };
+    let site: Vec<AlertNotification> = std::iter::repeat_n(long.clone(), 20).collect();
     let all = card(&site);
     assert!(all.len() < 20_000 && all.matches("CRITICAL").count() == 20, "{} bytes", all.len());
     assert!(
@@ -234,10 +237,10 @@ fn teams_card_with_many_notifications_fits_size_limit() {
 }
 
 #[test]
-fn pagerduty_event_omits_group_for_cluster_alert() {
+fn pagerduty_event_has_no_group_field_for_cluster_wide_alert() {
     let pager = json!({ "webhook": "https://a/", "form": "pagerduty", "secret": "k" });
     let pager: NotificationChannel = serde_json::from_value(pager).expect("a channel");
-    let of_coordinators = Notification { group: None, ..notice(NotificationState::Open) };
-    let event = build_request(&pager, &[of_coordinators], Some("k")).expect("a letter").body;
+    let of_coordinators = AlertNotification { group: None, ..notice(NotificationState::Open) };
+    let event = build_request(&pager, &[of_coordinators], Some("k")).expect("a webhook request").body;
     assert_eq!(event["payload"].get("group"), None, "{event}");
 }

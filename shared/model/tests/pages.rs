@@ -38,7 +38,8 @@ fn security_docs_access_file_example_is_valid() {
     assert_eq!(faults, "");
 }
 
-/// The custom product guide contains excerpts of the sample files, plus a few small standalone examples.
+/// The guide `your-product.md` has two kinds of YAML example. Excerpts must appear verbatim in the sample files, and
+/// standalone examples must pass validation.
 #[test]
 fn examples_in_custom_product_guide_are_valid() {
     let page = page("your-product.md");
@@ -89,7 +90,7 @@ fn action_docs_list_no_unknown_actions() {
     assert!(unknown.is_empty(), "{unknown:?}");
 }
 
-/// Every `name` of the steps of a shipped runbook.
+/// Returns the step names of a runbook that ships with Baton.
 fn step_names(product: &str, runbook: &str) -> Vec<String> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/runbooks").join(product).join(runbook);
     let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));

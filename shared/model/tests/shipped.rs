@@ -11,7 +11,7 @@ use baton_model::{
     parse,
 };
 
-/// The template directory for products without shipped runbooks.
+/// Returns the directory of the sample files that users copy to support their own product.
 fn custom_product_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/samples/your-product")
 }
@@ -19,10 +19,11 @@ fn custom_product_dir() -> PathBuf {
 /// Every shipped group and runbook, with its path.
 fn files() -> Vec<(String, String)> {
     let products = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/runbooks");
-    let products = fs::read_dir(&products).expect("the folder").flatten().map(|product| product.path());
+    let products =
+        fs::read_dir(&products).expect("the runbooks directory is readable").flatten().map(|product| product.path());
     let files = products
         .chain([custom_product_dir()])
-        .flat_map(|directory| fs::read_dir(directory).expect("a product's folder"));
+        .flat_map(|directory| fs::read_dir(directory).expect("the product directory is readable"));
     let paths = files.map(|file| file.expect("a file").path());
     let written = paths.filter(|path| path.extension().is_some_and(|extension| extension == "yaml"));
     written.map(|path| (path.display().to_string(), fs::read_to_string(&path).expect("a file is text"))).collect()

@@ -81,7 +81,8 @@ pub fn write(path: &Path, bytes: &[u8], options: &AtomicWriteOptions) -> Result<
             replace(temp.path(), &target).map_err(fail("replace", &target))?;
             temp.mark_renamed();
         }
-        // Unlike a rename, a hard link fails if the target exists. Checking first would be racy.
+        // Create the target with a hard link, which fails if the file exists. A rename would overwrite it, and checking
+        // for it first would be racy.
         OverwritePolicy::Refused => std::fs::hard_link(temp.path(), &target).map_err(fail("create", &target))?,
     }
     fsync_path(directory).map_err(fail("sync", directory))

@@ -27,7 +27,7 @@ impl Default for BackoffOptions {
 impl BackoffOptions {
     /// The maximum delay after `failures` earlier failures (0 for the first retry).
     pub fn bound(&self, failures: u32) -> Duration {
-        // Cap the exponent: 2^32 times any realistic initial delay exceeds any realistic maximum.
+        // Cap the exponent at 32 to avoid overflow. By then, any realistic delay has reached `max`.
         let factor = 1_u64 << failures.min(32);
         let bound_ms = (self.first.as_millis() as u64).saturating_mul(factor);
         Duration::from_millis(bound_ms).min(self.max).max(self.min)

@@ -35,7 +35,7 @@ pub const CA_KEY_FILE: &str = "ca-key.pem";
 pub const CERTIFICATE_FILE: &str = "cert.pem";
 /// The key of an identity.
 pub const KEY_FILE: &str = "key.pem";
-/// The pending key during a renewal, kept until its certificate is installed.
+/// The file for the new private key during a certificate renewal. It is kept until the new certificate is installed.
 pub const NEXT_KEY_FILE: &str = "next-key.pem";
 
 /// The default validity of a CA certificate.
@@ -54,11 +54,11 @@ pub enum CaError {
     /// A name that is neither a DNS name nor an IP address.
     #[error("BTN-0311 invalid certificate address `{0}`: expected a DNS name or an IP address")]
     AlternativeName(String),
-    /// A coordinator's certificate without an address, which no client could verify.
+    /// A coordinator certificate was requested without a DNS name or IP address, so no client could verify it.
     #[error("BTN-0312 a coordinator certificate needs at least one DNS name or IP address that clients connect to")]
     NoAlternativeName,
     /// The file exists already.
-    #[error("BTN-0313 {} already exists and will not be overwritten. Choose another directory, or move it away first", .0.display())]
+    #[error("BTN-0313 the file {} already exists and will not be overwritten. Choose another directory, or move it away first", .0.display())]
     Exists(PathBuf),
     /// The target directory holds a key that does not match the certificate request.
     #[error(
@@ -139,7 +139,7 @@ pub enum CaError {
     /// The requested CA rotation is not possible.
     #[error("BTN-0339 cannot replace the CA: {0}. See \"baton ca replace --help\"")]
     Rotation(String),
-    /// The identity that makes the request cannot be used.
+    /// The TLS identity (certificate and key) that makes the request cannot be used.
     #[error(transparent)]
     Identity(#[from] TlsError),
     /// A cryptographic operation failed for a reason unrelated to the input.

@@ -31,7 +31,8 @@ pub trait Clock: Send + Sync + 'static {
 /// The real system clocks.
 #[derive(Debug, Clone, Copy)]
 pub struct SystemClock {
-    // tokio's clock, not std's. Both agree in production, and tokio's follows a paused or simulated runtime.
+    // Use tokio's `Instant` instead of std's. They agree in production, but tokio's also follows paused or simulated
+    // time in tests.
     started: tokio::time::Instant,
 }
 
@@ -50,7 +51,7 @@ impl Default for SystemClock {
 
 impl Clock for SystemClock {
     fn now_unix_ms(&self) -> u64 {
-        // Return 0 for a clock set before 1970: an obviously wrong timestamp is better than a crash.
+        // Return 0 if the system clock is set before 1970, because an obviously wrong timestamp is better than a crash.
         SystemTime::now().duration_since(UNIX_EPOCH).map(|since| since.as_millis() as u64).unwrap_or_default()
     }
 

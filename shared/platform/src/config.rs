@@ -7,7 +7,7 @@
 
 use std::path::{Path, PathBuf};
 
-use baton_encoding::{EncodingError, REMEDY, decode, normalize_line_endings};
+use baton_encoding::{REMEDY, TextDecodingError, decode, normalize_line_endings};
 use serde::de::DeserializeOwned;
 
 mod position;
@@ -45,7 +45,7 @@ pub enum ConfigError {
         /// The path of the configuration file.
         path: PathBuf,
         /// The position and cause of the decoding error.
-        foreign: EncodingError,
+        foreign: TextDecodingError,
     },
 }
 
@@ -57,7 +57,7 @@ impl ConfigError {
             Self::Invalid { line, column, what: message, excerpt, .. } => {
                 format!("line {line}, column {column}: {message}\n{excerpt}")
             }
-            Self::Encoding { foreign: EncodingError { line, column, message }, .. } => {
+            Self::Encoding { foreign: TextDecodingError { line, column, message }, .. } => {
                 format!("line {line}, column {column}: {message}; {REMEDY}")
             }
         }
@@ -129,7 +129,8 @@ pub fn parse<T: DeserializeOwned>(text: &str, path: &Path) -> Result<T, ConfigEr
     ConfigSource::new(path, text).parse()
 }
 
-/// Test helper: returns the tables of a valid sample that accept unknown keys. Only intentional maps should appear.
+/// Test helper: returns the TOML tables in `sample` in which type `T` accepts unknown keys. Only tables that are meant
+/// to be free-form maps should be returned.
 pub fn tables_accepting_unknown_keys<T: DeserializeOwned>(sample: &str) -> Vec<String> {
     let root = table_of(sample);
     let name = |path: Vec<String>| if path.is_empty() { "(the file)".into() } else { path.join(".") };
@@ -140,8 +141,8 @@ pub fn tables_accepting_unknown_keys<T: DeserializeOwned>(sample: &str) -> Vec<S
         .collect()
 }
 
-/// Test helper: returns the keys that the type accepts but the sample omits, such as `log.filter`. A missing table is
-/// listed by name only.
+/// Test helper: returns the keys that type `T` accepts but the TOML text `sample` omits, such as `log.filter`. For a
+/// missing table, only the table's name is returned, not its keys.
 pub fn keys_missing_from_sample<T: DeserializeOwned>(sample: &str) -> Vec<String> {
     let root = table_of(sample);
     let mut missing = Vec::new();
@@ -180,7 +181,7 @@ fn probe_unknown_keys<T: DeserializeOwned>(root: &toml::Value) -> Vec<(Vec<Strin
     paths.into_iter().map(add_unknown_key).collect()
 }
 
-/// The value at this path; a list's entries are counted from 0.
+/// Returns the TOML value at this key path. Array indices in the path start at 0.
 fn value_at<'a>(root: &'a mut toml::Value, path: &[String]) -> Option<&'a mut toml::Value> {
     path.iter().try_fold(root, |value, step| match value {
         toml::Value::Table(table) => table.get_mut(step),
@@ -248,7 +249,7 @@ mod tests {
 
     #[derive(Debug, serde::Deserialize)]
     #[serde(deny_unknown_fields)]
-    #[expect(dead_code, reason = "read, and never looked at")]
+    #[expect(dead_code, reason = "fields are only deserialized")]
     struct TestConfig {
         listen: crate::address::HostPort,
         data_dir: PathBuf,
@@ -262,13 +263,13 @@ mod tests {
 
     #[derive(Debug, Default, serde::Deserialize)]
     #[serde(deny_unknown_fields)]
-    #[expect(dead_code, reason = "read, and never looked at")]
+    #[expect(dead_code, reason = "fields are only deserialized")]
     struct TestLimitsConfig {
         sessions_max: u32,
     }
 
     #[derive(Debug, serde::Deserialize)]
-    #[expect(dead_code, reason = "read, and never looked at")]
+    #[expect(dead_code, reason = "fields are only deserialized")]
     struct TestPeerConfig {
         name: String,
     }
@@ -398,7 +399,7 @@ mod tests {
     #[test]
     fn host_name_as_listen_address_is_rejected_with_hint() {
         #[derive(Debug, serde::Deserialize)]
-        #[expect(dead_code, reason = "read, and never looked at")]
+        #[expect(dead_code, reason = "fields are only deserialized")]
         struct ListenConfig {
             listen: std::net::SocketAddr,
         }
@@ -408,13 +409,13 @@ mod tests {
     }
 
     #[test]
-    fn config_table_accepting_unknown_keys_is_detected() {
+    fn test_helper_finds_config_tables_that_accept_unknown_keys() {
         let sample = format!("{GOOD}limits = {{ sessions_max = 1 }}\npeers = [{{ name = \"a\" }}]\n");
         assert_eq!(tables_accepting_unknown_keys::<TestConfig>(&sample), ["peers.0"]);
     }
 
     #[test]
-    fn config_keys_missing_from_sample_are_detected() {
+    fn test_helper_finds_config_keys_missing_from_sample_file() {
         assert_eq!(keys_missing_from_sample::<TestConfig>(GOOD), ["log", "limits", "peers"]);
         let sample = format!("{GOOD}[limits]\nsessions_max = 1\n");
         assert_eq!(keys_missing_from_sample::<TestConfig>(&sample), ["log", "peers"]);

@@ -53,7 +53,7 @@ enum CertificateRequestStatus {
     Refused(String),
     /// The CA has not responded yet.
     Pending,
-    /// No coordinator accepted the request. Holds each coordinator's error.
+    /// No coordinator accepted the certificate request. The string lists each coordinator's error.
     Undelivered(String),
 }
 
@@ -92,8 +92,8 @@ pub fn read_pasted_invitation(input: &mut impl BufRead, mut ask: impl FnMut()) -
     Ok(text)
 }
 
-/// Returns the default identity directory for a program that has no configuration file yet. It is `identity` in the
-/// directory of `config`, or `KIND-identity` if another kind of Baton program already uses `identity`.
+/// Returns the default directory for the certificate and key of a program that has no configuration file yet. This is
+/// `identity`, next to `config`. If another kind of Baton program already uses that directory, it is `KIND-identity`.
 pub fn default_identity_dir(config: &Path, kind: &str) -> PathBuf {
     let usual = config.with_file_name("identity");
     match TlsMaterial::read_certificate(&usual) {
@@ -165,9 +165,11 @@ pub async fn join(
     })
 }
 
-/// Renews the certificate after a third of its lifetime and follows CA rotations, until cancelled. If the CA does not
-/// sign, the current certificate stays valid until it expires. `connector` uses this identity; `coordinators` returns
-/// their current addresses.
+/// Runs until cancelled. Renews this process's certificate after a third of its lifetime, and updates its trusted CAs
+/// during a CA rotation. If the CA does not sign, the current certificate stays valid until it expires.
+///
+/// `connector` authenticates with the certificate being renewed. `coordinators` returns the coordinators' current
+/// addresses.
 pub async fn run_renewal_loop(
     tls: Arc<ReloadableTlsIdentity>,
     connector: MtlsConnector,
@@ -184,14 +186,16 @@ pub async fn run_renewal_loop(
         }
         pause = match renew(&tls, &connector, &coordinators(), &mut state).await {
             Ok(true) => REPORT_DELAY,
-            // Poll faster during a rotation, which cannot finish until every process has followed it.
+            // Poll more often during a CA rotation, because it cannot finish until every process has switched to the
+            // new CA.
             Ok(false) if state.has_pending_rotation(tls.material().authorities()) => {
                 (pause * 2).min(ROTATION_INTERVAL_MAX)
             }
             Ok(false) => every,
             Err(error) => {
                 let reason = error.to_string();
-                // Log only once, because errors such as an unwritable directory persist.
+                // Log the same renewal error only once, because errors such as an unwritable directory recur on every
+                // attempt.
                 if reason != last_message {
                     tracing::warn!(
                         "automatic certificate renewal failed; the current certificate stays valid until it \
@@ -207,11 +211,11 @@ pub async fn run_renewal_loop(
     }
 }
 
-/// The renewal loop's pending request and known CA rotations.
+/// The state that the certificate renewal loop keeps between iterations.
 #[derive(Default)]
 struct CertificateRenewalState {
-    /// The certificate request in progress. The same request is resent until the CA responds, because the issued
-    /// certificate matches only its key.
+    /// The certificate request in progress. It is resent unchanged until the CA responds, because the certificate will
+    /// be issued for this request's key.
     pending: Option<KeyAwaitingCertificate>,
     /// The CA rotations last reported by the coordinators.
     rotations: Vec<CaRotation>,
@@ -219,13 +223,13 @@ struct CertificateRenewalState {
 
 impl CertificateRenewalState {
     fn has_pending_rotation(&self, authorities: &[String]) -> bool {
-        self.rotations.iter().any(|succession| succession.is_pending_for(authorities))
+        self.rotations.iter().any(|rotation| rotation.is_pending_for(authorities))
     }
 
     /// Returns the fingerprint of the new CA if a CA rotation requires the current certificate to be reissued before it
     /// expires.
     fn successor(&self, authorities: &[String]) -> Option<String> {
-        let next = self.rotations.iter().find(|succession| succession.progress(authorities) == CaTrustState::Both);
+        let next = self.rotations.iter().find(|rotation| rotation.progress(authorities) == CaTrustState::Both);
         next.map(CaRotation::new_ca_fingerprint)
     }
 }

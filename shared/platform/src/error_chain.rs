@@ -33,7 +33,7 @@ mod tests {
 
     #[test]
     fn error_chain_does_not_repeat_source_message() {
-        let read = ConfigSource::read(Path::new("/nowhere/baton.toml")).expect_err("it is not there");
+        let read = ConfigSource::read(Path::new("/nowhere/baton.toml")).expect_err("the file does not exist");
         let message = read.to_string();
         assert_eq!(format_error_chain(&read), message);
         assert_eq!(format_error_chain(&StartupError(read)), format!("start: {message}"));

@@ -38,7 +38,7 @@ impl TcpConnectionListener {
         Ok(Self { listener })
     }
 
-    /// Takes over a listener made elsewhere, for instance one that systemd opened.
+    /// Wraps an existing TCP listener, such as one that systemd opened.
     pub fn from_listener(listener: TcpListener) -> Self {
         Self { listener }
     }
@@ -57,7 +57,8 @@ fn address_in_use_message(address: SocketAddr) -> String {
 impl ConnectionListener for TcpConnectionListener {
     async fn accept(&mut self) -> io::Result<(BoxedByteStream, SocketAddr)> {
         let (stream, peer): (TcpStream, SocketAddr) = self.listener.accept().await?;
-        // Server::tcp_nodelay has no effect with serve_with_incoming, so it is set here.
+        // Set TCP_NODELAY on each accepted connection, because tonic's `Server::tcp_nodelay` has no effect with
+        // `serve_with_incoming`.
         stream.set_nodelay(true)?;
         Ok((Box::new(stream), peer))
     }

@@ -16,7 +16,8 @@ pub fn version_warnings() -> Vec<String> {
 fn version(name: &str) -> Option<String> {
     match name {
         "Linux" => fs::read_to_string("/proc/sys/kernel/osrelease").ok(),
-        // Report no systemd version if systemd is installed but not running. This is the check that sd_booted(3) uses.
+        // Skip the systemd version check if systemd is not running. Like sd_booted(3), detect that by the absence of
+        // this directory.
         _ if !Path::new("/run/systemd/system").is_dir() => None,
         _ => {
             let output = Command::new("systemctl").arg("--version").output().ok()?;

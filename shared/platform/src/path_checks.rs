@@ -1,7 +1,7 @@
 //! Checks the files and directories named in a configuration before they are needed.
 //!
-//! Otherwise a non-executable program or an exposed secret would only be noticed when a notification fails. Problems
-//! are warnings, because everything else still works. Only an unwritable data directory prevents startup.
+//! Without this check, a non-executable program or an exposed secret would be noticed only when it is first used. Most
+//! problems are only warnings, because everything else still works. Only an unwritable data directory prevents startup.
 
 use std::{
     fs::{self, File},
@@ -21,7 +21,8 @@ use crate::{
 /// The timeout for checking one path, because access to a hung network share may never return.
 const FILE_SYSTEM_TIMEOUT: Duration = Duration::from_secs(2);
 const NOT_RESPONDING: &str = "its file system is not responding";
-/// Roughly the amount that a program writes to an empty data directory at startup.
+/// The number of bytes written to test a data directory. This is roughly what a program writes to an empty one at
+/// startup.
 const WRITE_TEST_BYTES: u64 = 1 << 20;
 
 /// How a configured path is used.
@@ -49,9 +50,9 @@ pub struct ConfiguredPath {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnwritableDirectory {
     pub reason: String,
-    /// Whether the problem prevents startup, which is the case if the directory exists but lacks the program's data
-    /// file. If the file exists, the program may still work. If the directory is missing, the service manager may
-    /// create it.
+    /// Whether the problem prevents startup. It does only if the directory exists and the program's data file is not in
+    /// it yet. An existing data file may still be writable, and a missing directory may still be created by the service
+    /// manager.
     pub prevents_start: bool,
 }
 
@@ -72,9 +73,9 @@ fn test_write(directory: &Path, user: UserId) -> Result<(), String> {
         let found = location.symlink_metadata();
         found.is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
     };
-    let mut places =
+    let mut ancestors =
         directory.ancestors().map(|location| if location == Path::new("") { Path::new(".") } else { location });
-    let location = places.find(|location| !is_missing(location)).ok_or("no part of its path exists")?;
+    let location = ancestors.find(|location| !is_missing(location)).ok_or("no part of its path exists")?;
     let describe =
         |reason: String| if location == directory { reason } else { format!("{}: {reason}", location.display()) };
     let failed = |error: io::Error| describe(error.to_string());

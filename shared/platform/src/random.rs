@@ -14,18 +14,18 @@ pub struct RandomSource {
 }
 
 impl RandomSource {
-    /// Seeded by the operating system: for production.
+    /// Creates a source seeded by the operating system, for production use.
     pub fn from_system() -> Self {
         Self::from_generator(rand::make_rng())
     }
 
-    /// Always the same sequence for the same seed: for tests and simulation. Never for tokens.
+    /// Creates a deterministic source for tests and simulations. Never use it for security tokens.
     pub fn from_seed(seed: u64) -> Self {
         Self::from_generator(StdRng::seed_from_u64(seed))
     }
 
-    /// Creates an independent source seeded from this one, so that one component's sequence does not depend on
-    /// another's usage.
+    /// Creates an independent random source, seeded from this one. Giving each component its own source keeps its
+    /// sequence unaffected by how many numbers other components draw.
     pub fn fork(&self) -> Self {
         Self::from_seed_bytes(self.bytes())
     }

@@ -1,8 +1,8 @@
 //! Supervises the background tasks of a process.
 //!
-//! tokio drops a task that panics, and the process would look healthy without it. The supervisor reports the first
-//! failure to its owner, which exits so that the service manager restarts the process. No task is restarted on its
-//! own, because it may have left shared state half changed.
+//! When a task panics, tokio drops it, and the process would still look healthy. The supervisor reports the first
+//! failure, so that the process exits and the service manager restarts it. A failed task is never restarted alone,
+//! because it may have left shared state inconsistent.
 
 use std::any::Any;
 use std::panic::AssertUnwindSafe;
@@ -46,7 +46,7 @@ pub struct TaskSupervisor {
 }
 
 impl TaskSupervisor {
-    /// Tasks are expected to end once `shutdown` is cancelled.
+    /// Creates a supervisor. A task that ends after `shutdown` is cancelled does not count as failed.
     pub fn new(shutdown: CancellationToken) -> Self {
         Self { shutdown, failure: watch::Sender::new(None) }
     }
@@ -83,7 +83,8 @@ impl TaskSupervisor {
     }
 }
 
-/// Starts work on behalf of the calling task. If that task is supervised, a panic in the work counts as its failure.
+/// Spawns a child task of the calling task. If the caller is supervised, a panic in the child is reported as the
+/// caller's failure.
 pub fn spawn_child(work: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
     match CURRENT.try_with(Clone::clone) {
         Ok((supervisor, task)) => supervisor.spawn_finite(task, work),

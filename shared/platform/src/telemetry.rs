@@ -54,7 +54,7 @@ pub enum LogTarget {
     /// Standard error, which systemd captures.
     #[default]
     Stderr,
-    /// Appended to a file, made with mode 0640.
+    /// Logs are appended to this file, which is created with mode 0640.
     File(PathBuf),
 }
 
@@ -133,7 +133,8 @@ fn add_moved_modules(filter: &str) -> String {
     let split = |directive: &str| directive.find(['=', '[']).unwrap_or(directive.len());
     let mut directives: Vec<_> =
         filter.split(',').map(str::trim).map(|directive| directive.split_at(split(directive))).collect();
-    // Of two directives for the same module the later one wins, so the more specific one must come last.
+    // Sort the log filter directives from general to specific, because the last directive for a module takes
+    // precedence.
     directives.sort_by_key(|(target, _)| target.len());
     let mut expanded = filter.to_owned();
     for (target, rest) in directives.into_iter().filter(|(target, _)| !target.is_empty()) {
@@ -181,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn log_filter_with_old_module_name_matches_moved_module() {
+    fn log_filter_for_old_module_path_also_applies_to_new_path() {
         let expanded = add_moved_modules("baton_coordinator::leader::dispatcher=warn,baton_coordinator::leader=debug");
         assert!(expanded.contains(",baton_coordinator::triggers::scheduler=debug,"), "{expanded}");
         let mut dispatcher = expanded

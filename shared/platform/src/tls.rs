@@ -55,11 +55,12 @@ pub enum TlsError {
     },
 }
 
-/// The only ALPN protocol is HTTP/2. Without it, gRPC clients abort after the handshake.
+/// The ALPN protocol ID of HTTP/2, the only protocol offered. Without it, gRPC clients abort after the TLS handshake.
 const ALPN: &[u8] = b"h2";
 
 /// Installs aws-lc-rs as the process-wide default crypto provider. Call it first in every `main`. Idempotent.
 pub fn install_crypto_provider() {
-    // An error means that a provider is already installed, and only this one is linked.
+    // Ignore the error, which only means that a crypto provider is already installed. It must be aws-lc-rs, because no
+    // other provider is linked.
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
 }

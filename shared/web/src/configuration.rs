@@ -4,7 +4,8 @@ use std::net::SocketAddr;
 
 use serde::Deserialize;
 
-/// The HTTP listener is disabled if this table is absent.
+/// Settings of the HTTP listener for health checks and metrics, from the `[http]` table. The listener is disabled if
+/// the table is absent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct HttpConfig {

@@ -1,7 +1,7 @@
 //! Writes metrics in the Prometheus text format 0.0.4.
 //!
-//! A metrics library would duplicate values that are already tracked elsewhere. Each metric appears once per response.
-//! No label holds a run, step or user name, because cardinality would be unbounded.
+//! Baton uses no metrics library, because that would duplicate values that are already tracked elsewhere. Each metric
+//! appears once per response. Labels never hold run, step or user names, because their cardinality is unbounded.
 
 use std::fmt::{Display, Write as _};
 
@@ -23,12 +23,12 @@ pub struct MetricDefinition<const LABELS: usize> {
 }
 
 impl<const LABELS: usize> MetricDefinition<LABELS> {
-    /// A value that goes up and down.
+    /// Defines a gauge: a metric whose value can go up and down.
     pub const fn gauge(name: &'static str, labels: [&'static str; LABELS], help: &'static str) -> Self {
         Self { name, kind: "gauge", labels, help }
     }
 
-    /// A value that only increases until the process exits.
+    /// Defines a counter: a metric whose value only increases until the process exits.
     pub const fn counter(name: &'static str, labels: [&'static str; LABELS], help: &'static str) -> Self {
         Self { name, kind: "counter", labels, help }
     }
@@ -96,7 +96,7 @@ impl MetricsWriter {
         self.write_line(format_args!("{name}_count"), durations.count as f64);
     }
 
-    /// Appends other metrics that are already formatted.
+    /// Appends metrics that are already in the Prometheus text format.
     pub fn append(&mut self, text: &str) {
         self.text.push_str(text);
     }
@@ -106,15 +106,15 @@ impl MetricsWriter {
     }
 
     fn write_header(&mut self, name: &str, kind: &str, help: &str) {
-        writeln!(self.text, "# HELP {name} {help}\n# TYPE {name} {kind}").expect("into memory");
+        writeln!(self.text, "# HELP {name} {help}\n# TYPE {name} {kind}").expect("writing to a String cannot fail");
     }
 
     fn write_line(&mut self, series: impl Display, number: f64) {
-        write!(self.text, "{series}").expect("into memory");
+        write!(self.text, "{series}").expect("writing to a String cannot fail");
         self.finish_line(number);
     }
 
     fn finish_line(&mut self, number: f64) {
-        writeln!(self.text, " {number}").expect("into memory");
+        writeln!(self.text, " {number}").expect("writing to a String cannot fail");
     }
 }

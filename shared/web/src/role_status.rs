@@ -9,13 +9,13 @@ use serde::Serialize;
 /// heartbeats, so that one lost heartbeat does not take the host out of service.
 pub const UNCONFIRMED_MAX: Duration = Duration::from_secs(15);
 
-/// A group's state from the perspective of one host.
+/// One host's role in a group, as returned by the HTTP health check endpoints.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct HostRoleStatus {
     pub group: String,
-    /// The host's member is primary and, if the group uses a lease, the lease is valid.
+    /// True if the host belongs to the group's primary member and, if the group uses a lease, the lease is valid.
     pub primary: bool,
-    /// The host's member, if it belongs to one.
+    /// The name of the group member that this host belongs to, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub member: Option<String>,
     pub epoch: u64,
@@ -25,7 +25,8 @@ pub struct HostRoleStatus {
     /// Why the host does not have the requested role.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub why_not: Option<String>,
-    /// The host may be primary, but this is unconfirmed. It is reported as neither primary nor standby.
+    /// True if the host may be primary, but that is unconfirmed. Such a host fails both the primary and the standby
+    /// health check.
     #[serde(skip)]
     pub in_doubt: bool,
 }
@@ -33,10 +34,10 @@ pub struct HostRoleStatus {
 /// The agent or coordinator that backs the HTTP endpoints. Responses must be current and fast.
 #[async_trait]
 pub trait HostRoleProvider: Send + Sync + 'static {
-    /// Returns the role from memory. `host` selects a host other than the local one. `None` if the group or host is
-    /// unknown.
+    /// Returns a host's role in the group from in-memory state. `host` selects a host other than the local one. Returns
+    /// `None` if the group or host is unknown.
     async fn role_status(&self, group: &str, host: Option<&str>) -> Option<HostRoleStatus>;
-    /// Checks that the group's server on this host accepts writes. Called only on a primary.
+    /// Checks that the group's database server on this host accepts writes. Called only on a primary.
     async fn check_writable(&self, _group: &str) -> Result<(), String> {
         Err("only the host's agent can check whether its server accepts writes".to_owned())
     }

@@ -32,7 +32,7 @@ enum HttpRoute<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum HealthCheckRole {
     Primary,
-    /// Primary, and its server already accepts writes.
+    /// The host is primary, and its database server already accepts writes.
     Writable,
     Standby,
 }

@@ -19,14 +19,18 @@ use crate::{
     routes::{ResponseBody, error_response, handle_request},
 };
 
-/// Per-connection and global limits.
+/// Limits on the HTTP server's connection count and timeouts.
 #[derive(Debug, Clone, Copy)]
 pub struct HttpServerLimits {
-    /// Maximum concurrent connections; further ones wait in the kernel's accept queue. Load balancers need far fewer
-    /// (one each), and the process has enough file descriptors for this many.
+    /// Maximum number of concurrent connections. Further connections wait in the kernel's accept queue.
+    ///
+    /// The default is far more than load balancers need (one each), and fits within the process's file descriptor
+    /// limit.
     pub connections_max: usize,
-    /// Time from connect, or from the last response, until a request's headers must be complete. Disconnects slow and
-    /// idle clients. Load balancers that use keep-alive poll every few seconds.
+    /// How long a client has to send complete request headers, counted from connecting or from the last response.
+    ///
+    /// This timeout disconnects slow and idle clients. Load balancers that use keep-alive are not affected, because
+    /// they poll every few seconds.
     pub header_timeout: Duration,
     /// Time allowed to produce a response before returning 503.
     pub response_timeout: Duration,
@@ -72,7 +76,8 @@ pub async fn serve_with_limits(
     let permits = Arc::new(Semaphore::new(limits.connections_max));
     let connections = TaskTracker::new();
     loop {
-        // Acquire a permit first: no connection is accepted while at the limit.
+        // Acquire a semaphore permit before accepting, so that no connection is accepted while the server is at its
+        // connection limit.
         let accepted = tokio::select! {
             () = stop.cancelled() => break,
             accepted = async {

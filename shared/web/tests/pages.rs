@@ -24,33 +24,34 @@ use tokio_util::sync::CancellationToken;
 /// A timeout that no passing test comes close to.
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Well above the connection limit, but below the usual file descriptor limit.
+/// The number of concurrent test clients: well above the server's connection limit, but below the usual file descriptor
+/// limit.
 const CLIENTS: usize = 500;
 
-/// A fake source of host roles. In group `dm`, host dm1 is primary and dm2 is not. Host h9 belongs to no member, and
-/// the role of h4 is unconfirmed.
+/// A fake provider of host roles for group `dm`. Host h1 (member dm1) is primary, and host h2 (member dm2) is not. Host
+/// h9 belongs to no member, and the role of host h4 is unconfirmed.
 #[derive(Default)]
-struct FakeRoleSource {
+struct FakeHostRoleProvider {
     unhealthy: AtomicBool,
     read_only: AtomicBool,
     metrics_enabled: AtomicBool,
-    /// Role lookups block while the gate is closed.
-    gate: RoleLookupGate,
+    /// Holds `true` while role lookups may proceed. A test sets it to `false` to make lookups block.
+    gate: RoleLookupBlocker,
     lookups: AtomicUsize,
     concurrent: AtomicUsize,
     peak_concurrent: AtomicUsize,
 }
 
-struct RoleLookupGate(watch::Sender<bool>);
+struct RoleLookupBlocker(watch::Sender<bool>);
 
-impl Default for RoleLookupGate {
+impl Default for RoleLookupBlocker {
     fn default() -> Self {
         Self(watch::Sender::new(true))
     }
 }
 
 #[async_trait]
-impl HostRoleProvider for FakeRoleSource {
+impl HostRoleProvider for FakeHostRoleProvider {
     async fn role_status(&self, group: &str, host: Option<&str>) -> Option<HostRoleStatus> {
         self.lookups.fetch_add(1, Ordering::SeqCst);
         let at_once = self.concurrent.fetch_add(1, Ordering::SeqCst) + 1;
@@ -93,7 +94,7 @@ impl HostRoleProvider for FakeRoleSource {
 
 struct TestHttpServer {
     address: SocketAddr,
-    roles: Arc<FakeRoleSource>,
+    roles: Arc<FakeHostRoleProvider>,
     stop: CancellationToken,
     serving: JoinHandle<()>,
 }
@@ -102,7 +103,7 @@ impl TestHttpServer {
     async fn with(limits: HttpServerLimits) -> Self {
         let listener = TcpConnectionListener::bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
         let (address, roles, stop) =
-            (listener.local_addr().unwrap(), Arc::new(FakeRoleSource::default()), CancellationToken::new());
+            (listener.local_addr().unwrap(), Arc::new(FakeHostRoleProvider::default()), CancellationToken::new());
         let serving = tokio::spawn(serve_with_limits(limits, listener, roles.clone(), stop.clone()));
         Self { address, roles, stop, serving }
     }
@@ -191,7 +192,7 @@ async fn role_endpoints_return_200_or_503_with_reason() {
         assert_eq!(server.request("OPTIONS", path).await.0, status, "{path}");
         assert_eq!(server.request("HEAD", path).await, (status, String::new()), "{path}");
     }
-    // The member becomes primary before its server has been promoted.
+    // Simulate a member that Baton already records as primary, but whose database server has not been promoted yet.
     server.roles.read_only.store(true, Ordering::SeqCst);
     assert_eq!(server.request("GET", "/groups/dm/primary").await.0, 200);
     let read_only = primary.replace('}', r#","why_not":"its server only answers"}"#);
@@ -284,7 +285,7 @@ async fn slow_and_idle_clients_are_disconnected() {
     });
     let mut response = Vec::new();
     let _ = timeout(TEST_TIMEOUT, reader.read_to_end(&mut response)).await.expect("the server never closes");
-    timeout(TEST_TIMEOUT, trickling).await.expect("it can still be written to").unwrap();
+    timeout(TEST_TIMEOUT, trickling).await.expect("writes fail once the server closes the connection").unwrap();
     assert!(!String::from_utf8_lossy(&response).starts_with("HTTP/1.1 200"));
 }
 
@@ -349,7 +350,7 @@ async fn shutdown_waits_for_active_http_requests() {
     wait_until(|| server.roles.lookups.load(Ordering::SeqCst) == 1).await;
     server.stop.cancel();
     assert_eq!(status(&read_until_closed(&mut active).await), 503);
-    timeout(TEST_TIMEOUT, server.serving).await.expect("it never ends").unwrap();
+    timeout(TEST_TIMEOUT, server.serving).await.expect("the server shuts down before the timeout").unwrap();
     assert!(TcpStream::connect(server.address).await.is_err());
 }
 

@@ -1,7 +1,7 @@
 //! Strict conversion of agent messages between protobuf and model types.
 //!
-//! All parsing and validation happens here. A missing field is an error and is never defaulted: an all-zero fence would
-//! be a guess.
+//! All parsing and validation happens here. A missing field is an error and never gets a default value, because a
+//! default such as an all-zero fencing token would only be a guess.
 
 use baton_model::{
     fence::{FencingToken, LeaderTerm},
@@ -16,7 +16,7 @@ use serde_json::Value;
 
 /// A protobuf message that failed validation.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("BTN-0311 malformed {message} message: {field}: {reason}")]
+#[error("BTN-0311 malformed {message} message: invalid field {field}: {reason}")]
 pub struct MalformedMessage {
     /// The message type, such as `Execute`.
     pub message: &'static str,
@@ -98,14 +98,15 @@ pub fn parse_execute(message: pb::Execute) -> Result<TaskOrder, MalformedMessage
     })
 }
 
-/// A new leader's first message to an agent.
+/// The first message that a newly elected coordinator leader sends to an agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeaderAnnouncement {
     pub request: u64,
     pub term: LeaderTerm,
     pub marks: Vec<(RunId, u64)>,
     pub floors: Vec<(GroupName, u64)>,
-    /// Empty if the cluster or the leader predates cluster ids.
+    /// The ID of the coordinator cluster. Empty if the cluster was created by, or the leader runs, a version without
+    /// cluster IDs.
     pub cluster_id: String,
 }
 
@@ -337,9 +338,9 @@ mod tests {
         let cases: [(&str, CorruptMessageFn); 7] = [
             ("task", |m| m.task = None),
             ("fence", |m| m.fence = None),
-            ("task.run", |m| m.task.as_mut().expect("there").run = "pom".into()),
-            ("task.host", |m| m.task.as_mut().expect("there").host = "../x".into()),
-            ("task.attempt", |m| m.task.as_mut().expect("there").attempt = 0),
+            ("task.run", |m| m.task.as_mut().expect("the message has a task").run = "pom".into()),
+            ("task.host", |m| m.task.as_mut().expect("the message has a task").host = "../x".into()),
+            ("task.attempt", |m| m.task.as_mut().expect("the message has a task").attempt = 0),
             ("params", |m| m.params = Default::default()),
             ("timeout_ms", |m| m.timeout_ms = 0),
         ];

@@ -1,6 +1,7 @@
-//! Strict conversion of assignments, component states and leases between protobuf and model types.
+//! Strict conversion of role assignments, component states and leases between protobuf and model types.
 //!
-//! None of these messages triggers a task. List lengths are bounded because the peer may run a different version.
+//! None of these messages makes an agent run a task. List lengths are limited because the peer may run a different
+//! version.
 
 use baton_encoding::truncate_bytes;
 use baton_model::{
@@ -18,7 +19,7 @@ use crate::agent::{MalformedMessage, malformed, parse_json, to_json};
 
 /// Maximum number of components in one message: enough for all groups of one host.
 pub const COMPONENT_REPORTS_MAX: usize = 4096;
-/// Number of components an agent reports per message. The rest follow in the next message.
+/// The number of component states that an agent reports per message. Any remaining states follow in the next message.
 pub const COMPONENT_REPORT_BATCH_SIZE: usize = 512;
 
 pub fn assign(assigning: &RoleAssignmentList) -> to_agent::Message {
@@ -57,7 +58,7 @@ pub fn lease_reports(lease_reports: &[LeaseReport]) -> Vec<u8> {
     if lease_reports.is_empty() { Vec::new() } else { to_json(&lease_reports) }
 }
 
-/// Reads the lease reports of a heartbeat. Older agents send none.
+/// Parses the lease reports in an agent's heartbeat. Older agents send no lease reports.
 pub fn parse_lease_reports(bytes: &[u8]) -> Result<Vec<LeaseReport>, MalformedMessage> {
     if bytes.is_empty() {
         return Ok(Vec::new());
@@ -210,7 +211,7 @@ mod tests {
         };
         assert_eq!(parse_lease_reports(&lease_reports(std::slice::from_ref(&lease_report))), Ok(vec![lease_report]));
         let older = br#"[{"group":"dm","epoch":3,"index":17,"lease_left":"4s","quiet":false}]"#;
-        let older = parse_lease_reports(older).expect("an older agent's").remove(0);
+        let older = parse_lease_reports(older).expect("an older agent's report parses").remove(0);
         assert_eq!((older.unable, older.starts_at_boot, older.untried, older.outdated), (None, None, false, None));
         assert_eq!(parse_lease_reports(&[]), Ok(Vec::new()), "an older agent sends no lease reports");
         let granted = LeaseRenewalMessage { group: group(), epoch: Epoch(3), index: 17, lasts: TimeSpan(5_000) };

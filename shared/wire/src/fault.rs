@@ -1,6 +1,6 @@
-//! Converts between a [`Fault`] and a gRPC status.
+//! Converts between a [`Fault`] (Baton's structured error) and a gRPC status.
 //!
-//! "Not the leader" is a redirect, not a fault: clients follow it silently.
+//! A "not the leader" response is a redirect, not an error: clients silently retry at the leader.
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use baton_encoding::truncate_bytes;
@@ -10,15 +10,17 @@ use baton_model::{
 };
 use tonic::{Code, Status, metadata::MetadataValue};
 
-/// Metadata key for an error: the fault as JSON, in URL-safe base64 without padding.
+/// The gRPC metadata key that carries a [`Fault`], encoded as JSON in URL-safe base64 without padding.
 pub const FAULT_KEY: &str = "baton-fault";
-/// Metadata key for a redirect: the leader's address, or empty if the leader is unknown.
+/// The gRPC metadata key that redirects a client to the leader. The value is the leader's address, or empty if the
+/// leader is unknown.
 pub const LEADER_KEY: &str = "baton-leader";
 
 /// The maximum length of an error's text in gRPC metadata. Longer text is truncated, because HTTP/2 clients drop a call
 /// whose headers exceed 16 KiB in total.
 const TEXT_BYTES_MAX: usize = 4 * 1024;
-/// Limit for the plain status message, which is for generic gRPC tools that cannot decode faults.
+/// The maximum length of the plain gRPC status message, which is meant for generic gRPC tools that cannot decode
+/// Baton's error metadata.
 const MESSAGE_BYTES_MAX: usize = 1024;
 
 pub fn to_status(fault: &Fault) -> Status {
@@ -34,8 +36,10 @@ pub fn to_status(fault: &Fault) -> Status {
     status
 }
 
-/// Extracts Baton's structured error from a gRPC status. It is read from the metadata, or else from a status message
-/// that starts with an error code, as connection-level rejections do.
+/// Extracts Baton's structured error from a gRPC status.
+///
+/// The error is read from the metadata if present. Otherwise it is parsed from a status message that starts with an
+/// error code, which is how connection-level rejections are reported.
 pub fn from_status(status: &Status) -> Option<Fault> {
     let carried = status.metadata().get(FAULT_KEY).and_then(|value| {
         let json = URL_SAFE_NO_PAD.decode(value.as_bytes()).ok()?;
@@ -49,7 +53,7 @@ pub fn from_status(status: &Status) -> Option<Fault> {
     })
 }
 
-/// A redirect to the leader, with its address if that is known.
+/// Builds the gRPC status that redirects a client to the leader, with the leader's address if it is known.
 pub fn not_leader(leader: Option<&str>) -> Status {
     let leader = leader.unwrap_or_default();
     let text = if leader.is_empty() {

@@ -10,7 +10,7 @@ pub fn add_to_heartbeat(heartbeat: Heartbeat, resources: Option<HostResources>) 
     Heartbeat { memory_bytes, memory_free_bytes, processors, load_hundredths, ..heartbeat }
 }
 
-/// Returns `None` for an older agent, which does not report host resources.
+/// Reads the host's memory and load from a heartbeat. Returns `None` for an older agent, which does not report them.
 pub fn parse(heartbeat: &Heartbeat) -> Option<HostResources> {
     (heartbeat.memory_bytes > 0).then(|| HostResources {
         memory_bytes: heartbeat.memory_bytes,
@@ -25,7 +25,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn host_resources_round_trip_and_are_optional() {
+    fn heartbeat_round_trips_with_and_without_host_resources() {
         let resources = HostResources { memory_bytes: 1 << 34, memory_free_bytes: 7, processors: 4, load: 0.52 };
         assert_eq!(parse(&add_to_heartbeat(Heartbeat::default(), Some(resources))), Some(resources));
         assert_eq!(parse(&add_to_heartbeat(Heartbeat::default(), None)), None);

@@ -17,10 +17,11 @@ pub const TO_AGENT_BYTES_MAX: usize = 4 << 20;
 /// Size limit for the component reports that one coordinator forwards to another.
 pub const COMPONENT_REPORTS_BYTES_MAX: usize = 64 << 20;
 
-/// Allowance for a message's remaining fields, which are only names and numbers.
+/// The bytes reserved for the small fields of a message, such as names and numbers, which the size checks do not
+/// measure.
 const OVERHEAD_BYTES: usize = 64 << 10;
 
-/// Checks that these files fit into one request.
+/// Checks that the files of one `baton apply` fit within the request size limit.
 pub fn check_apply(request: &ApplyRequest) -> Result<(), Fault> {
     let bytes: usize = request.files.iter().map(|file| file.path.len() + file.text.len() + 16).sum();
     if bytes + request.reason.len() + OVERHEAD_BYTES <= REQUEST_BYTES_MAX {
@@ -28,7 +29,10 @@ pub fn check_apply(request: &ApplyRequest) -> Result<(), Fault> {
     }
     Err(Fault::new(
         "BTN-0157",
-        format!("the files total {bytes} bytes, but the request size limit is {REQUEST_BYTES_MAX} bytes."),
+        format!(
+            "cannot apply the configuration: the files total {bytes} bytes, but the request size limit is \
+         {REQUEST_BYTES_MAX} bytes."
+        ),
         "Split the files across several \"baton apply\" commands, keeping each group with its runbooks.",
     ))
 }

@@ -10,7 +10,7 @@ use crate::{
     environment::BenchmarkEnvironment,
     etcd::{self, EtcdCluster},
     installed,
-    kv::{KvCluster, KvOperation, MeasurementIntervalResult, measure_window},
+    kv::{KvBenchmarkMeasurement, KvCluster, KvOperation, measure_window},
     nodes::RaftNodeCluster,
     sample::median,
     table::{BenchmarkReport, BenchmarkResultRow},
@@ -26,9 +26,9 @@ const LOADS: [(KvOperation, usize); 5] = [
     (KvOperation::Get, 64),
 ];
 
-/// Duration of the commit benchmark.
+/// Options that set how long the commit benchmark runs.
 #[derive(Debug, Clone, Copy, clap::Args)]
-pub struct CommitOptions {
+pub struct CommitBenchmarkOptions {
     /// Number of measurement windows per workload and cluster
     #[arg(long, default_value_t = 7)]
     pub windows: usize,
@@ -37,7 +37,7 @@ pub struct CommitOptions {
     pub window_ms: u64,
 }
 
-pub async fn run(options: CommitOptions, directory: &Path, report: &mut BenchmarkReport) -> Result<()> {
+pub async fn run(options: CommitBenchmarkOptions, directory: &Path, report: &mut BenchmarkReport) -> Result<()> {
     let environment = BenchmarkEnvironment::create(directory)?;
     let before = disk::fdatasync(environment.path(), Duration::from_secs(1))?;
     let nodes = RaftNodeCluster::start(&environment)?;
@@ -75,7 +75,7 @@ pub async fn run(options: CommitOptions, directory: &Path, report: &mut Benchmar
 }
 
 async fn measure(
-    options: CommitOptions,
+    options: CommitBenchmarkOptions,
     workload: KvOperation,
     client_count: usize,
     ours: &KvCluster,
@@ -105,7 +105,7 @@ async fn measure(
     }
     let operation = if workload == KvOperation::Put { "put" } else { "linearizable get" };
     let plural = if client_count == 1 { "client" } else { "clients" };
-    let row = |figure: &str, unit: &'static str, read: &dyn Fn(&MeasurementIntervalResult) -> f64| {
+    let row = |figure: &str, unit: &'static str, read: &dyn Fn(&KvBenchmarkMeasurement) -> f64| {
         let row = BenchmarkResultRow::new(
             NAME,
             format!("{operation}, {client_count} {plural}, {figure}"),

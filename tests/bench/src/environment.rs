@@ -9,7 +9,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use baton_lab::{horizon::LoopbackAddressRange, processes::ProcessRegistry};
+use baton_lab::{horizon::LoopbackAddressRange, processes::TestProcessRegistry};
 use baton_platform::{
     ca::{CaOptions, CertificateAuthority, CertificateOptions},
     clock::SystemClock,
@@ -20,7 +20,7 @@ use baton_platform::{
 
 /// The resources of one benchmark. Dropping it kills its processes and removes its directory.
 pub struct BenchmarkEnvironment {
-    pub registry: ProcessRegistry,
+    pub registry: TestProcessRegistry,
     network: LoopbackAddressRange,
     directory: tempfile::TempDir,
 }
@@ -32,7 +32,7 @@ impl BenchmarkEnvironment {
             .prefix("baton-bench-")
             .tempdir_in(parent)
             .with_context(|| format!("create a directory in {}", parent.display()))?;
-        let (registry, _) = ProcessRegistry::create_with_cleanup(directory.path())?;
+        let (registry, _) = TestProcessRegistry::create_with_cleanup(directory.path())?;
         Ok(Self { registry, network: LoopbackAddressRange::claim_any()?, directory })
     }
 
@@ -40,7 +40,7 @@ impl BenchmarkEnvironment {
         self.directory.path()
     }
 
-    /// The two middle octets of the address range.
+    /// Returns the two middle octets, X and Y, of this benchmark's loopback address range 127.X.Y.0/24.
     pub fn range(&self) -> [u8; 2] {
         let octets = self.network.address(1).octets();
         [octets[1], octets[2]]
@@ -64,8 +64,8 @@ impl BenchmarkEnvironment {
     pub fn server_identity(&self, server: &str, address: SocketAddr) -> Result<PathBuf> {
         let directory = self.path().join("identities").join(server);
         fs::create_dir_all(self.path().join("identities"))?;
-        // Connections within 127.0.0.0/8 come from 127.0.0.1, and etcd checks that address against its peers'
-        // certificates.
+        // Include 127.0.0.1 in the certificate. Loopback connections use it as their source address, and etcd checks a
+        // peer's source address against the peer's certificate.
         let addresses = [address.ip().to_string(), "127.0.0.1".to_owned()];
         self.authority()?
             .issue_coordinator(&name(server)?, &addresses, &CertificateOptions::default(), &SystemClock::new())?

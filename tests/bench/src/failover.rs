@@ -1,8 +1,8 @@
 //! Measures the downtime of an automatic failover after a component crash or a host failure.
 //!
 //! Uses network namespaces, real processes and continuously writing clients. Times come from the component and the
-//! clients, on the machine's single clock. The verdict is the time at which the failover run was committed. A host
-//! failure is compared with its lower bound: the time until the lease has definitely expired.
+//! clients, which share the machine's clock. The "verdict" time is when the start of the failover run was committed.
+//! Downtime after a host failure is compared with its lower bound: the time until the lease has definitely expired.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -30,7 +30,7 @@ const DEFAULT_TIMES: &str = "[raft]\n";
 const FAILURE_THRESHOLD: TimeSpan = TimeSpan(1_000);
 
 #[derive(Debug, Clone, clap::Args)]
-pub struct FailoverOptions {
+pub struct FailoverBenchmarkOptions {
     /// Lease durations to test, in seconds; also used as the probe interval
     #[arg(long, value_delimiter = ',', default_values_t = [2, 5, 15])]
     pub settings: Vec<u64>,
@@ -54,7 +54,7 @@ struct FailoverTimings {
     served: f64,
 }
 
-pub async fn run(options: FailoverOptions, report: &mut BenchmarkReport) -> Result<()> {
+pub async fn run(options: FailoverBenchmarkOptions, report: &mut BenchmarkReport) -> Result<()> {
     ensure!(options.rounds > 0, "--rounds must be at least 1");
     let binaries = binaries()?;
     // Run the measurement on a blocking thread, because the test environment waits synchronously.
@@ -67,7 +67,7 @@ pub async fn run(options: FailoverOptions, report: &mut BenchmarkReport) -> Resu
     Ok(())
 }
 
-fn measure(options: &FailoverOptions, binaries: &BatonBinaries) -> Result<Vec<BenchmarkResultRow>> {
+fn measure(options: &FailoverBenchmarkOptions, binaries: &BatonBinaries) -> Result<Vec<BenchmarkResultRow>> {
     let helper = horizon::find_lab_binary().context("find baton-lab next to this binary")?;
     let mut rows = Vec::new();
     for seconds in &options.settings {

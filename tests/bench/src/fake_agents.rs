@@ -1,5 +1,6 @@
-//! Many fake agents in one process, each with its own certificate and connections, speaking the agent protocol. They
-//! report every order as completed immediately. The real agent's work is measured by other benchmarks.
+//! Runs many fake agents in one process. Each has its own certificate and connections, and speaks the agent protocol.
+//!
+//! A fake agent immediately reports every task as completed. Other benchmarks measure the work of the real agent.
 
 use std::{
     fs,
@@ -30,10 +31,10 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::environment;
 
-/// Maximum concurrent handshakes. More would only queue at the coordinators.
+/// The maximum number of concurrent connection handshakes. Any more would only queue at the coordinators.
 const CONNECTING_MAX: usize = 64;
 
-/// The interval at which an agent resends an unacknowledged outcome.
+/// The interval at which an agent resends a task result that the coordinators have not acknowledged.
 const RESEND: Duration = Duration::from_secs(3);
 
 /// Counters summed over all fake agents.
@@ -134,7 +135,7 @@ impl FakeAgentPool {
         *self.counters.borrow()
     }
 
-    /// Waits until the condition is true, and returns the time at which it was.
+    /// Waits until the counters satisfy `condition`, and returns the time at which that happened.
     pub async fn wait(
         &self,
         description: &str,

@@ -1,4 +1,5 @@
-//! Benchmarks one step on a thousand agents, from the operator's command to the last committed outcome.
+//! Benchmarks one runbook step on a thousand agents, from the operator's command until the last task result is
+//! committed.
 
 use std::{
     fmt::Write as _,

@@ -1,4 +1,4 @@
-//! A Baton installation made of the real binaries, and an operator client that plans and starts runs in it.
+//! A Baton installation made of the real binaries, and an operator client that starts runs in it.
 
 use std::{
     io::{Read as _, Write as _},
@@ -21,7 +21,7 @@ use crate::environment::{self, BenchmarkEnvironment};
 
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
-/// Three running coordinators. The processes are killed when it is dropped.
+/// A Baton cluster of three running coordinators, for benchmarks. Dropping it kills the processes.
 pub struct BenchInstallation {
     pub cluster: TestBatonCluster,
     pub addresses: Vec<HostPort>,
@@ -134,7 +134,7 @@ impl BenchmarkOperatorClient {
     }
 }
 
-/// The binaries that `cargo bench-all` built together with this one.
+/// Locates the Baton binaries that `cargo bench-all` built together with the benchmark binary.
 pub fn binaries() -> Result<BatonBinaries> {
     // The `baton-lab` binary is required, because it cleans up leftover processes if the benchmark is killed.
     ensure!(

@@ -15,21 +15,21 @@ tonic::include_proto!("etcdserverpb");
 use kv_client::KvClient;
 use maintenance_client::MaintenanceClient;
 
-/// The value size, similar to a small Baton command.
+/// The size of each value that the benchmark writes, similar to the size of a small Baton command.
 pub const VALUE_BYTES: usize = 256;
 /// The number of keys that the benchmark repeatedly overwrites, in both Baton's Raft log and etcd.
 const KEYS: usize = 1000;
-/// A request that takes longer counts as failed.
+/// A benchmark request that takes longer than this timeout counts as failed.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A client's view of a key-value cluster.
+/// The connection details of a key-value cluster under benchmark: either etcd or Baton's Raft log.
 pub struct KvCluster {
     pub name: &'static str,
     connector: MtlsConnector,
     addresses: Vec<HostPort>,
 }
 
-/// The operation that a client repeats.
+/// The key-value operation that a benchmark client sends repeatedly.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KvOperation {
     Put,
@@ -37,8 +37,8 @@ pub enum KvOperation {
     Get,
 }
 
-/// The results of one measurement window.
-pub struct MeasurementIntervalResult {
+/// The throughput and latencies measured during one fixed-length interval of the benchmark.
+pub struct KvBenchmarkMeasurement {
     pub per_second: f64,
     pub times: LatencyDistribution,
 }
@@ -102,7 +102,6 @@ impl KvCluster {
     }
 }
 
-/// Sends one request.
 pub async fn send_request(client: &mut KvClient<Channel>, operation: KvOperation, number: usize) -> Result<(), Status> {
     let key = Bytes::from(format!("key{:04}", number % KEYS));
     let request = async {
@@ -119,12 +118,13 @@ pub async fn send_request(client: &mut KvClient<Channel>, operation: KvOperation
         .map_err(|_| Status::deadline_exceeded("the request timed out"))?
 }
 
-/// Runs all clients in a closed loop for `length`.
+/// Measures throughput and latency for the duration `length`. Each client sends its next request as soon as the
+/// previous one completes.
 pub async fn measure_window(
     clients: &[KvClient<Channel>],
     operation: KvOperation,
     length: Duration,
-) -> Result<MeasurementIntervalResult> {
+) -> Result<KvBenchmarkMeasurement> {
     let begun = Instant::now();
     let tasks: Vec<_> = clients
         .iter()
@@ -148,7 +148,7 @@ pub async fn measure_window(
     for task in tasks {
         times.extend(task.await.context("run a client")?.context("send a request")?);
     }
-    Ok(MeasurementIntervalResult {
+    Ok(KvBenchmarkMeasurement {
         per_second: times.len() as f64 / begun.elapsed().as_secs_f64(),
         times: LatencyDistribution::of(times),
     })

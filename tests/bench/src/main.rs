@@ -56,11 +56,11 @@ struct BenchArgs {
 #[derive(Debug, Subcommand)]
 enum Benchmark {
     /// Commits and linearizable reads on three nodes, compared with etcd and the raw disk
-    Commit(commit::CommitOptions),
+    Commit(commit::CommitBenchmarkOptions),
     /// Time from SIGKILL of the leader to the first commit on its successor
     LeaderLoss(leader_loss::LeaderLossBenchmarkOptions),
     /// Time from the end of one task to the start of the next on another agent
-    Step(step::StepLatencyOptions),
+    Step(step::StepLatencyBenchmarkOptions),
     /// Time to run one step on a thousand agents
     Fanout(fanout::FanoutBenchmarkOptions),
     /// Memory and CPU usage per idle session
@@ -68,7 +68,7 @@ enum Benchmark {
     /// Memory usage and binary size of an idle agent
     Agent(footprint::AgentFootprintBenchmarkOptions),
     /// Time from a component crash or host failure to the failover decision and the first write
-    Failover(failover::FailoverOptions),
+    Failover(failover::FailoverBenchmarkOptions),
     /// Cost of probing a thousand components, for the agent and the leader
     Probing(probing::HealthProbeBenchmarkOptions),
     /// Latency of status, plan and apply with many groups, hosts and steps
@@ -78,7 +78,7 @@ enum Benchmark {
     /// PostgreSQL switchover and failover downtime, compared with a bare script, Patroni, repmgr and pg_auto_failover
     Postgresql(postgresql::PostgresqlBenchmarkOptions),
     #[command(hide = true)]
-    Node(node::RaftNodeCommandArgs),
+    Node(node::RaftNodeArgs),
     #[command(hide = true)]
     Stamp { path: PathBuf },
 }
@@ -94,8 +94,8 @@ fn main() -> ExitCode {
 }
 
 fn run_main() -> Result<()> {
-    // Handle the `stamp` helper subcommand before anything else, because the step latency benchmark measures its
-    // startup time.
+    // Handle the `stamp` helper subcommand before parsing arguments, because its startup time is part of what the step
+    // latency benchmark measures.
     let mut args = std::env::args_os().skip(1);
     if args.next().is_some_and(|arg| arg == "stamp")
         && let Some(path) = args.next()
@@ -111,7 +111,8 @@ fn run_main() -> Result<()> {
 async fn perform(arguments: BenchArgs) -> Result<()> {
     let directory = match arguments.directory {
         Some(directory) => std::path::absolute(directory)?,
-        // Default to this binary's directory: a temporary directory may be in memory, where fsync is free.
+        // Default to the directory of this binary. A temporary directory may be in memory, where fsync costs nothing
+        // and would distort the results.
         None => std::env::current_exe()?.parent().context("this binary has no parent directory")?.to_owned(),
     };
     let mut report = BenchmarkReport {

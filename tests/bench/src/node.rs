@@ -36,7 +36,7 @@ const PROPOSE_DEADLINE: Duration = Duration::from_secs(10);
 
 /// Arguments of the `node` subcommand.
 #[derive(Debug, Args)]
-pub struct RaftNodeCommandArgs {
+pub struct RaftNodeArgs {
     #[arg(long)]
     pub id: u64,
     #[arg(long)]
@@ -120,7 +120,7 @@ impl Maintenance for KvNodeService {
 }
 
 /// Serves requests until the process is killed.
-pub async fn run(arguments: RaftNodeCommandArgs) -> Result<()> {
+pub async fn run(arguments: RaftNodeArgs) -> Result<()> {
     let number = usize::try_from(arguments.id)?;
     ensure!((1..=arguments.members.len()).contains(&number), "--id must be between 1 and the number of --members");
     let listen = arguments.members[number - 1];

@@ -26,7 +26,7 @@ use crate::{
 const NAME: &str = "page";
 const TIMEOUT: Duration = Duration::from_secs(120);
 const GROUPS: usize = 200;
-/// Every second group has a third host.
+/// The total number of hosts: every group has two, and every second group has a third.
 const HOSTS: usize = GROUPS / 2 * 5;
 
 #[derive(Debug, Clone, clap::Args)]

@@ -25,22 +25,22 @@ use crate::{
 
 mod auto_failover;
 mod baton;
-mod contender;
+mod compared_tool;
 mod patroni;
 mod repmgr;
 mod external_process;
 mod script;
 
-use contender::{FailoverTool, OutageEvent};
+use compared_tool::{FailoverTool, OutageEvent};
 
 const BENCHMARK: &str = "postgresql";
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(60);
 const WARM_UP: Duration = Duration::from_millis(300);
-/// Time allowed for a pair to become healthy again after an event.
+/// The time allowed for the primary and standby to become healthy again after a switchover or failure.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The interval between two checks of a condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// A tool is skipped after this many consecutive failures.
+/// The benchmark stops measuring a failover tool after this many consecutive failed rounds.
 const CONSECUTIVE_FAILURES_MAX: usize = 3;
 /// How far the downtime may exceed the lease duration after a host failure.
 const LEASE_MARGIN: Duration = Duration::from_secs(5);
@@ -81,17 +81,17 @@ impl std::fmt::Display for ComparedFailoverTool {
 }
 
 /// One failover tool and its benchmark results.
-struct FailoverToolBenchmarkResults {
+struct FailoverToolResults {
     contender: Box<dyn FailoverTool>,
-    /// The downtime, by event and round.
+    /// The measured write downtime, keyed by kind of outage and round number.
     times: BTreeMap<(OutageEvent, usize), Duration>,
-    /// The number of acknowledged writes that were lost, by event.
+    /// The number of acknowledged writes that were lost, for each kind of outage.
     lost: BTreeMap<OutageEvent, usize>,
     /// The number of consecutive failed rounds.
     failures: usize,
 }
 
-/// The clients' measurements for one event.
+/// The downtime and the number of lost writes that the clients observed during one switchover or failure.
 struct OutageMeasurement {
     outage: ObservedOutage,
     lost: usize,
@@ -103,7 +103,7 @@ pub async fn run(options: PostgresqlBenchmarkOptions, report: &mut BenchmarkRepo
     // Make the directory accessible to the postgres user.
     let open = std::fs::Permissions::from_mode(0o755);
     let root = tempfile::Builder::new().prefix("baton-bench-").permissions(open).tempdir_in("/var/tmp")?;
-    let mut scores = vec![FailoverToolBenchmarkResults::new(Box::new(
+    let mut scores = vec![FailoverToolResults::new(Box::new(
         baton::BatonBenchmarkDriver::start(&create_subdirectory(root.path(), "baton")?, &programs).await?,
     ))];
     for tool in &options.beside {
@@ -111,7 +111,7 @@ pub async fn run(options: PostgresqlBenchmarkOptions, report: &mut BenchmarkRepo
         match set_up_tool(*tool, &create_subdirectory(root.path(), &tool.to_string())?, &programs).await {
             Ok(contender) => {
                 report.notes.push(format!("{BENCHMARK}: {}: {}", contender.name(), contender.description()));
-                scores.push(FailoverToolBenchmarkResults::new(contender));
+                scores.push(FailoverToolResults::new(contender));
             }
             Err(error) => {
                 eprintln!("skipping {tool}: {error:#}");
@@ -151,7 +151,7 @@ pub async fn run(options: PostgresqlBenchmarkOptions, report: &mut BenchmarkRepo
 async fn run_rounds(
     event: OutageEvent,
     rounds: usize,
-    scores: &mut [FailoverToolBenchmarkResults],
+    scores: &mut [FailoverToolResults],
     report: &mut BenchmarkReport,
 ) -> Result<()> {
     for score in scores.iter_mut() {
@@ -190,7 +190,7 @@ async fn set_up_tool(
     })
 }
 
-impl FailoverToolBenchmarkResults {
+impl FailoverToolResults {
     fn new(contender: Box<dyn FailoverTool>) -> Self {
         Self { contender, times: BTreeMap::new(), lost: BTreeMap::new(), failures: 0 }
     }
@@ -267,7 +267,8 @@ async fn measure_event(contender: &mut dyn FailoverTool, event: OutageEvent) -> 
     let primary = primary(&servers).await.context("no server accepts writes after the failover")?;
     let lost = writer.lost(primary).await?.len();
     drop(writer);
-    // If the tool restarted the old primary in place, there is nothing to restore.
+    // The old primary needs to rejoin as a standby only after a failover. The tool may instead have restarted it as the
+    // primary.
     if event != OutageEvent::Switchover && primary != old {
         contender.rejoin_old_primary(event, old, primary)?;
     }
@@ -327,8 +328,8 @@ fn event_label(event: OutageEvent) -> &'static str {
 }
 
 /// Builds the report rows: Baton's median with its target, compared with each other tool's median.
-fn rows(event: OutageEvent, scores: &[FailoverToolBenchmarkResults]) -> Vec<BenchmarkResultRow> {
-    let (ours, others) = scores.split_first().expect("Baton is there");
+fn rows(event: OutageEvent, scores: &[FailoverToolResults]) -> Vec<BenchmarkResultRow> {
+    let (ours, others) = scores.split_first().expect("Baton's results come first");
     let sample = ours.sample(event);
     if sample.count() == 0 {
         return Vec::new();

@@ -1,7 +1,7 @@
 //! Measures the cost of health probes: 1000 components on one host, each probed every five seconds.
 //!
-//! The agent and coordinators are real. The components are a port of this program or the coordinators' processes, so
-//! their own load is negligible. The baseline is the same host with no components.
+//! The agent and coordinators are real. The probes target either a TCP port of this program or the coordinator
+//! processes, so the probed components add almost no load. The baseline is the same host with no components.
 
 use std::{
     fmt::Write as _,

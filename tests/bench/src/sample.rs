@@ -37,7 +37,7 @@ impl LatencyDistribution {
     }
 }
 
-/// The median of numbers of any unit.
+/// Returns the median of the values, which may be in any unit.
 pub fn median(values: impl IntoIterator<Item = f64>) -> f64 {
     LatencyDistribution::of_ms(values).median()
 }

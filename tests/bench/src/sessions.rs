@@ -14,7 +14,7 @@ use crate::{
 
 const NAME: &str = "sessions";
 const TIMEOUT: Duration = Duration::from_secs(300);
-/// Time for the load from many handshakes to settle.
+/// How long to wait before measuring, so that the CPU load from many TLS handshakes has subsided.
 const SETTLE: Duration = Duration::from_secs(8);
 
 #[derive(Debug, Clone, clap::Args)]

@@ -1,8 +1,8 @@
 //! Measures `baton status`, `plan` and `apply` with many groups, or with one group of many hosts and steps, at 10 %,
 //! 100 % and 1000 % of the target size.
 //!
-//! The group files are generated. There are no agents, so only the coordinators and the CLI are measured. A rejected
-//! command is not a failure: the table then shows the error code of the limit.
+//! The group files are generated. There are no agents, so only the coordinators and the CLI are measured. If Baton
+//! rejects a command for exceeding a size limit, the benchmark does not fail: the report shows the error code instead.
 
 use std::{
     fmt,
@@ -72,7 +72,7 @@ pub async fn run(options: ScaleBenchmarkOptions, directory: &Path, report: &mut 
     Ok(())
 }
 
-/// Measures one size. Results are compared with the targets only if `is_target_size` is set.
+/// Benchmarks one deployment size. Results are compared with the performance targets only if `is_target_size` is set.
 async fn measure(
     installation: &BenchInstallation,
     size: &DeploymentSize,
@@ -125,8 +125,9 @@ async fn measure(
     }
     let leader_index = installation.cluster.leader()?;
     let leader = installation.coordinator_pid(leader_index)?;
-    // With no requests and no connected hosts, this measures the leader's background work, which is mostly planning.
-    // Metrics are scraped only afterwards, because a scrape makes the leader refresh them for three minutes.
+    // Measure the leader's background work, which is mostly planning runbooks to check their readiness. There are no
+    // requests and no connected hosts at this point. Scrape the metrics only afterwards, because one scrape makes the
+    // leader keep refreshing them for three minutes.
     let readiness_cpu = usage::load(leader, READINESS_CHECK_WINDOW).await? * 100.0;
     report.rows.push(row("leader CPU during readiness checks", readiness_cpu, "% of a core"));
     let scraped = scrape(installation, leader_index, rounds);
@@ -138,7 +139,7 @@ async fn measure(
     Ok(())
 }
 
-/// Returns the time in milliseconds to scrape the metrics, once they include the groups.
+/// Waits until the leader exports per-group metrics, then returns the median time of a scrape in milliseconds.
 fn scrape(installation: &BenchInstallation, leader: usize, rounds: usize) -> Result<f64> {
     let groups = || Ok::<_, anyhow::Error>(installation.metrics(leader)?.contains("baton_group_epoch{"));
     let started = Instant::now();

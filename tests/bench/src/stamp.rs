@@ -1,12 +1,14 @@
-//! A helper program that writes its start and end times, by the monotonic clock, to a file. [`crate::step`] runs it as
-//! an action on an agent: this binary with `stamp` as the first argument.
+//! A helper program that writes its start and end times, by the monotonic clock, to a file.
+//!
+//! The [`crate::step`] benchmark has agents run it in each step, by invoking this binary with `stamp` as the first
+//! argument.
 
 use std::{path::Path, time::Duration};
 
 use anyhow::{Context as _, Result};
 use rustix::time::{ClockId, clock_gettime};
 
-/// The start and end time of one run of the helper program.
+/// The start and end time of one execution of the `stamp` helper program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StepTimestamps {
     pub began: Duration,
@@ -19,7 +21,7 @@ pub fn now() -> Duration {
     Duration::new(now.tv_sec as u64, now.tv_nsec as u32)
 }
 
-/// Writes the timestamp file, which is the program's only effect.
+/// Implements the `stamp` helper program: writes its start and end times to `path`.
 pub fn write(path: &Path) -> Result<()> {
     let began = now();
     let text = format!("{} {}\n", began.as_nanos(), now().as_nanos());

@@ -1,9 +1,9 @@
 //! Measures the latency from the end of one task to the start of the next on another agent, with real coordinators and
 //! agents.
 //!
-//! This covers the first agent's journal write, its report, one Raft commit, the order, two journal writes on the
-//! second agent, and a process start, which is also measured separately. The baseline is one commit as seen by a
-//! client.
+//! This latency covers the first agent's journal write, its report, one Raft commit, sending the next task, two journal
+//! writes on the second agent, and a process start. The process start is also measured separately. The baseline is one
+//! Raft commit as seen by a client.
 
 use std::{fmt::Write as _, fs, path::Path, process::Command, time::Duration};
 
@@ -25,7 +25,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const HOSTS: [&str; 2] = ["left", "right"];
 
 #[derive(Debug, Clone, Copy, clap::Args)]
-pub struct StepLatencyOptions {
+pub struct StepLatencyBenchmarkOptions {
     /// Number of steps per run. Steps alternate between the two agents.
     #[arg(long, default_value_t = 30)]
     pub steps: usize,
@@ -33,7 +33,7 @@ pub struct StepLatencyOptions {
     pub runs: usize,
 }
 
-pub async fn run(options: StepLatencyOptions, directory: &Path, report: &mut BenchmarkReport) -> Result<()> {
+pub async fn run(options: StepLatencyBenchmarkOptions, directory: &Path, report: &mut BenchmarkReport) -> Result<()> {
     ensure!(options.steps >= 2, "--steps must be at least 2");
     let mut installation = BenchInstallation::start(directory, binaries()?)?;
     let program = std::env::current_exe()?;
@@ -49,7 +49,8 @@ pub async fn run(options: StepLatencyOptions, directory: &Path, report: &mut Ben
     installation.define("pair", GROUP, &runbook(options.steps, &program, &stamps))?;
     let mut operator = installation.operator()?;
     let (mut gaps, mut commits) = (Vec::new(), Vec::new());
-    // The second cluster has its own directory and addresses. Each cluster is idle while the other is measured.
+    // Start a separate, bare Raft cluster to measure the baseline latency of one commit. Each cluster is idle while the
+    // other is measured.
     let ground = BenchmarkEnvironment::create(directory)?;
     let nodes = RaftNodeCluster::start(&ground)?;
     let clients = nodes.service(&ground)?.clients(1).await?;

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use serde::Serialize;
 
-/// One measurement.
+/// One row of the benchmark report: a measured value, with its optional baseline and target.
 #[derive(Debug, Clone, Serialize)]
 pub struct BenchmarkResultRow {
     pub benchmark: &'static str,
@@ -63,7 +63,7 @@ pub struct BenchmarkReport {
 #[derive(Debug, Default, Serialize)]
 pub struct MachineLoad {
     pub cores: usize,
-    /// Load averages (1, 5, 15 minutes) as the system gives them.
+    /// The system load averages over 1, 5 and 15 minutes, taken before the benchmarks ran.
     pub load_before: String,
     pub load_after: String,
 }

@@ -41,7 +41,7 @@ impl AgentLogExcerpt {
             .collect()
     }
 
-    /// Whether a task finished before the agent that started it was restarted.
+    /// Whether the log shows that the task finished without an agent restart between its start and its end.
     pub fn finished_before_restart(&self, task: &LoggedTaskId) -> bool {
         let Some(at) = self.0.rfind(&format!("task started task={task}\n")) else { return false };
         let incarnation = self.0[at..].split("agent started host=").next().unwrap_or_default();
@@ -53,8 +53,10 @@ impl AgentLogExcerpt {
         self.0.matches(&lease_stop_message(group, component)).count()
     }
 
-    /// Whether the agent stopped the component, or began to, because its lease expired after the given step finished on
-    /// this host. Earlier stops do not matter, because that step checks the component.
+    /// Whether the agent stopped the component, or began to stop it, because the lease expired after `step` finished on
+    /// this host.
+    ///
+    /// Earlier stops do not matter, because `step` checks that the component is running.
     pub fn was_stopped_after(&self, group: &str, component: &str, run: &str, step: &str) -> bool {
         let stopped = format!("recorder: stopped {component}: the lease of {group} expired in epoch ");
         let stops = self.0.rfind(&lease_stop_message(group, component)).max(self.0.rfind(&stopped));
@@ -71,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn component_stop_is_pending_until_logged_or_agent_restarts() {
+    fn component_stop_is_pending_until_it_ends_or_agent_restarts() {
         let begins = |component: &str| {
             format!(
                 "WARN baton_agent::fencing::supervisor::recorder: stopping component group=dm component={component} reason=\"the lease\"\n"
@@ -99,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn task_counts_as_finished_only_before_agent_restart() {
+    fn task_does_not_count_as_finished_if_agent_restarted_during_it() {
         let task = LoggedTaskId::parse("dm-2/5@dm1#1").unwrap();
         let (begins, ended, start) = (
             "INFO baton_agent::executor: task started task=dm-2/5@dm1#1\n",
@@ -112,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn only_lease_stops_after_health_check_step_are_detected() {
+    fn stop_on_lease_expiry_counts_only_after_health_check_step() {
         let begins = "WARN stopping component group=dm component=rest reason=\"the lease of dm expired in epoch 1\"\n";
         let stopped = "WARN baton_agent::fencing::supervisor::recorder: stopped rest: the lease of dm expired in epoch 1 (stopped dmrest)\n";
         let checked =

@@ -1,15 +1,15 @@
-//! One crash-matrix test case, called a cell, and its result. A cell consists of a runbook, a process to kill, and the
-//! moment to kill it.
+//! One crash-matrix test case (called a cell) and its result.
 //!
-//! A cell's verdict lists the reasons why it failed.
+//! A test case consists of a runbook, a process to kill, and the moment to kill it. Its verdict lists the reasons why
+//! it failed, if it did.
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    crash_target::{CrashTiming, ProcessToCrash},
     end_state::ObservedEndState,
-    party::{CrashTarget, CrashTiming},
     procedure::ShippedRunbook,
 };
 
@@ -17,14 +17,14 @@ use crate::{
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CrashTestCase {
     pub runbook: ShippedRunbook,
-    pub party: CrashTarget,
+    pub party: ProcessToCrash,
     pub moment: CrashTiming,
 }
 
 impl CrashTestCase {
     /// Returns the reason why this crash test case has no process to kill at any step, or `None` if it has one.
     pub fn no_victim_reason(&self) -> Option<&'static str> {
-        self.runbook.no_database.filter(|_| self.party == CrashTarget::Database)
+        self.runbook.no_database.filter(|_| self.party == ProcessToCrash::Database)
     }
 
     pub fn id(&self) -> String {
@@ -32,14 +32,14 @@ impl CrashTestCase {
     }
 }
 
-/// The result of the baseline run, which has no injected faults.
+/// The result of running a runbook with no injected faults. Crash test cases are compared with this baseline.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct BaselineRun {
     pub end_state: ObservedEndState,
     pub ordered: BTreeSet<String>,
     pub begun: BTreeSet<String>,
     pub asked: BTreeSet<String>,
-    /// Steps in the plan.
+    /// The number of steps in the run's plan.
     pub steps: usize,
     pub seconds: f64,
 }
@@ -47,11 +47,11 @@ pub struct BaselineRun {
 /// The time that a crash test case spent in each phase, in seconds. Test cases that share a run share these figures.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub struct CrashTestPhaseDurations {
-    /// Setting up the test environment for the runbook.
+    /// The time spent setting up the test environment for the runbook.
     pub world: f64,
-    /// The run, including all injected faults.
+    /// The time spent executing the runbook, including all injected faults.
     pub run: f64,
-    /// Waiting for the environment to stabilize.
+    /// The time spent waiting for the test environment to stabilize after the run.
     pub rest: f64,
 }
 
@@ -76,8 +76,10 @@ impl CrashTestPhaseDurations {
 /// The result of one crash test case.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct CrashTestVerdict {
-    /// The number of steps at which a process was killed. The next two fields count the kills that came after the task
-    /// had finished, and all steps that were dispatched or asked for confirmation.
+    /// The number of steps at which a process was killed.
+    ///
+    /// `late` counts the kills that came after the task had already finished. `steps` counts all steps that were sent
+    /// to an agent or asked for confirmation.
     pub struck: usize,
     pub late: usize,
     pub steps: usize,
@@ -90,14 +92,15 @@ pub struct CrashTestVerdict {
     pub seconds: f64,
     /// The total duration of all attempts, split by phase.
     pub spent: CrashTestPhaseDurations,
-    /// Runbooks that ran earlier in the same environment, with the same injected faults.
+    /// The runbooks that ran before this one in the same reused test environment, with the same injected faults.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub behind: Vec<String>,
-    /// The number of attempts. All fields except `before`, `seconds` and `spent` describe the last one.
+    /// How many times this test case was attempted. All fields except `before`, `seconds` and `spent` describe the last
+    /// attempt.
     pub tries: usize,
     /// Descriptions of the kills that missed their intended moment in earlier attempts.
     pub before: Vec<String>,
-    /// The checks that failed.
+    /// A description of each check that failed. The test case has failed if this list is not empty.
     pub red: Vec<String>,
     /// Kills that missed their intended moment. If there are any, the test case did not test everything that it was
     /// meant to.
@@ -109,7 +112,8 @@ impl CrashTestVerdict {
         self.red.is_empty() && self.missed.is_empty()
     }
 
-    /// Whether the only problem is mistimed kills, which is a flaw of the test and not of Baton.
+    /// Whether the test case should be run again because its only problem was kills that missed their intended moment.
+    /// That is a flaw of the test, not of Baton.
     pub fn should_retry(&self) -> bool {
         self.red.is_empty() && !self.missed.is_empty()
     }

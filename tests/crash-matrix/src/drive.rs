@@ -1,7 +1,7 @@
-//! Drives a run to completion as an operator would: confirms prompts, and retries a halted run once the observer has
-//! fixed the cause.
+//! Drives a run to completion as an operator would: confirms prompts, and retries a halted run once its cause is fixed.
 //!
-//! It waits only on logs and run status, and gives up on timeout. The observer decides which halts are acceptable.
+//! The driver waits only on logs and run status, and gives up on timeout. A [`RunObserver`] decides which halts are
+//! acceptable and fixes their cause.
 
 use std::{
     collections::BTreeSet,
@@ -13,10 +13,12 @@ use baton_lab::cluster::TestBatonCluster;
 use serde_json::Value;
 use tokio::task::JoinHandle;
 
-use crate::news::{ClusterLogEvent, ClusterLogReader};
+use crate::log_events::{ClusterLogEvent, ClusterLogReader};
 
-/// How long a run must produce no log events before its status is polled. Polling starts a process, and is needed only
-/// when the run has gone quiet by finishing, halting or prompting.
+/// How long a run must produce no log events before its status is polled.
+///
+/// Each poll starts a `baton show` process. A poll is needed only when the logs go quiet, because the run has finished,
+/// halted or prompted the operator.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// The longest poll interval. The interval doubles as long as the run stays idle.
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(800);
@@ -28,7 +30,8 @@ pub trait ClusterEnvironment {
     fn cluster(&self) -> &TestBatonCluster;
 }
 
-/// Observes a run and may inject faults. By default it does nothing, and a halt is an error.
+/// Callbacks that observe a run and may inject faults. The default callbacks do nothing, except that they treat a
+/// halted run as an error.
 #[allow(async_fn_in_trait, reason = "one thread drives one run")]
 pub trait RunObserver<W: ?Sized> {
     /// Called for each log event about this run, a coordinator or an agent.
@@ -57,7 +60,7 @@ pub trait RunObserver<W: ?Sized> {
     }
 }
 
-/// Injects no faults, and treats any halt as an error.
+/// A run observer that injects no faults, and treats a halted run as an error.
 #[derive(Debug, Clone, Copy)]
 pub struct NoopObserver;
 
@@ -66,8 +69,8 @@ impl<W: ?Sized> RunObserver<W> for NoopObserver {}
 /// The steps and halts recorded during a run.
 #[derive(Debug, Clone, Default)]
 pub struct RunExecutionTrace {
-    /// The steps that a coordinator dispatched. The following fields hold the steps that started, finished, or prompted
-    /// the operator.
+    /// The steps that a coordinator sent to an agent. `begun`, `ended` and `asked` hold the steps that started,
+    /// finished, or prompted the operator.
     pub ordered: BTreeSet<String>,
     pub begun: BTreeSet<String>,
     pub ended: BTreeSet<String>,
@@ -85,7 +88,7 @@ pub fn start_run(cluster: &TestBatonCluster, args: &[&str]) -> Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
-/// Starts a run and drives it to completion without faults. It must succeed.
+/// Starts a run and drives it to completion without injecting faults. Returns an error unless the run succeeds.
 pub async fn complete<W: ClusterEnvironment + ?Sized>(
     world: &mut W,
     args: &[&str],
@@ -96,7 +99,9 @@ pub async fn complete<W: ClusterEnvironment + ?Sized>(
     drive(world, &mut events, &run, timeout, &mut NoopObserver).await
 }
 
-/// Drives a run to completion. It must succeed. The log reader must have been created before the run started.
+/// Drives a started run to completion. Returns an error unless the run succeeds.
+///
+/// `events` must have been created before the run started.
 pub async fn drive<W: ClusterEnvironment + ?Sized>(
     world: &mut W,
     events: &mut ClusterLogReader,
@@ -105,8 +110,9 @@ pub async fn drive<W: ClusterEnvironment + ?Sized>(
     observer: &mut impl RunObserver<W>,
 ) -> Result<RunExecutionTrace> {
     let (started, mut trace) = (Instant::now(), RunExecutionTrace::default());
-    let (mut pending_poll, mut schedule) = (None, PollSchedule::from(started));
-    // While there is no leader, polls fail and are repeated. On timeout, the last error is shown.
+    let (mut pending_poll, mut schedule) = (None, RunPollSchedule::from(started));
+    // Status polls fail while the cluster has no leader, and are repeated. Keep the last error to show it if the run
+    // times out.
     let mut last_error = String::new();
     loop {
         ensure!(
@@ -146,7 +152,7 @@ pub async fn drive<W: ClusterEnvironment + ?Sized>(
                         return Ok(trace);
                     }
                     match respond_as_operator(world, run, &mut trace, observer).await? {
-                        // The run continues, and may prompt again immediately.
+                        // The run has resumed and may prompt again immediately, so reset the poll interval.
                         Ok(true) => schedule.record_activity(Instant::now()),
                         Ok(false) => {}
                         Err(error) => last_error = format!("{error:#}"),
@@ -160,20 +166,20 @@ pub async fn drive<W: ClusterEnvironment + ?Sized>(
 
 /// Decides when to poll the run next, with exponential backoff.
 #[derive(Debug)]
-struct PollSchedule {
+struct RunPollSchedule {
     /// The time of the last event or poll.
     last: Instant,
     last_poll: Instant,
     interval: Duration,
 }
 
-impl From<Instant> for PollSchedule {
+impl From<Instant> for RunPollSchedule {
     fn from(now: Instant) -> Self {
         Self { last: now, last_poll: now, interval: POLL_INTERVAL_MIN }
     }
 }
 
-impl PollSchedule {
+impl RunPollSchedule {
     fn record_activity(&mut self, now: Instant) {
         (self.last, self.interval) = (now, POLL_INTERVAL_MIN);
     }
@@ -182,7 +188,8 @@ impl PollSchedule {
         (self.last, self.last_poll, self.interval) = (now, now, (self.interval * 2).min(POLL_INTERVAL_MAX));
     }
 
-    /// A poll is also due after the maximum interval, even if events keep arriving.
+    /// Whether to poll the run's status now: either the current interval has passed without activity, or the last poll
+    /// was `POLL_INTERVAL_MAX` ago.
     fn is_due(&self, now: Instant) -> bool {
         now >= self.last + self.interval || now >= self.last_poll + POLL_INTERVAL_MAX
     }
@@ -276,7 +283,7 @@ mod tests {
     fn run_polling_backs_off_while_idle_and_resets_on_events() {
         let started = Instant::now();
         let at = |ms| started + Duration::from_millis(ms);
-        let mut schedule = PollSchedule::from(started);
+        let mut schedule = RunPollSchedule::from(started);
         let mut polled = Vec::new();
         for ms in 0..4_000 {
             // The run is active for one second, and idle before and after.

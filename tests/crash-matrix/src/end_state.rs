@@ -1,7 +1,7 @@
-//! The externally observed state after a run, as named facts that can be compared and diffed.
+//! The externally observed state after a run, as named values ("facts") that can be compared and diffed.
 //!
-//! It alone decides whether a cell passes, so Baton's own records of a run are not included. A comparison is relaxed
-//! only by a [`AllowedEndStateDifference`], which states the reason.
+//! This state decides whether a crash test case passes, so Baton's own records of a run are not included. Only an
+//! [`AllowedEndStateDifference`], which states its reason, can relax a comparison.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,14 +10,15 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-/// Named facts about the external system after a run.
+/// The state of the managed databases and applications after a run, as a map from fact name to observed value.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObservedEndState(BTreeMap<String, String>);
 
-/// A difference from the baseline that is allowed after a database crash, with its reason.
+/// A way in which a crash test's final state may differ from the fault-free baseline run, with the reason why it is
+/// allowed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AllowedEndStateDifference {
-    /// The name prefix of the facts that this applies to.
+    /// The rule applies to every end-state fact whose name starts with this prefix.
     pub prefix: &'static str,
     pub rule: EndStateToleranceRule,
     pub reason: &'static str,
@@ -25,16 +26,16 @@ pub struct AllowedEndStateDifference {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EndStateToleranceRule {
-    /// A count that may exceed the baseline, but not fall below it.
+    /// The value is a count that may exceed the baseline run's count, but not fall below it.
     AtLeast,
     /// The count may exceed the baseline by at most the value of the named fact, but must not be lower than the
     /// baseline.
     MoreBy(&'static str),
-    /// Recorded as input for another rule, and not compared.
+    /// The value is not compared with the baseline. It is recorded only as input for a `MoreBy` rule.
     NotCompared,
     /// The value must equal the baseline value or one of the listed values.
     Or(&'static [&'static str]),
-    /// If the baseline value is `of`, this run may have the value `is`.
+    /// If the baseline run recorded the value `of`, the crash test may record the value `is` instead.
     Instead { of: &'static str, is: &'static str },
 }
 
@@ -55,8 +56,11 @@ impl AllowedEndStateDifference {
 }
 
 impl ObservedEndState {
+    /// Records the observed value of a named fact.
+    ///
     /// # Panics
-    /// If a fact is recorded twice, because one value would be lost.
+    ///
+    /// Panics if the fact is already recorded, because one value would be lost.
     pub fn record(&mut self, fact: impl Into<String>, value: impl Display) {
         let (fact, value) = (fact.into(), value.to_string());
         if let Some(earlier) = self.0.insert(fact.clone(), value) {
@@ -64,7 +68,7 @@ impl ObservedEndState {
         }
     }
 
-    /// Records how often each name occurs.
+    /// Records one fact per distinct name, whose value is the number of times that the name occurs.
     pub fn count(&mut self, names: impl IntoIterator<Item = String>) {
         let mut counts: BTreeMap<String, u64> = BTreeMap::new();
         for name in names {
@@ -81,7 +85,8 @@ impl ObservedEndState {
         self.0.len()
     }
 
-    /// Returns a line for each fact that differs from `expected`. Only count rules treat a missing fact as 0.
+    /// Describes each fact that differs from `expected`, unless one of the `tolerances` allows the difference. A
+    /// missing fact counts as 0 only when a tolerance is evaluated.
     pub fn differences(&self, expected: &Self, tolerances: &[AllowedEndStateDifference]) -> Vec<String> {
         let names: BTreeSet<&String> = self.0.keys().chain(expected.0.keys()).collect();
         let differs = |name: &&String| {
@@ -115,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn end_state_diff_lists_fact_and_both_values() {
+    fn end_state_difference_shows_name_actual_and_baseline_value() {
         let expected = state(&[("role", "db2"), ("starts of POM on pom1", "1")]);
         assert_eq!(expected.differences(&expected, &[]), [""; 0]);
         let actual = state(&[("role", "db1"), ("stops of POM on pom1", "1")]);

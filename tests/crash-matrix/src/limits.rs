@@ -1,4 +1,5 @@
-//! Timeouts of the crash matrix. No verdict depends on their values: they only bound waits that would never end.
+//! Timeouts of the crash matrix. Test results do not depend on their values: they only limit waits that would otherwise
+//! never end.
 
 use std::time::Duration;
 
@@ -8,8 +9,8 @@ pub const RUN_TIMEOUT: Duration = Duration::from_secs(600);
 pub const SETUP_RUN_TIMEOUT: Duration = Duration::from_secs(300);
 /// Timeout for the environment to stabilize after a run: replicas caught up and services healthy.
 pub const STABILIZE_TIMEOUT: Duration = Duration::from_secs(90);
-/// An unexpected state that has not changed for this long is considered final. This is longer than a Slony daemon needs
-/// to reconnect to its server.
+/// If the test environment stays in the same unexpected state for this long, the test stops waiting for it to recover.
+/// This is longer than a Slony daemon needs to reconnect to its server.
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for short waits: a response, a leader election, agents connecting.
 pub const SHORT_TIMEOUT: Duration = Duration::from_secs(60);

@@ -47,7 +47,7 @@ pub struct LogTail {
 }
 
 impl LogTail {
-    /// Follows the log from now on.
+    /// Opens a log file and skips the lines that it already contains.
     pub fn of(path: &Path) -> Result<Self> {
         let file = File::open(path).with_context(|| format!("open the log {}", path.display()))?;
         let mut tail = Self { path: path.to_owned(), file, offset: 0 };

@@ -1,20 +1,19 @@
-//! `baton-crashes`: runs all or part of the crash matrix. Failures do not stop it, and are listed at the end with a
-//! command to reproduce each.
+//! `baton-crashes`: runs all or part of the crash matrix. It continues after a failed test case, and lists all failures
+//! at the end with a command to reproduce each.
 //!
-//! Exit codes: 0 if every cell that ran passed, 1 if any failed, 2 if the matrix could not be run.
+//! Exit codes: 0 if every test case that ran passed, 1 if any failed, 2 if the matrix could not be run.
 
 use std::{path::PathBuf, process::ExitCode, time::Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use baton_crashes::{
-    gate::ConcurrencyLimiter,
+    concurrency::TestEnvironmentLimiter,
+    crash_target::{CrashTiming, ProcessToCrash},
     matrix::{self, CrashMatrixShard, CrashTestCaseFilter},
-    memory,
-    party::{CrashTarget, CrashTiming},
     procedure::CrashTestBinaries,
     results::CrashTestResultStore,
     table::{self, CrashTestResultRow},
-    workers,
+    work_directory, workers,
 };
 use clap::{Parser, ValueEnum};
 use serde_json::json;
@@ -32,7 +31,7 @@ struct CrashMatrixCliArgs {
     only: Vec<String>,
     /// The process to kill: leader, follower, agent, database, command-line, everything
     #[arg(long = "party", value_name = "PARTY")]
-    parties: Vec<CrashTarget>,
+    parties: Vec<ProcessToCrash>,
     /// When to kill it, relative to each step: before, during, after, again (also during recovery),
     /// statement (SQL Server dies inside a statement)
     #[arg(long = "moment", value_name = "MOMENT")]
@@ -107,14 +106,14 @@ fn run(arguments: &CrashMatrixCliArgs) -> Result<bool> {
         !(arguments.resume && commit.ends_with("-dirty")),
         "cannot use --resume: the work tree has uncommitted changes ({commit}). Commit them, or omit --resume"
     );
-    let programs = CrashTestBinaries::find(memory::create_work_directory()?)?;
+    let programs = CrashTestBinaries::find(work_directory::create_work_directory()?)?;
     let tried = format!("{commit}, programs {}", programs.digest(&this)?);
     eprintln!("{description}: {} cells of {}, commit {tried}", cells.len(), matrix::all().len());
     eprintln!("test environments in {}", programs.work_directory.display());
     let results = CrashTestResultStore::open(arguments.results.as_deref(), &tried, arguments.resume)?;
     let begun = Instant::now();
     let say = |line: &str| eprintln!("[{:>7.1}s] {line}", begun.elapsed().as_secs_f64());
-    let gate = ConcurrencyLimiter::new(arguments.jobs);
+    let gate = TestEnvironmentLimiter::new(arguments.jobs);
     let rows = workers::run(&cells, &gate, &programs, &results, arguments.logs.as_deref(), say)?;
     match arguments.output {
         OutputFormat::Table => print!("{}", table::table(&rows)),

@@ -1,5 +1,6 @@
-//! Enumerates the crash matrix and selects cells by runbook, party, moment or shard, including this commit's shard in
-//! the rotation.
+//! Enumerates the crash test cases and selects them by runbook, process to kill, crash moment or shard.
+//!
+//! CI runs a different shard on each commit, rotating through all of them.
 
 use std::process::Command;
 
@@ -7,11 +8,12 @@ use anyhow::{Context as _, Result, ensure};
 
 use crate::{
     cell::CrashTestCase,
-    party::{CrashTarget, CrashTiming},
+    crash_target::{CrashTiming, ProcessToCrash},
     procedure::RUNBOOKS,
 };
 
-/// The environment variable that selects a shard instead of the commit count.
+/// The environment variable that overrides which crash-matrix shard runs. By default, the commit count selects the
+/// shard.
 pub const SLICE_VARIABLE: &str = "CRASHES_SLICE";
 /// How far the selected crash-matrix shard advances per commit, so that consecutive commits test different products.
 /// The value is coprime with the number of shards, so every shard is eventually selected.
@@ -22,8 +24,8 @@ const STRIDE: u64 = 37;
 pub fn all() -> Vec<CrashTestCase> {
     let mut cells = Vec::new();
     for runbook in RUNBOOKS {
-        for party in CrashTarget::ALL {
-            let in_statement = party == CrashTarget::Database && runbook.has_statement_crashes();
+        for party in ProcessToCrash::ALL {
+            let in_statement = party == ProcessToCrash::Database && runbook.has_statement_crashes();
             let moments = CrashTiming::ALL.into_iter().chain(in_statement.then_some(CrashTiming::Statement));
             cells.extend(moments.map(|moment| CrashTestCase { runbook, party, moment }));
         }
@@ -36,15 +38,15 @@ pub fn all() -> Vec<CrashTestCase> {
 pub struct CrashTestCaseFilter {
     /// Name prefixes of runbooks or products. Empty selects all.
     pub only: Vec<String>,
-    pub parties: Vec<CrashTarget>,
+    pub parties: Vec<ProcessToCrash>,
     pub moments: Vec<CrashTiming>,
     pub shard: Option<CrashMatrixShard>,
 }
 
-/// Shard `number` (starting at 1) of the crash matrix split into `total` shards of nearly equal size.
+/// One of `total` nearly equal parts of the crash matrix. `number` starts at 1.
 ///
-/// Test cases that share a test environment stay in one shard. So do a product's runbooks where possible, because each
-/// shard needs its own baseline runs.
+/// Test cases that share a test environment stay in one shard. The runbooks of one product also stay together where
+/// possible, because each shard needs its own baseline runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CrashMatrixShard {
     pub number: usize,
@@ -106,7 +108,8 @@ pub fn rotation_length() -> usize {
     all().len()
 }
 
-/// Returns the shard that a number selects, or the next one if it has no process to kill.
+/// Returns the crash-matrix shard for the rotation number `number`, with its test cases. A shard that has no process to
+/// kill is skipped in favour of the next one.
 pub fn rotation_shard(number: u64) -> (CrashMatrixShard, Vec<CrashTestCase>) {
     let (cells, total) = (all(), rotation_length());
     let first = (number.wrapping_mul(STRIDE) % total as u64) as usize;
@@ -157,7 +160,7 @@ mod tests {
     /// PostgreSQL's runbooks need real servers, root and packages: `cargo lab postgresql` tests them.
     const EXCLUDED_PRODUCT: &str = "postgresql";
 
-    /// The matrix covers all other runbooks in `deploy/runbooks`.
+    /// The crash matrix must cover every runbook in `deploy/runbooks`, except those for PostgreSQL.
     #[test]
     fn crash_matrix_covers_every_shipped_runbook() {
         let shipped = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/runbooks");
@@ -189,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn sharding_rarely_separates_cases_that_share_test_environment() {
+    fn sharding_mostly_keeps_cases_with_shared_environment_together() {
         let cells: Vec<CrashTestCase> = all().into_iter().filter(|cell| cell.no_victim_reason().is_none()).collect();
         let whole = series::of_cells(&cells).len();
         let total = 5;
@@ -211,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn each_per_commit_shard_contains_exactly_one_test_case() {
+    fn shard_run_for_each_commit_contains_exactly_one_test_case() {
         for number in 0..rotation_length() as u64 {
             let (_, cells) = rotation_shard(number);
             let runbooks: BTreeSet<_> = cells.iter().map(|cell| cell.runbook).collect();
@@ -226,7 +229,7 @@ mod tests {
         assert!(selection.cells().unwrap_err().to_string().contains("avaya-pom/switchover"));
         let selection = CrashTestCaseFilter {
             only: vec!["avaya-pom/switchover".to_owned()],
-            parties: vec![CrashTarget::Leader],
+            parties: vec![ProcessToCrash::Leader],
             moments: vec![CrashTiming::Before],
             ..CrashTestCaseFilter::default()
         };

@@ -1,7 +1,7 @@
 //! Product-specific fixtures for the shipped runbooks: each sets up the initial state and observes the final state.
 //!
-//! A fixture counts effects from the journals of the affected systems. From Baton it takes only the role, the epoch and
-//! the group's limitations. The matrix itself is product-independent.
+//! A fixture counts a run's effects from the journals of the affected systems. From Baton it reads only the primary,
+//! the epoch and the group's limitations. The rest of the crash matrix is product-independent.
 
 use std::{
     fs,
@@ -13,18 +13,18 @@ use async_trait::async_trait;
 use baton_lab::{
     cluster::{BatonBinaries, TestBatonCluster, poll_until},
     horizon,
-    processes::ProcessRegistry,
+    processes::TestProcessRegistry,
     story::command,
 };
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
 use crate::{
+    crash_target::ProcessToCrash,
     drive::{ClusterEnvironment, RunExecutionTrace},
     end_state::{AllowedEndStateDifference, ObservedEndState},
     limits::SHORT_TIMEOUT,
     log::LoggedTaskId,
-    party::CrashTarget,
 };
 
 mod avaya_pom;
@@ -42,13 +42,13 @@ pub trait RunbookFixture: ClusterEnvironment {
     /// Returns the CLI arguments that start the run, without `baton`, `--yes` and the reason.
     fn start_args(&self) -> Vec<String>;
 
-    /// Whether agents stop components if no leader responds in time.
+    /// Whether the group uses a lease, so that agents stop components if no leader responds in time.
     fn has_lease(&self) -> bool {
         false
     }
 
     /// Returns the handles needed to kill and start coordinators and agents.
-    fn process_handles(&mut self) -> (&mut TestBatonCluster, &ProcessRegistry);
+    fn process_handles(&mut self) -> (&mut TestBatonCluster, &TestProcessRegistry);
 
     /// Returns the machine of the database server that a task operates on.
     fn database(&self, task: &LoggedTaskId) -> Result<Option<String>>;
@@ -59,11 +59,11 @@ pub trait RunbookFixture: ClusterEnvironment {
     /// Restarts the database server as an administrator would. Does nothing if it is running.
     async fn start_database(&mut self, machine: &str) -> Result<()>;
 
-    /// Returns the names by which a halt message may refer to that server.
+    /// Returns the names that a halted run's error message may use for the database server on `machine`.
     fn database_names(&self, machine: &str) -> Vec<String>;
 
-    /// Returns the error codes with which a run may halt while that server is down or recovering. Only those halts are
-    /// retried.
+    /// Returns the error codes with which a run may halt while a killed database server is down or recovering. The test
+    /// retries the run only after those halts.
     fn tolerated_error_codes(&self) -> &'static [&'static str];
 
     /// Makes the simulated SQL Server instances die inside selected statements of the run. Returns their machines.
@@ -90,23 +90,26 @@ pub trait RunbookFixture: ClusterEnvironment {
         Ok(())
     }
 
-    /// Observes the current external state and the effects since setup. Polled until it matches the expectation.
+    /// Observes the current state of the external systems, and the changes made to them since setup. The test calls
+    /// this repeatedly until the result matches the expected state.
     async fn end_state(&mut self) -> Result<ObservedEndState>;
 
     /// Returns the values that the fault-free baseline run must end with. Checking them prevents crash tests from being
     /// compared with a wrong baseline.
     fn expected(&self) -> Vec<(&'static str, String)>;
 
-    /// After the run, restarts components that agents stopped because they briefly lost contact with the coordinators,
-    /// as an administrator would. This applies only to stops after the run's last check of the component.
-    /// Implementations must not repair anything else.
+    /// After the run, restarts the components that agents stopped because they briefly lost contact with the
+    /// coordinators, as an administrator would.
+    ///
+    /// Only a component that was stopped after the run last checked it is restarted. Implementations must not repair
+    /// anything else.
     async fn restart_fenced_components(&mut self, _run: &str, _view: &Value) -> Result<()> {
         Ok(())
     }
 
     /// Returns the allowed differences from the baseline run's final state when this kind of process is killed during a
     /// step.
-    fn tolerances(&self, _party: CrashTarget) -> &'static [AllowedEndStateDifference] {
+    fn tolerances(&self, _party: ProcessToCrash) -> &'static [AllowedEndStateDifference] {
         &[]
     }
 }
@@ -114,15 +117,16 @@ pub trait RunbookFixture: ClusterEnvironment {
 /// The fixture of any runbook.
 pub type DynRunbookFixture = dyn RunbookFixture;
 
-/// Static information about a shipped runbook.
+/// Describes one of the runbooks that ship with Baton in `deploy/runbooks`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ShippedRunbook {
     pub product: &'static str,
-    /// The file's name, without `.yaml`.
+    /// The runbook's file name, without `.yaml`.
     pub name: &'static str,
     /// The reason why no step of this runbook uses a database server, or `None` if a step does.
     pub no_database: Option<&'static str>,
-    /// The runbook of the same product whose successful end is a valid starting point for this one.
+    /// The name of another runbook of the same product. This runbook can start from the state that a successful run of
+    /// that one leaves behind.
     after: Option<&'static str>,
 }
 
@@ -149,7 +153,7 @@ pub const RUNBOOKS: [ShippedRunbook; 19] = [
     runbook(DATA_MOVER, "switchback").after("failover"),
 ];
 
-// The directory names in `deploy/runbooks`.
+// The product names, which are also the directory names in `deploy/runbooks`.
 const AVAYA_POM: &str = "avaya-pom";
 const GENESYS_FRAMEWORK: &str = "genesys-framework";
 const HORIZON_DAAS: &str = "horizon-daas";

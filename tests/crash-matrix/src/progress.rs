@@ -1,12 +1,14 @@
-//! Reports the progress of a matrix run and estimates the remaining time. Pure: the elapsed time is a parameter.
+//! Reports the progress of a crash matrix run and estimates the remaining time. The elapsed time is a parameter, so
+//! this code is pure.
 //!
-//! The estimate is based on the finished cells, so it does not need to know the machine or the concurrency.
+//! The estimate is extrapolated from the finished test cases, so it needs no knowledge of the machine or the
+//! concurrency.
 
 use std::time::Duration;
 
 use crate::{
     cell::CrashTestCase,
-    party::{CrashTarget, CrashTiming},
+    crash_target::{CrashTiming, ProcessToCrash},
 };
 
 /// Counts finished crash test cases, weighted by their expected duration.
@@ -51,12 +53,12 @@ fn weight(cell: &CrashTestCase) -> u32 {
     let run = 10;
     let kill_cost = match cell.party {
         // Test cases that kill the CLI are cheap, because all their crash moments share one run.
-        CrashTarget::CommandLine => return 5,
-        CrashTarget::Follower => 1,
-        CrashTarget::Agent => 6,
-        CrashTarget::Leader => 10,
-        CrashTarget::Everything => 15,
-        CrashTarget::Database => 20,
+        ProcessToCrash::CommandLine => return 5,
+        ProcessToCrash::Follower => 1,
+        ProcessToCrash::Agent => 6,
+        ProcessToCrash::Leader => 10,
+        ProcessToCrash::Everything => 15,
+        ProcessToCrash::Database => 20,
     };
     run + if cell.moment == CrashTiming::Again { 2 * kill_cost } else { kill_cost }
 }
@@ -69,7 +71,7 @@ mod tests {
     #[test]
     fn remaining_time_is_extrapolated_from_finished_test_cases() {
         let cells: Vec<CrashTestCase> =
-            matrix::all().into_iter().filter(|cell| cell.party == CrashTarget::Agent).collect();
+            matrix::all().into_iter().filter(|cell| cell.party == ProcessToCrash::Agent).collect();
         let similar: Vec<CrashTestCase> =
             cells.into_iter().filter(|cell| cell.moment == CrashTiming::Before).take(10).collect();
         let mut progress = CrashMatrixProgress::of(&similar);
@@ -90,7 +92,7 @@ mod tests {
         let of = |party, moment| {
             weight(matrix::all().iter().find(|cell| (cell.party, cell.moment) == (party, moment)).unwrap())
         };
-        assert!(of(CrashTarget::Database, CrashTiming::Again) > of(CrashTarget::Database, CrashTiming::Before));
-        assert!(of(CrashTarget::Leader, CrashTiming::Before) > of(CrashTarget::Follower, CrashTiming::Before));
+        assert!(of(ProcessToCrash::Database, CrashTiming::Again) > of(ProcessToCrash::Database, CrashTiming::Before));
+        assert!(of(ProcessToCrash::Leader, CrashTiming::Before) > of(ProcessToCrash::Follower, CrashTiming::Before));
     }
 }

@@ -1,5 +1,5 @@
-//! The results file: one line per finished cell, written immediately so that an interrupted matrix can resume. Only
-//! lines of the same commit are used.
+//! The results file of the crash matrix: one line per finished test case, written immediately so that an interrupted
+//! matrix run can resume. Only lines from the same git commit are reused.
 
 use std::{
     collections::BTreeMap,
@@ -14,10 +14,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::cell::{BaselineRun, CrashTestCase, CrashTestVerdict};
 
-/// A line of the results file.
+/// One line of the crash matrix's results file: the result of either a baseline run or a crash test case.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-enum ResultsFileLine {
+enum CrashTestResultRecord {
     Undisturbed { commit: String, runbook: String, undisturbed: BaselineRun },
     Cell { commit: String, cell: String, verdict: CrashTestVerdict },
 }
@@ -26,12 +26,12 @@ enum ResultsFileLine {
 /// a different format.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-enum ResultsLineHeader {
+enum ResultRecordCommit {
     Undisturbed { commit: String },
     Cell { commit: String },
 }
 
-impl ResultsLineHeader {
+impl ResultRecordCommit {
     fn tag(&self) -> &str {
         match self {
             Self::Undisturbed { commit } | Self::Cell { commit } => commit,
@@ -49,17 +49,19 @@ pub struct CrashTestResultStore {
 }
 
 impl CrashTestResultStore {
-    /// Opens the file for appending. With `resume`, loads this commit's baseline runs and its passed or failed cells.
+    /// Opens the results file for appending. With `resume`, first loads this commit's baseline runs and the test cases
+    /// that have passed or failed.
     pub fn open(path: Option<&Path>, commit: &str, resume: bool) -> Result<Self> {
         let mut results = Self { commit: commit.to_owned(), ..Self::default() };
         let Some(path) = path else { return Ok(results) };
         if resume && path.exists() {
             let text = fs::read_to_string(path).with_context(|| format!("read {}", path.display()))?;
-            // A line without a newline was truncated, and is ignored.
+            // Ignore a last line without a newline, because it was only partly written.
             for line in text.split_inclusive('\n').filter(|line| line.ends_with('\n')) {
                 let context = || format!("parse {}", path.display());
-                let commit: ResultsLineHeader = serde_json::from_str(line).with_context(context)?;
-                // Lines of other commits may have a different format.
+                let commit: ResultRecordCommit = serde_json::from_str(line).with_context(context)?;
+                // Parse the whole line only if it is from this commit, because other commits may use a different
+                // format.
                 if commit.tag() == results.commit {
                     results.load_line(serde_json::from_str(line).with_context(context)?);
                 }
@@ -70,12 +72,12 @@ impl CrashTestResultStore {
         Ok(results)
     }
 
-    fn load_line(&mut self, line: ResultsFileLine) {
+    fn load_line(&mut self, line: CrashTestResultRecord) {
         match line {
-            ResultsFileLine::Undisturbed { runbook, undisturbed: baseline, .. } => {
+            CrashTestResultRecord::Undisturbed { runbook, undisturbed: baseline, .. } => {
                 self.baselines.insert(runbook, baseline);
             }
-            ResultsFileLine::Cell { cell, verdict, .. } => {
+            CrashTestResultRecord::Cell { cell, verdict, .. } => {
                 // The last result for a test case wins, except that a test case that has failed once stays failed.
                 if self.verdicts.get(&cell).is_none_or(|known| known.red.is_empty()) {
                     self.verdicts.remove(&cell);
@@ -98,14 +100,18 @@ impl CrashTestResultStore {
 
     pub fn add_baseline(&self, runbook: &str, baseline: &BaselineRun) -> Result<()> {
         let (commit, runbook, baseline) = (self.commit.clone(), runbook.to_owned(), baseline.clone());
-        self.add(&ResultsFileLine::Undisturbed { commit, runbook, undisturbed: baseline })
+        self.add(&CrashTestResultRecord::Undisturbed { commit, runbook, undisturbed: baseline })
     }
 
     pub fn add_cell(&self, cell: &CrashTestCase, verdict: &CrashTestVerdict) -> Result<()> {
-        self.add(&ResultsFileLine::Cell { commit: self.commit.clone(), cell: cell.id(), verdict: verdict.clone() })
+        self.add(&CrashTestResultRecord::Cell {
+            commit: self.commit.clone(),
+            cell: cell.id(),
+            verdict: verdict.clone(),
+        })
     }
 
-    fn add(&self, line: &ResultsFileLine) -> Result<()> {
+    fn add(&self, line: &CrashTestResultRecord) -> Result<()> {
         let Some(file) = &self.file else { return Ok(()) };
         let line = serde_json::to_string(line).context("write a result")? + "\n";
         let mut file = file.lock().unwrap_or_else(PoisonError::into_inner);
@@ -134,10 +140,10 @@ mod tests {
             [(0, &green), (1, &missed), (2, &green), (2, &missed), (3, &missed), (3, &green), (4, &wrong), (4, &green)];
         recorded.into_iter().for_each(|(number, verdict)| one.add_cell(&cells[number], verdict).unwrap());
         drop(one);
-        // A line from a commit with a different verdict format.
+        // Append a line from another commit that used a different result format.
         let foreign = "{\"cell\":{\"commit\":\"older\",\"cell\":\"x\",\"verdict\":{\"halts\":3}}}\n";
         fs::OpenOptions::new().append(true).open(&path).unwrap().write_all(foreign.as_bytes()).unwrap();
-        // A line whose writer was killed in the middle of it.
+        // Append a partial line, as left by a process that was killed while writing it.
         fs::OpenOptions::new().append(true).open(&path).unwrap().write_all(b"{\"cell\":{").unwrap();
         let known = |commit: &str, resume| {
             let results = CrashTestResultStore::open(Some(&path), commit, resume).unwrap();

@@ -1,12 +1,15 @@
-//! Pure planning of which cells share a run, and which runs share a test environment.
+//! Decides which crash test cases share a run, and which runs share a test environment. This code is pure.
 //!
-//! Setting up an environment often costs as much as a run, so a runbook continues from the previous one's end state. A
-//! run already has a kill at every step. Several moments of one party fit into one run only if no other process depends
-//! on it: while a coordinator, agent or server is down the run stalls, so the moments of a step would coincide.
+//! Setting up an environment often costs as much as a run, so a runbook continues from the previous runbook's end
+//! state.
+//!
+//! One run kills its target at every step. A run can cover several crash moments only if no other process depends on
+//! the target. While a coordinator, agent or database server is down the run stalls, so the crash moments of a step
+//! would coincide.
 
 use crate::{
     cell::CrashTestCase,
-    party::{CrashTarget, CrashTiming},
+    crash_target::{CrashTiming, ProcessToCrash},
     procedure::ShippedRunbook,
 };
 
@@ -14,8 +17,9 @@ use crate::{
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CrashTestRun {
     pub runbook: ShippedRunbook,
-    pub party: CrashTarget,
-    /// One moment, or several that each kill a separate process.
+    pub party: ProcessToCrash,
+    /// The crash moments that this run tests. Usually there is one. If there are several, each kills a separate
+    /// process.
     pub moments: Vec<CrashTiming>,
 }
 
@@ -38,8 +42,8 @@ impl CrashTestRun {
     }
 }
 
-/// Groups the runs needed by these crash test cases into series. The runs of a series execute in order in one test
-/// environment.
+/// Groups the runs that these crash test cases need into series. The runs of a series execute one after another in one
+/// test environment.
 pub fn of_cells(cells: &[CrashTestCase]) -> Vec<Vec<CrashTestRun>> {
     let mut trials: Vec<CrashTestRun> = Vec::new();
     for CrashTestCase { runbook, party, moment } in cells.iter().copied() {
@@ -59,7 +63,7 @@ pub fn of_runbooks(runbooks: Vec<ShippedRunbook>) -> Vec<Vec<ShippedRunbook>> {
     in_series(runbooks, ShippedRunbook::follows)
 }
 
-/// Builds chains in which each item comes right after the one that it follows.
+/// Splits the items into chains. Within a chain, `follows(item, previous)` holds for each item and the one before it.
 fn in_series<T>(mut rest: Vec<T>, follows: impl Fn(&T, &T) -> bool) -> Vec<Vec<T>> {
     let mut all = Vec::new();
     while !rest.is_empty() {
@@ -92,13 +96,13 @@ mod tests {
         assert_eq!(served.len(), cells.len());
         assert_eq!(served.into_iter().collect::<BTreeSet<_>>(), cells.into_iter().collect());
         for test_run in trials {
-            let runs = if test_run.party == CrashTarget::CommandLine { CrashTiming::ALL.len() } else { 1 };
+            let runs = if test_run.party == ProcessToCrash::CommandLine { CrashTiming::ALL.len() } else { 1 };
             assert_eq!(test_run.moments.len(), runs, "{}", test_run.id());
         }
     }
 
     #[test]
-    fn consecutive_runbooks_with_same_fault_share_test_environment() {
+    fn consecutive_runbooks_killing_same_process_share_test_environment() {
         let all = of_cells(&with_victims());
         for series in &all {
             for pair in series.windows(2) {
@@ -106,29 +110,30 @@ mod tests {
                 assert_eq!((pair[1].party, &pair[1].moments), (pair[0].party, &pair[0].moments));
             }
         }
-        let first = all.iter().find(|series| series[0].party == CrashTarget::Leader).unwrap();
+        let first = all.iter().find(|series| series[0].party == ProcessToCrash::Leader).unwrap();
         let names: Vec<&str> = first.iter().map(|test_run| test_run.runbook.name).collect();
         assert_eq!(names, ["stop", "start", "switchover", "resume-data-movement"]);
-        // Expect nine series for each fault. Killing the CLI counts as one fault, regardless of the crash moment.
+        // Expect nine series for each combination of killed process and crash moment. The CLI counts only once, because
+        // its crash moments share one run.
         assert_eq!(all.len(), 9 * (5 * CrashTiming::ALL.len() + 1) + 1, "one more series has the statement crashes");
     }
 
     #[test]
-    fn skipping_runbook_splits_test_series_into_separate_environments() {
+    fn runbooks_get_separate_environments_when_runbook_between_them_is_skipped() {
         let mut cells = with_victims();
         cells.retain(|cell| cell.runbook.product == "genesys-framework" && cell.runbook.name != "failover");
-        cells.retain(|cell| cell.party == CrashTarget::Agent && cell.moment == CrashTiming::After);
+        cells.retain(|cell| cell.party == ProcessToCrash::Agent && cell.moment == CrashTiming::After);
         assert!(of_cells(&cells).iter().all(|series| series.len() == 1), "{cells:?}");
         assert_eq!(of_cells(&cells).len(), 4);
         assert!(of_cells(&[]).is_empty());
     }
 
     #[test]
-    fn baseline_runs_are_chained_in_runbook_order() {
+    fn baseline_runs_of_consecutive_runbooks_share_test_environment() {
         let all = of_runbooks(RUNBOOKS.to_vec());
         let lengths: Vec<usize> = all.iter().map(Vec::len).collect();
         assert_eq!((all.len(), lengths.iter().sum::<usize>()), (9, RUNBOOKS.len()));
-        // Each runbook has at most one successor, because only one could reuse the environment.
+        // Check that each runbook has at most one successor, because only one runbook could reuse its test environment.
         for runbook in RUNBOOKS {
             assert!(RUNBOOKS.iter().filter(|other| other.follows(&runbook)).count() <= 1, "{}", runbook.id());
         }

@@ -1,4 +1,5 @@
-//! Formats the results: a line per cell, commands to reproduce failures, time per phase, and totals.
+//! Formats the crash matrix results: one line per test case, commands to reproduce failures, time per phase, and
+//! totals.
 
 use serde::Serialize;
 
@@ -11,7 +12,7 @@ pub struct CrashTestResultRow {
     pub party: &'static str,
     pub moment: &'static str,
     pub result: &'static str,
-    /// The reason why there is no process to kill.
+    /// The reason why this test case has no process to kill, if it has none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub no_victim: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -137,7 +138,7 @@ mod tests {
     use crate::matrix;
 
     #[test]
-    fn test_case_without_process_to_kill_is_not_passed() {
+    fn crash_test_without_process_to_kill_is_not_counted_as_passed() {
         let cells = matrix::all();
         let without_victim = cells.iter().find(|cell| cell.no_victim_reason().is_some()).unwrap();
         let with_victim = cells.iter().find(|cell| cell.no_victim_reason().is_none()).unwrap();

@@ -1,7 +1,7 @@
-//! Executes several series of runs concurrently. Each has its own thread and runtime, because environments are built
-//! and queried with blocking calls.
+//! Executes several series of crash test runs concurrently. Each series has its own thread and runtime, because test
+//! environments are built and queried with blocking calls.
 //!
-//! A failure affects only its own run. All others still execute.
+//! A failure affects only its own run. All other runs still execute.
 
 use std::{
     any::Any,
@@ -17,17 +17,17 @@ use tokio::runtime::Runtime;
 
 use crate::{
     cell::{BaselineRun, CrashTestCase, CrashTestVerdict},
-    gate::ConcurrencyLimiter,
+    concurrency::TestEnvironmentLimiter,
+    environment::CrashTestEnvironment,
+    execution::{self, CompletedRunWithEnvironment},
     procedure::{CrashTestBinaries, ShippedRunbook},
     progress::CrashMatrixProgress,
     results::CrashTestResultStore,
     series::{self, CrashTestRun},
     table::{CrashTestResultRow, RED},
-    trial::{self, CompletedRun},
-    world::CrashTestEnvironment,
 };
 
-/// A series of runs, executed in order and in one environment where possible.
+/// A worker's unit of work: a series of runs that execute one after another, in one test environment where possible.
 enum CrashTestWorkItem {
     /// Fault-free baseline runs, which are queued before the crash tests of the same runbooks.
     Baselines(Vec<ShippedRunbook>),
@@ -47,8 +47,8 @@ impl BaselineRunStore {
         self.updated.notify_all();
     }
 
-    /// Waits for the runbook's baseline run. Baselines are queued before their crash tests, so a worker has already
-    /// started it.
+    /// Waits for the result of the runbook's baseline run. This cannot block forever: baseline runs are queued before
+    /// their crash tests, so a worker has already started it.
     fn wait(&self, runbook: &ShippedRunbook) -> Result<BaselineRun> {
         let known = self.updated.wait_while(lock(&self.known), |known| !known.contains_key(runbook));
         let known = known.unwrap_or_else(PoisonError::into_inner);
@@ -65,7 +65,7 @@ fn baseline_error(error: &str) -> anyhow::Error {
     anyhow!("the baseline run failed: {error}")
 }
 
-/// State shared by all workers.
+/// The state shared by all worker threads that execute crash tests.
 struct CrashTestWorkerContext<'a> {
     programs: &'a CrashTestBinaries,
     results: &'a CrashTestResultStore,
@@ -83,7 +83,7 @@ struct CrashTestWorkerContext<'a> {
 /// cases.
 pub fn run(
     cells: &[CrashTestCase],
-    limiter: &ConcurrencyLimiter,
+    limiter: &TestEnvironmentLimiter,
     programs: &CrashTestBinaries,
     results: &CrashTestResultStore,
     logs: Option<&Path>,
@@ -108,7 +108,7 @@ pub fn run(
     let queue = Mutex::new(queue(&open, results, &context.baselines));
     let work = || {
         while let Some(_permit) = limiter.acquire(|| lock(&queue).is_empty()) {
-            // Another worker may have taken the last item.
+            // The queue may be empty by now, if another worker took the last item.
             let Some(work) = next(&queue) else { return };
             match work {
                 CrashTestWorkItem::Baselines(runbooks) => context.run_baselines(&runbooks),
@@ -158,7 +158,7 @@ impl CrashTestWorkerContext<'_> {
         let (runtime, mut world) = (runtime(), None);
         for (number, runbook) in runbooks.iter().enumerate() {
             let made = block_on_catching_panics(&runtime, async {
-                let made = trial::run_baseline(runbook, world.take(), self.programs).await?;
+                let made = execution::run_baseline(runbook, world.take(), self.programs).await?;
                 anyhow::Ok(prepare_next(made, runbooks.get(number + 1)).await)
             });
             let made = made.map(|made| {
@@ -184,13 +184,13 @@ impl CrashTestWorkerContext<'_> {
         for (number, trial) in trials.iter().enumerate() {
             let baseline = || self.baselines.wait(&trial.runbook);
             let ended = if let Some(error) = self.baselines.failure(&trial.runbook) {
-                // Skip the run, because without a baseline it would take minutes and prove nothing. Discard the test
-                // environment, which was prepared for this runbook only.
+                // The baseline run failed, so skip this crash test: it would take minutes and have nothing to be
+                // compared with. Discard the test environment, which was prepared for this runbook only.
                 world = None;
                 Err(error)
             } else {
                 block_on_catching_panics(&runtime, async {
-                    let ended = trial::execute(trial, world.take(), self.programs, baseline, self.logs).await;
+                    let ended = execution::execute(trial, world.take(), self.programs, baseline, self.logs).await;
                     anyhow::Ok(prepare_next(ended, trials.get(number + 1).map(|next| &next.runbook)).await)
                 })
             };
@@ -230,13 +230,16 @@ impl CrashTestWorkerContext<'_> {
 }
 
 /// Prepares the environment for the next runbook, or tears it down if there is none.
-async fn prepare_next<T>(performed: CompletedRun<T>, next: Option<&ShippedRunbook>) -> CompletedRun<T> {
-    let CompletedRun { outcome, world } = performed;
+async fn prepare_next<T>(
+    performed: CompletedRunWithEnvironment<T>,
+    next: Option<&ShippedRunbook>,
+) -> CompletedRunWithEnvironment<T> {
+    let CompletedRunWithEnvironment { outcome, world } = performed;
     let world: Option<CrashTestEnvironment> = match (world, next) {
         (Some(world), Some(next)) => world.advance_to(next).await,
         _ => None,
     };
-    CompletedRun { outcome, world }
+    CompletedRunWithEnvironment { outcome, world }
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -248,7 +251,7 @@ fn runtime() -> Result<Runtime> {
     runtime.context("create a tokio runtime")
 }
 
-/// Runs the future, and converts a panic into an error of this run only.
+/// Runs the future to completion. A panic becomes an error, so that it fails only this test run.
 fn block_on_catching_panics<T>(runtime: &Result<Runtime>, work: impl Future<Output = Result<T>>) -> Result<T> {
     let runtime = runtime.as_ref().map_err(|error| anyhow!("{error:#}"))?;
     let panic_message = |panic: Box<dyn Any + Send>| {

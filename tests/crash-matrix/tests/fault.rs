@@ -1,6 +1,7 @@
-//! The matrix detects a planted bug: an agent that repeats an action whenever it restarts after a crash.
+//! Tests that the crash matrix detects a planted bug: an agent that repeats an action whenever it restarts after a
+//! crash.
 //!
-//! The baseline run has no crashes, so the bug does not affect the result that cells are compared with.
+//! The baseline run has no crashes, so the bug does not affect the state that the crash test is compared with.
 
 use std::{
     fs::{self, Permissions},
@@ -12,7 +13,8 @@ use std::{
 /// The binaries that a test environment needs, other than the agent.
 const PROGRAMS: [&str; 5] = ["baton-crashes", "baton-coordinator", "baton", "baton-lab", "baton-pwsh"];
 
-/// An agent wrapper that restarts a running POM if this host's agent has run before.
+/// A wrapper script for the agent that contains the planted bug. When the agent restarts, the script also restarts the
+/// Avaya POM service if it is running.
 const FAULTY_AGENT_SCRIPT: &str = r#"#!/bin/sh
 home=$(dirname "$2")
 scripts=$(sed -n 's/^init_scripts = "\(.*\)"$/\1/p' "$2")
@@ -27,8 +29,8 @@ exec "$(dirname "$0")/baton-agent-itself" "$@"
 fn crash_matrix_detects_agent_repeating_action_after_restart() {
     let crashes = Path::new(env!("CARGO_BIN_EXE_baton-crashes"));
     let built = crashes.parent().expect("the binary has a parent directory");
-    // On the same file system as the binaries, so that they can be hard-linked.
-    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+    // Create the directory on the same file system as the binaries, so that they can be hard-linked into it.
+    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory");
     let link = |program: &str, name: &str| {
         fs::hard_link(built.join(program), directory.path().join(name))
             .unwrap_or_else(|error| panic!("{program}: {error}"));
@@ -41,7 +43,7 @@ fn crash_matrix_detects_agent_repeating_action_after_restart() {
 
     let selected = ["--only", "avaya-pom/start", "--party", "agent", "--moment", "after"];
     let run = Command::new(directory.path().join("baton-crashes")).args(selected).args(["--jobs", "1"]).output();
-    let run = run.expect("it runs");
+    let run = run.expect("baton-crashes starts");
     let (stderr, table) = (String::from_utf8_lossy(&run.stderr), String::from_utf8_lossy(&run.stdout));
     assert_eq!(run.status.code(), Some(1), "{stderr}\n{table}");
     assert!(stderr.contains("avaya-pom/start baseline: ") && !stderr.contains("baseline: RED"), "{stderr}");

@@ -1,16 +1,18 @@
-//! Runs this commit's shard of the matrix, as CI does. `CRASHES_SLICE` selects another shard.
+//! Runs the part of the crash matrix that is selected for this commit, as CI does. Set `CRASHES_SLICE` to run another
+//! shard.
 
 use std::process::Command;
 
 #[test]
 fn crash_matrix_shard_for_current_commit_passes() {
     let run =
-        // With `CARGO` set, the program would rebuild binaries that were already built for the tests.
+        // Remove `CARGO` from the environment. Otherwise `baton-crashes` would rebuild binaries that were already built
+        // for the tests.
         Command::new(env!("CARGO_BIN_EXE_baton-crashes"))
             .args(["--turn", "--jobs", "2"])
             .env_remove("CARGO")
             .output()
-            .expect("it runs");
+            .expect("baton-crashes starts");
     let (stderr, table) = (String::from_utf8_lossy(&run.stderr), String::from_utf8_lossy(&run.stdout));
     // Show which shard ran, even on success.
     println!("{stderr}\n{table}");

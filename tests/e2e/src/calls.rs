@@ -26,7 +26,8 @@ pub fn operator(cluster: &TestBatonCluster, identity: &Path) -> OperatorClient<C
     OperatorClient::new(channel(cluster, cluster.leader().expect("a leader"), identity))
 }
 
-/// Calls the leader, and retries if the leader changes. Returns a reply or a fault. Requires a multi-threaded runtime.
+/// Makes an operator API call to the leader, and retries if the leader changes. Returns the reply or Baton's error.
+/// Requires a multi-threaded runtime.
 pub async fn call_leader<T>(
     cluster: &TestBatonCluster,
     identity: &Path,
@@ -51,7 +52,7 @@ pub fn format_error(status: &Status) -> String {
     }
 }
 
-/// A request for a plan of the group `shop`.
+/// Builds a request to plan `runbook` for the test group `shop`.
 pub fn plan_request(runbook: &str, to: &str) -> pb::PlanRequest {
     pb::PlanRequest {
         group: "shop".to_owned(),

@@ -1,7 +1,7 @@
-//! A fake agent controlled by the test. It uses the real protocol and the host's certificate, answers sample requests
-//! with given data, and records every order without executing it.
+//! A fake agent controlled by the test. It uses the real protocol and the host's certificate. It answers requests for
+//! replication status samples with data that the test provides, and records every task without executing it.
 //!
-//! For tests in which a database server must report exact figures and then become unreachable.
+//! Use it in tests where a database server must report exact figures and then become unreachable.
 
 use std::{
     collections::BTreeMap,
@@ -44,7 +44,7 @@ struct FakeAgentState {
 }
 
 impl FakeAgent {
-    /// Replaces the host's agent, which is killed.
+    /// Kills the host's real agent and starts a fake agent in its place.
     pub fn start(world: &mut TestInstallation, host: &str, sample_data: Value) -> Self {
         Self::start_in(&mut world.cluster, host, sample_data)
     }
@@ -70,19 +70,19 @@ impl FakeAgent {
         Self { state, _runtime: runtime }
     }
 
-    /// Sets the data returned for subsequent sample requests.
+    /// Sets the data that the fake agent returns for later replication status requests.
     pub fn set_sample_data(&self, data: Value) {
-        *self.state.sample_data.lock().expect("whole") = data;
+        *self.state.sample_data.lock().expect("the lock is not poisoned") = data;
     }
 
-    /// The number of sample requests received.
+    /// The number of replication status requests that the fake agent has received.
     pub fn sample_request_count(&self) -> usize {
         self.state.sample_requests.load(Ordering::Relaxed)
     }
 
     /// Returns all task orders that the fake agent has received, keyed by task ID.
     pub fn orders(&self) -> BTreeMap<String, TaskOrder> {
-        self.state.orders.lock().expect("whole").clone()
+        self.state.orders.lock().expect("the lock is not poisoned").clone()
     }
 }
 
@@ -109,7 +109,7 @@ async fn session(channel: Channel, state: &FakeAgentState) {
             }
             Down::Sample(sample) => {
                 state.sample_requests.fetch_add(1, Ordering::Relaxed);
-                let sample_data = state.sample_data.lock().expect("whole").clone();
+                let sample_data = state.sample_data.lock().expect("the lock is not poisoned").clone();
                 send(Up::Sampled(wire::sampled(sample.request, &Ok(sample_data)))).await;
             }
             Down::Observe(observe) => {
@@ -118,7 +118,7 @@ async fn session(channel: Channel, state: &FakeAgentState) {
             }
             Down::Execute(execute) => {
                 let order = wire::parse_execute(execute).expect("well formed");
-                state.orders.lock().expect("whole").insert(order.task.to_string(), order.clone());
+                state.orders.lock().expect("the lock is not poisoned").insert(order.task.to_string(), order.clone());
                 let report = TaskReport {
                     outcome: TaskOutcome::Changed,
                     summary: "done".to_owned(),

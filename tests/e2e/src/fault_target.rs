@@ -11,17 +11,17 @@ use crate::{TestInstallation, eventually};
 
 /// The process under test: a coordinator or an agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum TargetProcess<'a> {
+pub enum ProcessUnderTest<'a> {
     Coordinator(usize),
     Agent(&'a str),
 }
 
-impl TargetProcess<'_> {
+impl ProcessUnderTest<'_> {
     /// The process's complete log, across restarts.
     pub fn log(self, world: &TestInstallation) -> String {
         let path = match self {
-            TargetProcess::Coordinator(number) => world.cluster.coordinator_log(number).to_owned(),
-            TargetProcess::Agent(host) => world.cluster.agent_directory(host).join("log"),
+            ProcessUnderTest::Coordinator(number) => world.cluster.coordinator_log(number).to_owned(),
+            ProcessUnderTest::Agent(host) => world.cluster.agent_directory(host).join("log"),
         };
         fs::read_to_string(path).unwrap_or_default()
     }
@@ -39,23 +39,23 @@ impl TargetProcess<'_> {
     /// The exit status, or `None` if the process is still running.
     pub fn exit_status(self, world: &mut TestInstallation) -> Option<ExitStatus> {
         match self {
-            TargetProcess::Coordinator(number) => world.cluster.coordinator_exit_status(number),
-            TargetProcess::Agent(host) => world.cluster.agent_exit_status(host),
+            ProcessUnderTest::Coordinator(number) => world.cluster.coordinator_exit_status(number),
+            ProcessUnderTest::Agent(host) => world.cluster.agent_exit_status(host),
         }
     }
 
     pub fn start(self, world: &mut TestInstallation) {
         let (cluster, registry) = (&mut world.cluster, &world.registry);
         match self {
-            TargetProcess::Coordinator(number) => cluster.start_coordinator(registry, number).expect("started"),
-            TargetProcess::Agent(host) => cluster.start_agent(registry, host).expect("started"),
+            ProcessUnderTest::Coordinator(number) => cluster.start_coordinator(registry, number).expect("started"),
+            ProcessUnderTest::Agent(host) => cluster.start_agent(registry, host).expect("started"),
         }
     }
 
     pub fn kill(self, world: &mut TestInstallation) {
         match self {
-            TargetProcess::Coordinator(number) => world.cluster.kill_coordinator(number),
-            TargetProcess::Agent(host) => world.cluster.kill_agent(host),
+            ProcessUnderTest::Coordinator(number) => world.cluster.kill_coordinator(number),
+            ProcessUnderTest::Agent(host) => world.cluster.kill_agent(host),
         }
     }
 
@@ -64,11 +64,11 @@ impl TargetProcess<'_> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
         let stopped = runtime.block_on(async {
             match self {
-                TargetProcess::Coordinator(number) => world.cluster.stop_coordinator(number).await,
-                TargetProcess::Agent(host) => world.cluster.stop_agent(host).await,
+                ProcessUnderTest::Coordinator(number) => world.cluster.stop_coordinator(number).await,
+                ProcessUnderTest::Agent(host) => world.cluster.stop_agent(host).await,
             }
         });
-        stopped.expect("it runs")
+        stopped.expect("the process is running")
     }
 
     /// Waits until the process exits with an error. Returns its last log line, which must contain all the given
@@ -88,7 +88,8 @@ impl TargetProcess<'_> {
         last
     }
 
-    /// Restarts the process while the fault persists, as systemd would. It must exit with the same message.
+    /// Restarts the process while the injected fault persists, as systemd would. The process must exit again with a
+    /// last log line that contains all the `expected` strings.
     pub fn restart_and_expect_exit_with(self, world: &mut TestInstallation, expected: &[&str]) -> String {
         self.start(world);
         self.expect_exit_with(world, expected)
@@ -98,7 +99,7 @@ impl TargetProcess<'_> {
     pub fn limit_files(self, world: &TestInstallation, limit: u64) -> u64 {
         let process = self.process(world);
         let now = Rlimit { current: Some(limit), maximum: None };
-        // This changes only the soft limit, so it can be raised again.
+        // Keep the hard limit and change only the soft limit, so that the test can raise it again.
         let (_, maximum) = limits(process);
         let before = rustix::process::prlimit(Pid::from_raw(process), Resource::Nofile, Rlimit { maximum, ..now });
         before.expect("its limit is set").current.unwrap_or(u64::MAX)
@@ -106,22 +107,22 @@ impl TargetProcess<'_> {
 
     /// The number of open file descriptors.
     pub fn open_files(self, world: &TestInstallation) -> usize {
-        fs::read_dir(format!("/proc/{}/fd", self.process(world))).expect("it runs").count()
+        fs::read_dir(format!("/proc/{}/fd", self.process(world))).expect("the process is running").count()
     }
 
     /// The PID of the running process.
     pub fn process(self, world: &TestInstallation) -> i32 {
         let process = match self {
-            TargetProcess::Coordinator(number) => world.cluster.coordinator_process(number),
-            TargetProcess::Agent(host) => world.cluster.agent_process(host),
+            ProcessUnderTest::Coordinator(number) => world.cluster.coordinator_process(number),
+            ProcessUnderTest::Agent(host) => world.cluster.agent_process(host),
         };
-        process.filter(|process| process.alive()).expect("it runs").pid
+        process.filter(|process| process.alive()).expect("the process is running").pid
     }
 }
 
 /// The soft and hard open file limits of a process.
 fn limits(process: i32) -> (Option<u64>, Option<u64>) {
-    let text = fs::read_to_string(format!("/proc/{process}/limits")).expect("it runs");
+    let text = fs::read_to_string(format!("/proc/{process}/limits")).expect("the process is running");
     let line = text.lines().find(|line| line.starts_with("Max open files")).expect("a limit of open files");
     let mut numbers = line.split_whitespace().skip(3).map(|word| word.parse().ok());
     (numbers.next().flatten(), numbers.next().flatten())

@@ -21,8 +21,8 @@ impl TimeSeries {
         self.0.last().map_or(0, |(_, value)| *value)
     }
 
-    /// The growth of the value after warm-up, from the median slope between all pairs of readings. Temporary spikes do
-    /// not affect it.
+    /// Estimates how much the value grew after warm-up. The estimate uses the median slope between all pairs of
+    /// readings, so temporary spikes do not affect it.
     pub fn growth(&self) -> f64 {
         let end = self.0.last().map_or(Duration::ZERO, |(at, _)| *at);
         let samples: Vec<(f64, f64)> = self
@@ -58,7 +58,7 @@ mod tests {
 
     #[test]
     fn leak_detection_finds_slow_growth_and_ignores_spikes() {
-        // The value rises at the beginning and then stays the same.
+        // A value that rises only during warm-up and then stays the same is not a leak.
         assert!(readings(|second| 1_000 + second.min(60) * 50).is_flat(0));
         // None of these is a leak: a periodically truncated log, a single outlier, and a restarted process.
         assert!(readings(|second| 1_000 + second % 25 * 20).is_flat(0));

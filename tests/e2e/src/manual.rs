@@ -11,8 +11,8 @@ pub struct DocumentedCommand {
     pub machines: Vec<String>,
 }
 
-/// The commands of the numbered steps in a section of a page in `docs/`. A step that links to `#confirm-the-primary`
-/// expands to that section's commands.
+/// Returns the commands of the numbered steps under `heading` in a manual page in `docs/`. A step that links to
+/// `#confirm-the-primary` is expanded to the commands of that section.
 pub fn procedure(page: &str, heading: &str) -> Vec<DocumentedCommand> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs").join(page);
     let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));

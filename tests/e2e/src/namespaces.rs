@@ -13,7 +13,7 @@ pub fn build_namespace_lab(options: &NamespaceLabOptions) -> NetworkNamespaceLab
     NetworkNamespaceLab::build(helper, binaries, options).unwrap_or_else(|error| panic!("{error:#}"))
 }
 
-/// Unwraps a result, and prints the whole error if there is one.
+/// Unwraps a result. On error, panics with the whole chain of error causes.
 pub trait UnwrapWithErrorChain<T> {
     fn or_panic(self) -> T;
 }

@@ -1,4 +1,4 @@
-//! Group and runbook files for the tests, written as an operator writes them.
+//! Group and runbook files for the end-to-end tests, in the form that an operator would write.
 
 use std::fmt::Write as _;
 
@@ -8,13 +8,14 @@ use crate::TestInstallation;
 /// host `ghost` is omitted because it never has an agent.
 pub const HOSTS: [&str; 3] = ["db1", "db2", "app1"];
 
-/// Applies the group `shop` with these runbooks (name, text).
+/// Writes and applies the test group `shop` with these runbooks, given as (name, YAML) pairs.
 pub fn define(world: &TestInstallation, runbooks: &[(&str, &str)]) {
     write(world, "", runbooks);
     world.apply("shop");
 }
 
-/// Writes the files without applying them. `more` holds extra lines for the group file.
+/// Writes the group file and runbooks of the test group `shop` without applying them. `more` holds extra lines for the
+/// group file.
 pub fn write(world: &TestInstallation, more: &str, runbooks: &[(&str, &str)]) {
     let mut text = String::from(
         "group: shop\ndescription: a shop and its database\nprimary: a\n\

@@ -60,7 +60,7 @@ pub fn encodings(value: &str) -> Vec<(&'static str, Vec<u8>)> {
     forms
 }
 
-/// The encoding in which these bytes contain the value, if any.
+/// Searches `bytes` for `value` in every encoding, and returns the name of the first encoding found.
 pub fn find_encoding(bytes: &[u8], value: &str) -> Option<&'static str> {
     encodings(value).into_iter().find(|(_, form)| contains(bytes, form)).map(|(name, _)| name)
 }

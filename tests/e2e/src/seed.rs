@@ -5,8 +5,10 @@ use std::{
     hash::{BuildHasher as _, DefaultHasher, Hasher as _, RandomState},
 };
 
-/// `BATON_SEED`, or else a new seed for each test runner invocation. A retry gets the same seed, so it cannot pass
-/// merely because fewer faults were injected.
+/// Returns the seed for random faults: `BATON_SEED` if set, otherwise a new seed for each invocation of the test
+/// runner.
+///
+/// A retried test gets the same seed, so it cannot pass merely because fewer faults were injected.
 pub fn seed() -> u64 {
     if let Ok(text) = env::var("BATON_SEED") {
         return text.parse().expect("a seed");

@@ -1,7 +1,7 @@
 //! A per-test disk that can be made full or read-only: a tmpfs mounted over one directory.
 //!
-//! It needs root. The mounts are in a namespace private to the test's thread and its child processes, and disappear
-//! with the last of them, even if the test crashes.
+//! Mounting needs root. The mounts are in a namespace private to the test's thread and its child processes. They
+//! disappear when the last of those exits, even if the test crashes.
 
 use std::{
     ffi::{CStr, CString},
@@ -13,7 +13,8 @@ use std::{
 
 /// The decreasing write sizes used to fill the disk completely, down to single bytes.
 const FILL_WRITE_SIZES: [usize; 4] = [1 << 20, 1 << 16, 1 << 12, 1];
-/// Headroom for concurrent writes while the disk shrinks, since a tmpfs cannot be smaller than its contents.
+/// The free space left when the tmpfs is shrunk before being filled. It allows for concurrent writes, because a tmpfs
+/// cannot be made smaller than its contents.
 const SHRINK_HEADROOM_MIB: u32 = 64;
 
 /// A size-limited tmpfs. Dropping it unmounts it and discards its contents.
@@ -42,7 +43,11 @@ impl SizeLimitedTmpfs {
     /// Mounts the disk over this directory, and copies the directory's files to it. No process may have them open.
     pub fn over(mount_point: &Path, mebibytes: u32) -> Self {
         let saved = tempfile::tempdir().expect("a directory");
-        let files: Vec<_> = fs::read_dir(mount_point).expect("a folder").flatten().map(|entry| entry.path()).collect();
+        let files: Vec<_> = fs::read_dir(mount_point)
+            .expect("the mount point is a readable directory")
+            .flatten()
+            .map(|entry| entry.path())
+            .collect();
         let names: Vec<_> = files.iter().filter(|path| path.is_file()).collect();
         for path in &names {
             fs::copy(path, saved.path().join(path.file_name().expect("a name"))).expect("copied");
@@ -57,19 +62,19 @@ impl SizeLimitedTmpfs {
         disk
     }
 
-    /// Fills the disk to the last byte. A large one shrinks first, because a gibibyte takes seconds to write.
+    /// Fills the disk to the last byte. A large tmpfs is shrunk first, because writing a gibibyte takes seconds.
     pub fn fill(&self) {
         let stats = rustix::fs::statvfs(&self.mount_point).expect("it is mounted");
         let used = ((stats.f_blocks - stats.f_bfree) * stats.f_frsize) >> 20;
-        self.resize(self.mebibytes.min(u32::try_from(used).expect("it is small") + SHRINK_HEADROOM_MIB));
-        let mut file = fs::File::create(self.filler()).expect("room for a name");
+        self.resize(self.mebibytes.min(u32::try_from(used).expect("the used size fits in u32") + SHRINK_HEADROOM_MIB));
+        let mut file = fs::File::create(self.filler()).expect("the filler file can be created");
         for size in FILL_WRITE_SIZES {
             let bytes = vec![b'x'; size];
             while io::Write::write(&mut file, &bytes).is_ok_and(|written| written > 0) {}
         }
     }
 
-    /// Frees the space again.
+    /// Undoes `fill`: removes the filler file and restores the original size of the tmpfs.
     pub fn free(&self) {
         fs::remove_file(self.filler()).expect("removed");
         self.resize(self.mebibytes);
@@ -77,7 +82,7 @@ impl SizeLimitedTmpfs {
 
     fn resize(&self, mebibytes: u32) {
         let size = CString::new(format!("size={mebibytes}m")).expect("no zero in it");
-        mount(None, &self.mount_point, None, libc::MS_REMOUNT, Some(&size)).expect("another size");
+        mount(None, &self.mount_point, None, libc::MS_REMOUNT, Some(&size)).expect("the tmpfs is resized");
     }
 
     fn filler(&self) -> PathBuf {

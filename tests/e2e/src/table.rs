@@ -1,6 +1,7 @@
 //! Table-driven tests that generate one test per case.
 
-/// Declares a constant with the cases, and a module with one async test per case. Each calls a function with its case.
+/// Declares a constant that lists the test cases, and a module with one async test per case. Each test calls the given
+/// check function with its case.
 #[macro_export]
 macro_rules! table_tests {
     (

@@ -1,5 +1,5 @@
-//! A Baton installation for one test: three coordinators, an agent on each host, and a directory in which steps leave
-//! their effects. It waits for conditions, never for durations.
+//! A Baton installation for one test: three coordinators, an agent on each host, and a directory for the files that
+//! runbook steps write. Its helpers poll for conditions instead of sleeping for a fixed time.
 
 use std::{
     collections::BTreeMap,
@@ -12,7 +12,7 @@ use std::{
 use baton_lab::{
     cluster::{BatonBinaries, TestAgentConfig, TestBatonCluster, TestClusterNetwork},
     horizon::LoopbackAddressRange,
-    processes::ProcessRegistry,
+    processes::TestProcessRegistry,
 };
 use baton_platform::identity::OperatorRole;
 use serde_json::Value;
@@ -20,8 +20,9 @@ use serde_json::Value;
 /// Timeout for any wait, long enough for a busy machine.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// The script that test steps run. It records its start, waits until it is released, and records its effect. Each run
-/// appends a line, so repeats are visible. It exits when the test directory is removed.
+/// The shell script that blocking test steps run. It records its start, waits until the test releases it, and then
+/// records its completion. Each execution appends a line, so a test can detect repeats. The script exits when the test
+/// directory is removed.
 const WORKER: &str = r#"cd "$1" || exit 9
 echo "$$" >> "begun.$2"
 while [ ! -e "go.$2" ]; do
@@ -39,7 +40,7 @@ pub struct TestInstallation {
     // Fields are dropped in declaration order: Baton's processes, the programs that they started, the address
     // reservation, and finally the files.
     pub cluster: TestBatonCluster,
-    pub registry: ProcessRegistry,
+    pub registry: TestProcessRegistry,
     _network: LoopbackAddressRange,
     directory: tempfile::TempDir,
 }
@@ -74,7 +75,7 @@ impl TestInstallation {
     pub fn with(hosts: &[&str], options: &TestInstallationOptions) -> Self {
         baton_platform::tls::install_crypto_provider();
         let directory = tempfile::tempdir().expect("a directory");
-        let (registry, _) = ProcessRegistry::create_with_cleanup(directory.path()).expect("a registry");
+        let (registry, _) = TestProcessRegistry::create_with_cleanup(directory.path()).expect("a registry");
         let network = LoopbackAddressRange::claim_any().expect("addresses");
         let octets = network.address(1).octets();
         let default_binaries = || BatonBinaries::locate().expect("the programs are built");
@@ -84,28 +85,28 @@ impl TestInstallation {
             binaries.agent = write_log_wrapper(directory.path(), &binaries.agent, filter);
         }
         let baton_dir = directory.path().join("baton");
-        let mut ground = TestClusterNetwork::loopback([octets[1], octets[2]]);
+        let mut cluster_network = TestClusterNetwork::loopback([octets[1], octets[2]]);
         if let Some(timings) = &options.timings {
-            ground.timing_config.clone_from(timings);
+            cluster_network.timing_config.clone_from(timings);
         }
-        let cluster = TestBatonCluster::start_on(ground, &registry, &baton_dir, binaries).expect("a cluster");
-        let mut world = Self { cluster, registry, _network: network, directory };
-        fs::create_dir(world.files()).expect("a folder");
-        world.write("gate.sh", GATE);
-        world.write("worker.sh", WORKER);
+        let cluster = TestBatonCluster::start_on(cluster_network, &registry, &baton_dir, binaries).expect("a cluster");
+        let mut installation = Self { cluster, registry, _network: network, directory };
+        fs::create_dir(installation.files()).expect("create the files directory");
+        installation.write("gate.sh", GATE);
+        installation.write("worker.sh", WORKER);
         let agent = TestAgentConfig {
             policy: format!(
                 "programs = ['/bin/sh']\npaths = ['{}/**']\nsecrets = ['*']\n",
-                world.files().canonicalize().expect("real").display()
+                installation.files().canonicalize().expect("canonical path").display()
             ),
             secrets: options.secrets.clone(),
             ..TestAgentConfig::default()
         };
         for host in hosts {
-            world.cluster.add_agent(&world.registry, host, &agent).expect("an agent");
+            installation.cluster.add_agent(&installation.registry, host, &agent).expect("an agent");
         }
-        world.wait_for_agents(hosts);
-        world
+        installation.wait_for_agents(hosts);
+        installation
     }
 
     /// Waits until all of these hosts are connected to every running coordinator.
@@ -119,7 +120,7 @@ impl TestInstallation {
 
     /// The canonical path of a file in the directory that the runbooks write to.
     pub fn path(&self, name: &str) -> PathBuf {
-        self.files().canonicalize().expect("real").join(name)
+        self.files().canonicalize().expect("canonical path").join(name)
     }
 
     /// The installation's root directory.
@@ -185,7 +186,7 @@ impl TestInstallation {
     }
 
     pub fn json(&self, arguments: &[&str]) -> Value {
-        self.cluster.json(arguments).expect("a document")
+        self.cluster.json(arguments).expect("JSON output")
     }
 
     /// Applies a group file and the files that it names.
@@ -208,15 +209,15 @@ impl TestInstallation {
         self.json(&["show", run])
     }
 
-    /// Waits until a run's view fulfils a condition.
-    pub fn until(&self, run: &str, description: &str, mut condition: impl FnMut(&Value) -> bool) -> Value {
+    /// Waits until the JSON output of `baton show RUN` satisfies `condition`, and returns that output.
+    pub fn wait_for_run(&self, run: &str, description: &str, mut condition: impl FnMut(&Value) -> bool) -> Value {
         eventually(&format!("{run} {description}"), || {
             let view = self.cluster.json(&["show", run]).map_err(|error| format!("{error:#}"))?;
             if condition(&view) { Ok(view) } else { Err(format_run(&view)) }
         })
     }
 
-    /// A run as `baton runs` lists it. The full view can be long, and a wait should not read it again and again.
+    /// Returns the run's entry in `baton runs`. Use this for polling, because the output of `baton show` can be large.
     pub fn summary(&self, run: &str) -> Result<Value, String> {
         let group = run.rsplit_once('-').map_or(run, |(group, _)| group);
         let runs = self.cluster.json(&["runs", group]).map_err(|error| format!("{error:#}"))?;
@@ -230,7 +231,7 @@ impl TestInstallation {
             let summary = self.summary(run)?;
             if summary["over"] == true { Ok(()) } else { Err(summary.to_string()) }
         });
-        let view = self.until(run, "finishes", |view| view["over"] == true);
+        let view = self.wait_for_run(run, "finishes", |view| view["over"] == true);
         assert_eq!(view["phase"], phase, "{}", format_run(&view));
         view
     }
@@ -248,7 +249,7 @@ impl Drop for TestInstallation {
         if !std::thread::panicking() {
             return;
         }
-        // On failure, print the log tails: they are more useful than the assertion alone.
+        // When a test fails, print the end of every coordinator and agent log to help with diagnosis.
         let mut logs: Vec<PathBuf> = (0..self.cluster.coordinator_count())
             .map(|number| self.cluster.coordinator_directory(number).join("log"))
             .collect();
@@ -316,7 +317,8 @@ pub fn format_run(view: &Value) -> String {
     format!("{} {}\n{}\n{}", view["phase"], view["why"], steps.join("\n"), history.join("\n"))
 }
 
-/// Polls until the check succeeds. Sleeps at least half of the time, because most checks spawn a process.
+/// Polls until `check` succeeds, and panics on timeout. Most checks spawn a process, so each pause lasts at least as
+/// long as the last check took.
 pub fn eventually<T>(description: &str, mut check: impl FnMut() -> Result<T, String>) -> T {
     let started = Instant::now();
     loop {

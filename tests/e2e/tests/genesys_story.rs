@@ -15,7 +15,7 @@ async fn genesys_scenario_passes_all_checks() {
     let mut reporter = ScenarioReporter::new("genesys-framework");
     let mut lab = GenesysInstallation::build(directory.path(), helper, binaries, GenesysSimulationSpeed::Quick, |_| {})
         .await
-        .expect("a world");
+        .expect("build the test environment");
     story::genesys::run_scenario(&mut lab, &mut reporter, RunOutputVerbosity::Quiet)
         .await
         .expect("the scenario completes");

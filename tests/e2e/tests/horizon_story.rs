@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use baton_lab::{
     cluster::BatonBinaries,
     horizon,
-    installation::{HorizonInstallation, HorizonLabSize},
+    installation::{HorizonEnvironmentSize, HorizonInstallation},
     packages,
     story::{self, ScenarioReporter, horizon::RunOutputVerbosity},
 };
@@ -23,10 +23,11 @@ async fn horizon_scenario_passes_three_consecutive_rounds() {
     let programs = packages::ensure(&packages::HORIZON, |line| eprintln!("{line}")).await.expect("packages");
     let helper = horizon::find_lab_binary().expect("cargo builds baton-lab before this test");
     let binaries = BatonBinaries::locate().expect("the programs");
-    let size = HorizonLabSize { tenant: true, thousands: 1 };
+    let size = HorizonEnvironmentSize { tenant: true, thousands: 1 };
     let mut reporter = ScenarioReporter::new("horizon-daas");
-    let mut installation =
-        HorizonInstallation::build(directory.path(), programs, helper, binaries, size, |_| {}).await.expect("a world");
+    let mut installation = HorizonInstallation::build(directory.path(), programs, helper, binaries, size, |_| {})
+        .await
+        .expect("build the test environment");
     let result = story::horizon::run_rounds(&mut installation, &mut reporter, RunOutputVerbosity::Quiet, ROUNDS).await;
     result.expect("the scenario completes");
     assert!(reporter.finish(), "{}", reporter.record.table());

@@ -1,5 +1,5 @@
-//! Runs the `cargo lab persistent-chat` scenario with all checks. Also covers an unavailable share and aborts in the
-//! middle of both runbooks.
+//! Runs the `cargo lab persistent-chat` scenario with all its checks. Also tests an unavailable backup file share, and
+//! aborting a failover or failback partway through.
 
 use std::{
     fs,
@@ -32,7 +32,7 @@ const WRITE_INTERVAL: Duration = Duration::from_millis(20);
 async fn build(directory: &Path, standby: bool) -> PersistentChatLab {
     let helper = horizon::find_lab_binary().expect("cargo builds baton-lab before this test");
     let binaries = BatonBinaries::locate().expect("the programs");
-    PersistentChatLab::build(directory, helper, binaries, standby, |_| {}).await.expect("a world")
+    PersistentChatLab::build(directory, helper, binaries, standby, |_| {}).await.expect("build the test environment")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -81,7 +81,7 @@ fn assert_succeeds(chat: &PersistentChatLab, reporter: &ScenarioReporter, run: &
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn persistent_chat_failover_and_failback_roll_back_midway() {
+async fn interrupted_persistent_chat_failover_and_failback_are_rolled_back() {
     let (dead, new) = (PersistentChatSite::Atlanta, PersistentChatSite::Dallas);
     let directory = tempfile::tempdir().expect("a folder");
     let mut chat = build(directory.path(), false).await;
@@ -94,7 +94,8 @@ async fn persistent_chat_failover_and_failback_roll_back_midway() {
     let [one, two] = dead.chat();
     chat.crash(&[dead.database(), one, two]).expect("the power cut");
 
-    // A site with a low-latency connection can also be active, if the group says so.
+    // Chat servers at the other site may be active only if the group's `near` variable declares a low-latency
+    // connection to that site.
     let files = chat.fleet.directory().join("files");
     let text = fs::read_to_string(files.join("group.yaml")).expect("the group");
     let apply = |name: &str, text: &str| {
@@ -122,11 +123,12 @@ async fn persistent_chat_failover_and_failback_roll_back_midway() {
     let run = start_run(&chat, &reporter, &failover).expect("a run");
     let view = wait_for_prompt(&chat, &run, "cannot be read");
     assert!(view.to_string().contains("nothing was copied"), "{view}");
-    assert_eq!(chat.shipped_to(new).expect("msdb"), shipped, "log shipping is there by then");
+    assert_eq!(chat.shipped_to(new).expect("msdb"), shipped, "log shipping must still be configured");
     abort(&chat, &run, "aborted");
     fs::rename(&away, &share).expect("the share is back");
 
-    // A log backup cannot be restored. Log shipping has been removed by then, so the abort sets it up again.
+    // Make the restore of a log backup fail. The run has already removed log shipping at that point, so the abort must
+    // set it up again.
     let refuse = |instance: String, statement: &str| StatementFault {
         instance: Some(instance),
         statement: statement.to_owned(),
@@ -145,7 +147,7 @@ async fn persistent_chat_failover_and_failback_roll_back_midway() {
     assert_succeeds(&chat, &reporter, &run);
     assert!(covered.is_subset(&chat.rows(new).expect("rows")));
 
-    // The failback fails before the role has moved.
+    // Make the failback fail before Baton records the new primary.
     chat.boot(dead).await.expect("Atlanta is back");
     let writer = SqlServerWriter::start_after(vec![chat.endpoint(new)], WRITE_INTERVAL, last);
     writer.wait_for_writes(10, TIMEOUT).await.expect("writes");

@@ -1,5 +1,5 @@
-//! Fuzzes one target for a given time and stops at the first failure. An input that produces a new kind of result (a
-//! new "shape") is kept for further mutation.
+//! Fuzzes one parser for a given time and stops at the first failure. An input that produces a new kind of result is
+//! kept for further mutation.
 
 use std::{
     any::Any,
@@ -19,7 +19,8 @@ use crate::{mutation, rng::FuzzRng, target::FuzzTarget};
 
 /// The stack size of tokio's worker threads, on which Baton's parsers run in production.
 const STACK_BYTES: usize = 2 * 1024 * 1024;
-/// CPU time limit per case, for an unoptimized build. CPU time is unaffected by other load on the machine.
+/// The CPU time that a parser may spend on one fuzz input in an unoptimized build. CPU time is used because other load
+/// on the machine does not affect it.
 const CASE_CPU_TIME_MAX: Duration = Duration::from_secs(2);
 /// The maximum number of inputs kept for further mutation.
 const POOL_SIZE_MAX: usize = 4096;
@@ -45,14 +46,14 @@ impl fmt::Display for FuzzStats {
     }
 }
 
-/// A case that made a parser fail, and a description of the failure.
+/// A fuzz input that made a parser fail, and a description of the failure.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FuzzFailure {
     pub message: String,
     pub case: Vec<u8>,
 }
 
-/// A file that holds the current case, so that the parent process can recover it after a crash.
+/// A file that holds the fuzz input being tested, so that the parent process can recover that input after a crash.
 pub struct CurrentFuzzInputFile(fs::File);
 
 impl CurrentFuzzInputFile {
@@ -66,11 +67,11 @@ impl CurrentFuzzInputFile {
         drop(self.0.write_all_at(&length, 0).and_then(|()| self.0.write_all_at(case, 8)));
     }
 
-    /// Reads the last case written.
+    /// Reads the last fuzz input that was written to the file at `path`.
     pub fn read(path: &Path) -> Option<Vec<u8>> {
-        let noted = fs::read(path).ok()?;
-        let length = usize::try_from(u64::from_be_bytes(noted.get(..8)?.try_into().ok()?)).ok()?;
-        noted.get(8..8 + length).map(<[u8]>::to_vec)
+        let contents = fs::read(path).ok()?;
+        let length = usize::try_from(u64::from_be_bytes(contents.get(..8)?.try_into().ok()?)).ok()?;
+        contents.get(8..8 + length).map(<[u8]>::to_vec)
     }
 }
 
@@ -109,9 +110,9 @@ fn run(
     let mut shapes = BTreeSet::new();
     let started = Instant::now();
     // Run the unmodified corpus first.
-    let mut real = pool.clone().into_iter();
+    let mut seed_inputs = pool.clone().into_iter();
     while started.elapsed() < time {
-        let case = real.next().unwrap_or_else(|| mutation::generate_case(&pool, &dictionary, &mut rng));
+        let case = seed_inputs.next().unwrap_or_else(|| mutation::generate_case(&pool, &dictionary, &mut rng));
         case_file.inspect(|case_file| case_file.write(&case));
         let (shape, elapsed) = try_one(target, &case)?;
         stats.cases += 1;

@@ -1,5 +1,5 @@
-//! `cargo fuzz-parsers`: fuzzes each parser in its own process, because a stack overflow aborts the process. A failing
-//! case is saved to a file and printed with its seed.
+//! The `cargo fuzz-parsers` command. It fuzzes each parser in a separate process, because a stack overflow aborts the
+//! process. A failing input is saved to a file and printed with its random seed.
 
 use std::{
     fs,

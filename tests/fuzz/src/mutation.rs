@@ -1,4 +1,5 @@
-//! Generates almost-valid cases by mutating real files and messages. Pure: (pool, dictionary, RNG) → bytes.
+//! Generates almost valid fuzz inputs by mutating real files and messages. The result depends only on the existing
+//! inputs, the token dictionary and the random number generator.
 
 use crate::rng::FuzzRng;
 
@@ -7,7 +8,7 @@ mod document;
 /// Fuzz inputs are truncated to this length, because longer ones find no new bugs. Only the deeply nested inputs may be
 /// longer.
 pub const BYTES_MAX: usize = 24 * 1024;
-/// Maximum nesting depth.
+/// The maximum nesting depth of a generated, deeply nested fuzz input.
 const NESTED_MAX: usize = 12_000;
 
 /// Tokens that tend to break any parser.
@@ -68,7 +69,7 @@ const SPECIAL_TOKENS: &[&str] = &[
     "*a",
 ];
 
-/// Pairs of opening and closing delimiters.
+/// The opening and closing delimiters that are repeated to build deeply nested fuzz inputs.
 const NESTING_DELIMITERS: &[(&str, &str)] = &[
     ("[", "]"),
     ("{", "}"),
@@ -90,7 +91,8 @@ const NESTING_DELIMITERS: &[(&str, &str)] = &[
     ("\n ", ""),
 ];
 
-/// Extracts the dictionary from the corpus: runs of letters, digits and a few punctuation characters.
+/// Builds the dictionary of tokens that mutations insert. A token is any run of letters, digits, `_`, `.` or `@` in the
+/// seed corpus.
 pub fn dictionary(corpus: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let is_word = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b'@');
     let mut tokens: Vec<Vec<u8>> = corpus
@@ -104,7 +106,7 @@ pub fn dictionary(corpus: &[Vec<u8>]) -> Vec<Vec<u8>> {
     tokens
 }
 
-/// Generates the next case.
+/// Generates the next fuzz input, usually by mutating one of the inputs in `pool`.
 pub fn generate_case(pool: &[Vec<u8>], tokens: &[Vec<u8>], rng: &mut FuzzRng) -> Vec<u8> {
     if rng.once_in(40) {
         let length = rng.below(512);

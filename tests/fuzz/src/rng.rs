@@ -1,6 +1,6 @@
 //! A seeded random number generator. It is the only source of randomness, so a seed reproduces the same cases.
 
-/// xorshift64*: small, and good enough for choosing bytes.
+/// A xorshift64* random number generator. It is small, and random enough for generating fuzz inputs.
 #[derive(Debug, Clone)]
 pub struct FuzzRng(u64);
 

@@ -1,7 +1,7 @@
-//! The fuzz targets: each parser's seed corpus and how to feed it a case.
+//! The fuzz targets: for each parser, its seed inputs and a function that runs it on one input.
 //!
-//! A target returns the shape of its result. Similar results have the same shape, so a new shape indicates that a case
-//! reached new behaviour.
+//! That function returns a hash that classifies the parser's result, called the shape. Similar results have the same
+//! shape, so a new shape means that an input reached new behaviour.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
@@ -45,12 +45,12 @@ pub fn all() -> &'static [FuzzTarget] {
     &ALL
 }
 
-/// Converts a case to text. Text parsers never receive invalid UTF-8.
+/// Converts a fuzz input to text, replacing invalid UTF-8. The text parsers never receive invalid UTF-8.
 fn text(case: &[u8]) -> String {
     String::from_utf8_lossy(case).into_owned()
 }
 
-/// Hashes a result, ignoring digits and quoted text, so that similar results have the same shape.
+/// Hashes a parser's result while ignoring digits and quoted text, so that similar results get the same hash.
 fn shape(result: &str) -> u64 {
     let mut hasher = DefaultHasher::new();
     let mut quoted = false;

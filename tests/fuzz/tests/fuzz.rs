@@ -9,7 +9,7 @@ use baton_fuzz::{
 };
 
 /// The fuzzing time per parser.
-fn time() -> Duration {
+fn fuzzing_time_per_parser() -> Duration {
     let seconds = std::env::var("BATON_FUZZ_SECONDS").ok().and_then(|text| text.parse().ok());
     Duration::from_secs_f64(seconds.unwrap_or(0.5))
 }
@@ -18,7 +18,7 @@ fn time() -> Duration {
 fn parsers_survive_short_fuzzing_run() {
     let seed = std::env::var("BATON_FUZZ_SEED").ok().and_then(|text| text.parse().ok()).unwrap_or(20_26_11);
     for target in target::all() {
-        match fuzz(target, seed, time(), None) {
+        match fuzz(target, seed, fuzzing_time_per_parser(), None) {
             Ok(stats) => {
                 eprintln!("{}: {stats}", target.name);
                 assert!(stats.cases > 0 && stats.shapes > 1, "{} produced only one result shape: {stats}", target.name);
@@ -48,7 +48,7 @@ fn unmodified_seed_inputs_pass_every_fuzz_target() {
     }
 }
 
-fn seeded() -> Vec<Vec<u8>> {
+fn seed_corpus() -> Vec<Vec<u8>> {
     vec![b"alpha: 1\nbeta: [2, 3]\n".to_vec()]
 }
 
@@ -57,13 +57,13 @@ fn fuzzer_detects_panicking_and_slow_parsers() {
     let panicking = FuzzTarget {
         name: "breaks",
         description: "",
-        corpus: seeded,
+        corpus: seed_corpus,
         feed: |case| {
             assert!(!case.windows(2).any(|two| two == b"[["), "two brackets");
             0
         },
     };
-    let failure = fuzz(&panicking, 1, Duration::from_secs(20), None).expect_err("found");
+    let failure = fuzz(&panicking, 1, Duration::from_secs(20), None).expect_err("the fuzzer finds the panic");
     assert!(failure.message.contains("two brackets"), "{}", failure.message);
     assert!(feed(&panicking, &failure.case).is_err(), "the saved case reproduces the failure");
     assert!(feed(&panicking, b"[ [").is_ok());
@@ -71,7 +71,7 @@ fn fuzzer_detects_panicking_and_slow_parsers() {
     let slow = FuzzTarget {
         name: "slow",
         description: "",
-        corpus: seeded,
+        corpus: seed_corpus,
         feed: |case| {
             let mut sum = 1_u64;
             while case.len() > 24 && sum != 0 {
@@ -83,6 +83,6 @@ fn fuzzer_detects_panicking_and_slow_parsers() {
             sum
         },
     };
-    let failure = fuzz(&slow, 1, Duration::from_secs(30), None).expect_err("found");
+    let failure = fuzz(&slow, 1, Duration::from_secs(30), None).expect_err("the fuzzer finds the slow input");
     assert!(failure.message.contains("of CPU time"), "{}", failure.message);
 }

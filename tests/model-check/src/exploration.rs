@@ -22,7 +22,7 @@ pub struct ModelCheckResult {
     pub duration: Duration,
     /// The violated properties, each with its shortest counterexample.
     pub violations: BTreeMap<&'static str, Vec<String>>,
-    /// Reachability properties that no state satisfied.
+    /// The conditions that the model was expected to reach in some state, but never reached.
     pub unreached: Vec<&'static str>,
 }
 
@@ -50,7 +50,7 @@ where
         }
     }
     ModelCheckResult {
-        // Without a violation, the checker finishes only when no states remain.
+        // If no property was violated, the model checker finishes only after it has visited every state.
         complete: violations.is_empty() && checker.is_done(),
         states: checker.state_count(),
         unique_states: checker.unique_state_count(),

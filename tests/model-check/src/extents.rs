@@ -1,4 +1,5 @@
-//! The named model-checking configurations: small ones that run as tests, and full ones that take minutes.
+//! Defines the named model-checking configurations. The small configurations run as tests, and the full ones take
+//! minutes.
 
 use crate::{
     exploration::{ModelCheckResult, explore},
@@ -30,7 +31,8 @@ impl ModelCheckBounds {
     }
 }
 
-/// The default bounds of the task order model: one runbook run, one leader change and no faults.
+/// The default bounds for the model of task dispatch from coordinators to agents: one runbook run, one leader change
+/// and no injected faults.
 pub const ORDERS: orders::DispatchModelBounds = orders::DispatchModelBounds {
     switch: orders::DisabledDispatchSafeguard::Unmodified,
     actions: ActionObservability::Observed,
@@ -53,7 +55,7 @@ pub const LEASE: lease::LeaseModelBounds = lease::LeaseModelBounds {
     budget: lease::LeaseEventBudget { crashes: 0, losses: 1, beats: [2, 1], hangs: 0, retries: 0 },
 };
 
-/// Returns all named explorations.
+/// Returns all named model-checking configurations.
 pub fn all() -> Vec<NamedModelCheckConfig> {
     let budget = ORDERS.budget;
     let small = |name, extent| NamedModelCheckConfig { name, extent: ModelCheckBounds::Orders(extent), full: false };

@@ -28,7 +28,7 @@ impl<T> Default for InternTable<T> {
 
 impl<T: Debug> InternTable<T> {
     fn lock(&self) -> MutexGuard<'_, InternedValues<T>> {
-        self.0.lock().expect("nothing panics while it holds a table")
+        self.0.lock().expect("the intern table lock is not poisoned")
     }
 
     pub fn intern(&self, content: T) -> u32 {
@@ -69,6 +69,6 @@ impl<K: Ord + Clone, V: Clone> MemoCache<K, V> {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<K, V>> {
-        self.0.lock().expect("nothing panics while it holds a memo")
+        self.0.lock().expect("the cache lock is not poisoned")
     }
 }

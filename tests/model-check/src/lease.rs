@@ -1,15 +1,15 @@
-//! A model of the lease and of the role transfer after lease expiry. It covers time in ticks, a leader that renews
-//! leases, a deposed leader that is unaware of it, two hosts whose agents crash and restart, late or lost heartbeats
-//! and responses, and dropped sessions.
+//! Models the primary's lease, and the transfer of the primary role after the lease expires. Time advances in ticks.
+//! The model has a leader that renews leases, a deposed leader that still believes it leads, and two hosts whose agents
+//! crash and restart. Heartbeats and responses can be late or lost, and sessions can be dropped.
 //!
 //! All clocks run at the same rate, and one tick equals the lease duration; the product adds 10 % for clock drift. A
 //! supervisor either stops its component within the time the product allows, or has already reported that it cannot. At
 //! any time an operator may transfer the role (whether or not hosts are reachable), retry a transfer, override the
-//! lease, or apply a stricter group file.
+//! lease, or apply a group file that makes the component exclusive (primary-only).
 //!
-//! Not modelled: orders and their fences ([`orders`](crate::orders)), paused agents, machine reboots, changes to the
-//! lease duration, members with several hosts, an operator who wrongly declares an unreachable host stopped, and
-//! uncommitted proposals.
+//! Not modelled: task orders and their fencing tokens ([`orders`](crate::orders)), paused agents, machine reboots,
+//! changes to the lease duration, members with several hosts, an operator who wrongly declares an unreachable host
+//! stopped, and uncommitted proposals.
 
 use std::collections::BTreeSet;
 
@@ -30,7 +30,7 @@ use coordinator::{HeartbeatState, LeaseModelCoordinator};
 use host::{LeaseModelHost, SentRoleAssignment};
 use record::{LeaseModelCommittedState, LeaseModelLogEntry, ModelHostRole};
 
-/// Selects a safeguard to disable.
+/// Selects one safeguard of the lease protocol to disable in the model.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DisabledLeaseSafeguard {
     /// All safeguards are enabled, as in the product.
@@ -39,18 +39,18 @@ pub enum DisabledLeaseSafeguard {
     TransferWithoutWaiting,
     /// An agent measures its lease from when the response arrived instead of from when it sent the heartbeat.
     CountedFromReceipt,
-    /// A new leader does not wait for leases that a previous leader renewed.
+    /// A new leader does not wait for the expiry of leases that a previous leader renewed.
     NewLeaderTrustsAtOnce,
     /// A leader renews leases without confirming its leadership with a quorum.
     RenewedUnconfirmed,
     /// A host's report that its component is still running is forgotten when the role transfer is retried or the leader
     /// changes.
     StillRunningReportForgotten,
-    /// Applying a group file that makes a component exclusive has no effect on which unreachable hosts are considered
-    /// fenced after lease expiry.
+    /// The coordinator ignores that a new group file made a component primary-only. It still treats the same
+    /// unreachable hosts as fenced once their leases expire.
     StricterFileIgnored,
-    /// A host's lease report is accepted even if it was sent before the host received the group file that makes the
-    /// component exclusive.
+    /// The coordinator accepts a stale lease report: one that the host sent before it learned that the component is now
+    /// primary-only.
     StaleReportAccepted,
     /// An operator's override of the lease wait applies to connected hosts too, instead of only to unreachable ones.
     OverriddenForAll,
@@ -74,7 +74,7 @@ pub struct LeaseModelBounds {
     pub budget: LeaseEventBudget,
 }
 
-/// The remaining number of each kind of event.
+/// Limits how many more events of each kind (crashes, heartbeats and so on) may occur, to keep the state space finite.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct LeaseEventBudget {
     /// The number of agent crashes that may still occur.
@@ -85,11 +85,12 @@ pub struct LeaseEventBudget {
     pub beats: [u8; 2],
     /// The number of component stops that may still hang.
     pub hangs: u8,
-    /// How many more times a role transfer may time out because of a hung stop and be retried.
+    /// How many more times a transfer of the primary role may time out and be retried. A transfer times out when
+    /// stopping a component hangs.
     pub retries: u8,
 }
 
-/// One state of the lease model, as interned ids.
+/// One state of the lease model. Large values are stored as ids into intern tables to save memory.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct LeaseModelState {
     now: u8,
@@ -108,12 +109,12 @@ pub enum LeaseModelAction {
     /// Time advances by one tick.
     Tick,
     Host(usize, host::LeaseModelHostAction),
-    /// The host sends a heartbeat to this coordinator.
+    /// The host sends a heartbeat to the coordinator with index `to`.
     Heartbeat {
         host: usize,
         to: usize,
     },
-    /// The heartbeat arrives, a quorum confirms the coordinator's leadership, and it responds.
+    /// The host's heartbeat reaches the coordinator, which confirms its leadership with a quorum and then responds.
     Respond {
         host: usize,
         to: usize,
@@ -123,7 +124,7 @@ pub enum LeaseModelAction {
     Commit(LeaseModelLogEntry),
 }
 
-/// The lease model for the model checker.
+/// Implements the lease model for the model checker, and holds the intern tables and caches that all states share.
 #[derive(Debug)]
 pub struct LeaseModel {
     extent: LeaseModelBounds,
@@ -162,8 +163,8 @@ impl LeaseModel {
         self.acting.get_or_compute(&(before, step, now), compute)
     }
 
-    /// Makes every coordinator that believes it is the leader send the changed role assignments in its applied state to
-    /// the hosts.
+    /// Sends changed role assignments to the hosts. Every coordinator that believes it is the leader sends them, based
+    /// on the log entries that it has applied.
     fn send_assignments(&self, state: &mut LeaseModelState) {
         for coordinator in &mut state.coordinators {
             let record = self.records.get(coordinator.view);
@@ -221,8 +222,8 @@ impl LeaseModel {
                     if switch == DisabledLeaseSafeguard::StaleReportAccepted { u64::MAX } else { lease_report.index };
                 entries.push(LeaseModelLogEntry::Hold(host, lease_report.epoch, index));
             }
-            // The leader may record at any time that a host is still running its component. That matters only if a stop
-            // can still hang.
+            // At any time, the leader may record that a host is still running its component. Explore this step only
+            // while stopping a component can still hang, because it has no effect otherwise.
             if state.budget.hangs > 0
                 && switch != DisabledLeaseSafeguard::StillRunningReportForgotten
                 && leader.may_still_run(&record, host)
@@ -265,7 +266,7 @@ impl LeaseModel {
                         let coordinator = next.coordinators.iter_mut().find(|known| known.id == leader_id)?;
                         coordinator.connections[host].acknowledged = true;
                     }
-                    host::LeaseModelHostAction::Renew { voice: leader_id, .. } => {
+                    host::LeaseModelHostAction::Renew { leader: leader_id, .. } => {
                         let coordinator = next.coordinators.iter_mut().find(|known| known.id == leader_id)?;
                         coordinator.connections[host].beat = HeartbeatState::None;
                     }
@@ -321,7 +322,7 @@ impl LeaseModel {
             HeartbeatState::Answered { at, renews } => {
                 steps.push(LeaseModelAction::Host(
                     host,
-                    host::LeaseModelHostAction::Renew { voice: leader_id, sent: at, renews },
+                    host::LeaseModelHostAction::Renew { leader: leader_id, sent: at, renews },
                 ));
             }
         }
@@ -347,8 +348,8 @@ impl LeaseModel {
         if self.extent.runs == 0 || !record.is_at_rest_after(self.extent.runs) {
             return;
         }
-        // The last role transfer has finished, so clear the data about the old primary and the sessions on every
-        // coordinator.
+        // The last transfer of the primary role has finished. Clear each coordinator's data about the old primary, so
+        // that equivalent states are merged.
         state.coordinators.iter_mut().for_each(LeaseModelCoordinator::clear_transfer_state);
         let old = usize::from(record.role(0).0 == ModelHostRole::Primary);
         (state.budget.losses, state.budget.hangs, state.budget.retries) = (0, 0, 0);
@@ -428,23 +429,23 @@ impl Model for LeaseModel {
                 // Announce the leader only to a host that is not a standby. A standby needs no announcement until it is
                 // about to become primary.
                 let wanted = self.records.get(coordinator.view).role(number).0 != ModelHostRole::Standby;
-                if !coordinator.connections[number].acknowledged && (wanted || host.reports_matter()) {
+                if !coordinator.connections[number].acknowledged && (wanted || host.reports_affect_coordinator()) {
                     steps.push(LeaseModelAction::Host(
                         number,
                         host::LeaseModelHostAction::AnnounceLeader(coordinator.id),
                     ));
                 }
-                // Explore heartbeats only for hosts whose reports matter. A standby's heartbeats have no effect in this
-                // model.
-                if host.reports_matter() {
+                // Explore heartbeats only for a host that runs the component or is not a standby. Other heartbeats have
+                // no effect in this model.
+                if host.reports_affect_coordinator() {
                     self.push_heartbeat_actions(state, number, to, steps);
                 }
             }
             if state.budget.crashes > 0 && host.serves {
                 steps.push(LeaseModelAction::Host(number, host::LeaseModelHostAction::Crash));
             }
-            // Let a stop hang only if a coordinator knows that the component is still running. Otherwise the host's
-            // watchdog would handle the hang.
+            // Allow a component's stop to hang only if a coordinator knows that the component is still running. In all
+            // other cases, the host's watchdog would handle the hang.
             let is_known = match self.extent.switch {
                 DisabledLeaseSafeguard::StillRunningReportForgotten => {
                     Self::leader(state).may_still_run(&record, number)

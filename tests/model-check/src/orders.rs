@@ -56,7 +56,8 @@ pub enum DispatchModelAction {
     Host(usize, host::DispatchModelHostAction),
     Propose(DispatchModelLogEntry),
     Commit,
-    /// Starts the next term. `survives` says whether the pending proposal is committed.
+    /// Elects a leader for the next term. If `survives` is set, the previous leader's uncommitted entry is committed;
+    /// otherwise it is lost.
     Elect {
         survives: bool,
     },
@@ -64,11 +65,12 @@ pub enum DispatchModelAction {
     Reconnect(usize),
 }
 
-/// The inputs that determine what a leader dispatches: its identity, its applied state, the host, and the task orders
-/// already sent in that host's session.
+/// The inputs that determine which task orders a leader sends to a host: the leader's identity, its applied state, the
+/// host, and the task orders already sent in the current session.
 type DispatchCacheKey = (LeaderIdentity, u32, usize, u32);
 
-/// The fencing and dispatch model for the model checker.
+/// Implements the model of fencing and task dispatch for the model checker, and holds the intern tables and caches that
+/// all states share.
 #[derive(Debug)]
 pub struct TaskDispatchModel {
     extent: DispatchModelBounds,
@@ -105,7 +107,7 @@ impl TaskDispatchModel {
         HostModelSettings { switch: self.extent.switch, actions: self.extent.actions }
     }
 
-    /// Returns the id of the state after this entry, or `None` if the entry changes nothing.
+    /// Returns the interned id of the state after applying this log entry, or `None` if the entry changes nothing.
     fn after(&self, record: u32, entry: &DispatchModelLogEntry) -> Option<u32> {
         let compute = || self.records.get(record).after(entry).map(|next| self.records.intern(next));
         self.committing.get_or_compute(&(record, entry.clone()), compute)
@@ -220,7 +222,7 @@ impl TaskDispatchModel {
             ModelHostOutput::Up(message) => {
                 state.sent.insert(self.messages.intern(message));
             }
-            ModelHostOutput::Acknowledged { voice: leader_id, request } => {
+            ModelHostOutput::Acknowledged { leader: leader_id, request } => {
                 let Some(at) = state.leaders.iter().position(|leader| leader.id == leader_id) else { return };
                 if state.leaders[at].connections[host].request == request {
                     state.leaders[at].connections[host].acknowledged = true;

@@ -8,8 +8,8 @@ use baton_exploration::{
     orders::ActionObservability,
 };
 
-/// Asserts that the exploration completes with no violation and satisfies every reachability property except
-/// `unreached`.
+/// Runs the named model check, and asserts that it visits every state and finds no violation. Also asserts that the
+/// model reaches every expected condition except those listed in `unreached`.
 fn assert_holds(name: &str, unreached: &[&str]) {
     let named = extents::all().into_iter().find(|entry| entry.name == name).expect("the exploration exists");
     let exploration = named.extent.explore();
@@ -31,7 +31,7 @@ const NO_ABORT: &str = "an aborted run is fully rolled back";
 const NO_DEPOSED: &str = "a deposed leader's order is in flight to a host with a newer leader";
 
 #[test]
-fn stale_task_orders_are_rejected_after_leader_change() {
+fn tasks_from_deposed_leader_are_rejected() {
     assert_holds("orders-word", &[]);
 }
 
@@ -51,7 +51,7 @@ fn task_skipped_as_unreachable_never_executes() {
 }
 
 #[test]
-fn delayed_orders_from_previous_run_have_no_effect() {
+fn delayed_tasks_from_previous_run_have_no_effect() {
     assert_holds("orders-twice", &[NO_ABORT]);
 }
 
@@ -76,7 +76,7 @@ fn agent_restart_does_not_extend_primary_lease() {
 }
 
 #[test]
-fn hung_stop_still_blocks_retried_role_transfer() {
+fn retried_role_transfer_waits_while_old_primary_fails_to_stop() {
     assert_holds("lease-hang", &[]);
 }
 
@@ -182,7 +182,7 @@ fn lease_renewal_without_quorum_causes_split_brain() {
 }
 
 #[test]
-fn forgetting_hung_stop_on_retry_causes_split_brain() {
+fn retry_that_forgets_still_running_service_causes_split_brain() {
     let budget = lease::LeaseEventBudget { hangs: 1, retries: 1, ..LEASE.budget };
     let extent = lease::LeaseModelBounds {
         switch: lease::DisabledLeaseSafeguard::StillRunningReportForgotten,
@@ -206,7 +206,7 @@ fn trusting_host_with_outdated_config_causes_split_brain() {
 }
 
 #[test]
-fn lease_override_for_connected_hosts_causes_split_brain() {
+fn overriding_lease_wait_for_connected_hosts_causes_split_brain() {
     let switch = lease::DisabledLeaseSafeguard::OverriddenForAll;
     assert_violates(
         ModelCheckBounds::Lease(lease::LeaseModelBounds { switch, terms: 1, overridden: true, ..LEASE }),

@@ -1,4 +1,5 @@
-//! A simulated agent: the real components, assembled as in `baton-agent`, on a simulated host, disk and network.
+//! Runs a simulated agent. It uses the agent's real code, assembled as in `baton-agent`, on a simulated host, disk and
+//! network.
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -25,7 +26,9 @@ use baton_platform::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::{clock::MachineClock, deed::SimulatedHostAccess, disk::SimulatedDisk, network::SimulatedNetwork};
+use crate::{
+    clock::MachineClock, disk::SimulatedDisk, network::SimulatedNetwork, simulated_action::SimulatedHostAccess,
+};
 
 const POLICY: &str = "services = ['*']\nprograms = ['/sim/*']\npaths = ['/sim/*']\ndatabases = ['*']";
 
@@ -41,7 +44,7 @@ pub struct SimulatedAgent {
     pub directory: PathBuf,
     pub coordinators: Vec<HostPort>,
     pub seed: u64,
-    /// Identifies the machine's current boot. The related field `rebooted` is true if no agent has run since that boot.
+    /// Identifies the machine's current boot. The next field, `rebooted`, is true if no agent has run since that boot.
     pub machine: String,
     pub rebooted: bool,
     pub has_watchdog: bool,
@@ -52,7 +55,7 @@ pub struct SimulatedAgent {
 impl SimulatedAgent {
     /// Runs the simulated agent. Returns only if its journal fails.
     pub async fn run(self) -> Result<(), String> {
-        let life = self.host_access.life.clone();
+        let life = self.host_access.process.clone();
         let clock = Arc::new(self.clock.clone());
         let mut journal = Journal::open_backend(self.disk.open(&life)).map_err(|error| error.to_string())?;
         let now_ms = baton_platform::clock::Clock::boot_ms(clock.as_ref());
@@ -87,7 +90,7 @@ impl SimulatedAgent {
             let none = WatchdogOptions { mode: WatchdogMode::Off, ..WatchdogOptions::default() };
             Watchdog::new(none)
         };
-        let guarding = supervisor::SupervisorOptions {
+        let guarding = supervisor::FencingSupervisorOptions {
             host_name,
             performer,
             clock: clock.clone(),
@@ -112,7 +115,7 @@ impl SimulatedAgent {
             confirmations: Default::default(),
             gauge: Default::default(),
             directory: Default::default(),
-            distrust: RevokedCoordinators::new(self.coordinators.len()),
+            revoked_coordinators: RevokedCoordinators::new(self.coordinators.len()),
         };
         for address in &self.coordinators {
             tokio::spawn(session::maintain_session(session.clone(), address.clone(), handle.clone(), stop.clone()));
@@ -125,8 +128,8 @@ impl SimulatedAgent {
         drop(handle);
         let ended = executor.run(stop.clone()).await;
         stop.cancel();
-        // After a journal failure, keep the agent alive until no exclusive component runs on its host, as the real
-        // agent does.
+        // After a journal failure, keep the agent alive until all primary-only services on its host have stopped, as
+        // the real agent does.
         if ended.is_err() {
             supervisor::wait_until_fenced(&host_state).await;
         }

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::entropy::BEGIN_UNIX_MS;
 
-/// The offset of a machine's wall clock. Clones share state.
+/// The offset of a machine's wall clock from true simulated time. All clones share the same offset.
 #[derive(Debug, Clone, Default)]
 pub struct WallClockOffset(Arc<AtomicI64>);
 
@@ -20,7 +20,8 @@ impl WallClockOffset {
     }
 }
 
-/// The clocks as one process on the machine sees them. Create and read them inside the runtime of that process.
+/// A simulated machine's clocks, as seen by one process. Create and read this value inside that process's Tokio
+/// runtime.
 #[derive(Debug, Clone)]
 pub struct MachineClock {
     pub offset: WallClockOffset,

@@ -10,7 +10,7 @@ use std::{
 use baton_coordinator::{
     cluster::restore,
     config::{
-        AgentDeliveryConfig, CoordinatorConfig, CoordinatorMemberConfig, NotificationsConfig, RaftConfig, SecretsConfig,
+        AgentTimingConfig, CoordinatorConfig, CoordinatorMemberConfig, NotificationsConfig, RaftConfig, SecretsConfig,
     },
     node,
     state::replica::ApplyObserver,
@@ -25,7 +25,8 @@ use crate::{
 
 /// The initial coordinators of a simulation.
 pub const NAMES: [&str; 3] = ["c1", "c2", "c3"];
-/// Spare coordinators that run in some simulations until an operator adds them to the cluster.
+/// The names of extra coordinators that some simulations start outside the cluster, so that an operator can add them
+/// later.
 pub const SPARE_COORDINATORS: [&str; 2] = ["c4", "c5"];
 pub const CLUSTER: &str = "simulated";
 pub const PORT: u16 = 7400;
@@ -54,7 +55,9 @@ pub struct SimulatedCoordinator {
 
 impl SimulatedCoordinator {
     fn config(&self) -> CoordinatorConfig {
-        let number = |name: &str| name.trim_start_matches('c').parse::<u64>().expect("a c and its number");
+        let number = |name: &str| {
+            name.trim_start_matches('c').parse::<u64>().expect("coordinator names are c followed by a number")
+        };
         let member = |name: &str| CoordinatorMemberConfig { name: name.to_owned(), address: format!("{name}:{PORT}") };
         let own = self.life.name.as_str();
         let known = NAMES.into_iter().chain(SPARE_COORDINATORS.into_iter().filter(|_| self.lists_all)).chain([own]);
@@ -73,7 +76,7 @@ impl SimulatedCoordinator {
                 election_max_ms: 1_100,
                 snapshot_every: self.snapshot_every,
             },
-            delivery: AgentDeliveryConfig { heartbeat_ms: 1_000, unreachable_after_ms: 4_000 },
+            delivery: AgentTimingConfig { heartbeat_ms: 1_000, unreachable_after_ms: 4_000 },
             http: None,
             notices: NotificationsConfig::default(),
             secrets: SecretsConfig::default(),
@@ -91,7 +94,7 @@ impl SimulatedCoordinator {
                 self.force_quorum(&config, data).await?;
             }
         }
-        let world = node::CoordinatorDependencies {
+        let dependencies = node::CoordinatorDependencies {
             clock: Arc::new(self.clock.clone()),
             connector: self.connector(),
             tls: self.tls.clone(),
@@ -103,7 +106,7 @@ impl SimulatedCoordinator {
             observer: Some(self.observer.clone()),
         };
         let bootstrap = self.life.name == NAMES[0];
-        node::run(config, world, bootstrap, CancellationToken::new()).await.map_err(|error| format!("{error:#}"))
+        node::run(config, dependencies, bootstrap, CancellationToken::new()).await.map_err(|error| format!("{error:#}"))
     }
 
     fn connector(&self) -> MtlsConnector {

@@ -10,11 +10,11 @@ use std::{
 
 use redb::StorageBackend;
 
-use crate::{chance::NamedRandomStream, incarnation::SimulatedProcessInstance};
+use crate::{incarnation::SimulatedProcessInstance, random_streams::NamedRandomStream};
 
 const SECTOR: usize = 512;
 
-/// A simulated disk. Clones share state.
+/// A simulated disk. All clones refer to the same disk.
 #[derive(Clone, Default)]
 pub struct SimulatedDisk(Arc<Mutex<DiskState>>);
 
@@ -35,7 +35,7 @@ enum UnsyncedDiskWrite {
 }
 
 impl SimulatedDisk {
-    /// Opens the file on the disk for a process.
+    /// Opens the disk's only file on behalf of a simulated process.
     pub fn open(&self, life: &Arc<SimulatedProcessInstance>) -> SimulatedDiskFile {
         SimulatedDiskFile { life: life.clone(), disk: self.clone() }
     }
@@ -58,8 +58,8 @@ impl SimulatedDisk {
                 whole => whole.apply_to(&mut state.durable),
             }
         }
-        // A file without redb's magic number was never fully created: redb writes that number last, and only then does
-        // Baton rename the file into place.
+        // Discard a file that lacks redb's magic number, because it was never fully created. redb writes that number
+        // last, and Baton renames the file into place only afterwards.
         if !state.durable.starts_with(b"redb") {
             state.durable.clear();
         }
@@ -73,7 +73,8 @@ impl SimulatedDisk {
         state.die_at_sync = None;
     }
 
-    /// Kills the process that has the file open at its `n`th sync from now. That sync does not happen.
+    /// Schedules a crash: the process that has the file open is killed at its `n`th sync from now, before that sync
+    /// takes effect.
     pub fn die_at_sync(&self, n: u64) {
         let mut state = self.lock();
         state.die_at_sync = Some(state.syncs + n);

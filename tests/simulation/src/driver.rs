@@ -17,7 +17,7 @@ use anyhow::{Context as _, Result, bail};
 
 use crate::{plan::SimulationPlan, verdict::SimulationResult};
 
-/// The real-time limit of one simulation. One that exceeds it is stuck in a loop.
+/// The wall-clock time limit for one simulation. A simulation that runs longer is assumed to be stuck in a loop.
 const SIMULATION_TIMEOUT: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
@@ -81,13 +81,14 @@ pub struct SimulationRunner {
     pub fail_fast: bool,
     /// Whether to print the progress on stderr.
     pub prints_progress: bool,
-    /// Extra environment variables for each simulation process. `arguments` holds extra arguments.
+    /// Extra environment variables for each simulation process. The next field, `arguments`, holds extra command-line
+    /// arguments.
     pub environment: Vec<(String, String)>,
     pub arguments: Vec<String>,
 }
 
 impl SimulationRunner {
-    /// `program` defaults to the current executable, and `jobs` to the number of CPUs.
+    /// Creates a runner. `program` defaults to the current executable, and `jobs` defaults to the number of CPUs.
     pub fn new(program: Option<PathBuf>, jobs: Option<usize>) -> Result<Self> {
         let program = match program {
             Some(program) => program,
@@ -110,8 +111,8 @@ impl SimulationRunner {
 
     /// Tests cluster membership changes with a coordinator crash between every two Raft log entries.
     ///
-    /// Each change first runs without a crash, to count its disk syncs. It then runs once per sync with a power cut at
-    /// that sync, and once more with the power cut one sync after the last.
+    /// Each membership change first runs without a crash, to count its disk syncs. The change is then repeated once per
+    /// sync, with a power cut at that sync. A final repetition cuts the power just after the change has completed.
     pub fn entries(&self) -> Result<SimulationSummary> {
         let changes = SimulationPlan::undisturbed();
         let counted = Mutex::new(Vec::new());

@@ -1,8 +1,9 @@
-//! Overrides the C library's randomness and time functions with values from the seed and the simulated clock.
+//! Overrides the C library's randomness and time functions with values from the simulation seed and the simulated
+//! clock.
 //!
-//! Hash maps, the generators of tokio and openraft, certificate dates and standard instants all go through them, so the
-//! seed determines everything. Before [`enable_simulation`], calls go to the kernel. This is the simulation's only file with
-//! `unsafe` functions.
+//! Hash maps, the random generators of tokio and openraft, certificate dates and `std::time::Instant` all call these
+//! functions, so the seed determines the whole simulation. Before [`enable_simulation`], calls go to the kernel. This
+//! is the simulation's only file with `unsafe` functions.
 
 use std::{
     sync::atomic::{AtomicBool, AtomicU64, Ordering},

@@ -1,7 +1,7 @@
-//! One incarnation of a simulated process, from its start to its exit or crash.
+//! Tracks one simulated process from its start to its exit or crash.
 //!
-//! All process output first checks here that the process is alive. A dead process writes, sends and changes nothing,
-//! not even from a destructor, because a power loss runs no destructors.
+//! The simulated disk, network and hosts first check that the calling process is alive. A dead process cannot write,
+//! send or change anything, not even from a destructor, because a real power loss runs no destructors.
 
 use std::{
     cell::RefCell,

@@ -1,19 +1,19 @@
 //! The simulation's invariants, one per file, which are checked after every event. They use the simulated hosts' true
-//! state and the committed Raft entries, never a single process's view. [`leave`] defines the situations in which an
-//! invariant is not guaranteed.
+//! state and the committed Raft entries, never a single process's view. The module [`leave`] defines the situations in
+//! which an invariant is not guaranteed.
 
 pub mod agreement;
-pub mod ends;
+pub mod liveness;
 pub mod evidence;
 pub mod exclusive;
 pub mod intent;
-pub mod kept;
+pub mod durability;
 pub mod leave;
-pub mod once;
+pub mod at_most_once;
 pub mod one_primary;
 pub mod one_run;
 pub mod order;
-pub mod truth;
+pub mod accurate_outcomes;
 
 /// The invariant names that a simulation result can report. A failure with any other name, such as a panic or a failure
 /// to start, is not an invariant violation.

@@ -6,7 +6,7 @@
 //! hosts. The modules are listed in reading order. [`invariant`] contains the checks.
 
 pub mod entropy;
-pub mod chance;
+pub mod random_streams;
 pub mod incarnation;
 pub mod trace;
 pub mod log_capture;
@@ -16,8 +16,8 @@ pub mod disk;
 pub mod network;
 pub mod process;
 
-pub mod ground;
-pub mod deed;
+pub mod simulated_hosts;
+pub mod simulated_action;
 pub mod product;
 
 pub mod agent;

@@ -17,7 +17,7 @@ pub fn install(trace: &SimulationTrace) {
     let layer = TraceLogLayer(trace.clone()).with_filter(tracing_subscriber::filter::filter_fn(|metadata| {
         *metadata.level() <= Level::INFO && metadata.target().starts_with("baton")
     }));
-    // Fails only if a subscriber is already installed, and this is the first one.
+    // Ignore the result. The call fails only if a tracing subscriber is already installed, and none is at this point.
     let _ = tracing_subscriber::registry().with(layer).try_init();
 }
 

@@ -61,7 +61,8 @@ struct SimulationArgs {
     one: bool,
 }
 
-/// CPU time limit for one tick, about a thousand times the typical cost.
+/// The CPU time limit for one simulated tick, about a thousand times the typical cost. Exceeding it indicates a busy
+/// loop.
 const SPIN_MAX: Duration = Duration::from_secs(20);
 const SPIN_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const SEEDS: u64 = 100;
@@ -79,7 +80,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Returns whether all invariants held.
+/// Runs the requested simulations and returns whether all invariants held.
 fn run(arguments: &SimulationArgs) -> Result<bool> {
     if let Some(plan) = one_plan(arguments)? {
         if arguments.show_plan {

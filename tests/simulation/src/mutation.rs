@@ -1,11 +1,12 @@
 //! Mutation testing for the invariants: patches inject bugs into the product, and some seed must detect each one.
 //!
 //! The patches are in `mutations/`. The first line of each lists the invariants whose violation counts as detection.
-//! All are applied to one copy of the tree, so a single build suffices, and an environment variable enables one at a
-//! time. None of this is in the product. The engine's internal invariants are disabled.
+//! All patches are applied to one copy of the source tree, so a single build suffices. An environment variable enables
+//! one bug at a time. The product itself contains none of this code. The engine's internal invariant checks are
+//! disabled during these tests.
 //!
-//! A simulation that fails for another reason does not count: otherwise a binary that fails to start would detect every
-//! bug.
+//! A simulation that fails for another reason does not count as detection. Otherwise a binary that fails to start would
+//! appear to detect every bug.
 
 use std::{
     collections::BTreeSet,
@@ -20,13 +21,14 @@ use crate::{driver::SimulationRunner, invariant::INVARIANT_NAMES, plan::sequence
 
 /// The environment variable that holds the number of the enabled mutation.
 const SWITCH: &str = "SIM_MUTATION";
-/// The value that disables all mutations.
+/// The value of the `SIM_MUTATION` environment variable that disables all injected bugs.
 const NO_MUTATION: &str = "none";
 /// Number of seeds that must pass with all mutations disabled before any detection counts.
 const CONTROL_SEEDS: u64 = 20;
 /// The prefix of a mutation patch's first line, which lists the invariants that the bug should violate.
 const BREAKS: &str = "Breaks: ";
-/// An optional second line of a mutation patch. It marks a bug that only seeds with recovery sequences can detect.
+/// The optional second line of a mutation patch. It marks a bug that can be detected only by the seeds that simulate
+/// sequences of disaster recovery operations.
 const IN_SEQUENCES: &str = "Seeds: sequences";
 
 /// An injected bug, as described by its patch.
@@ -39,17 +41,17 @@ struct InjectedBug {
     in_sequences: bool,
 }
 
-/// What a failed simulation shows about the enabled mutation.
+/// Says whether a failed simulation counts as detecting the injected bug.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum MutationDetectionOutcome {
     Detected,
-    /// An invariant was violated, but not one that this mutation targets.
+    /// An invariant was violated, but not one that the injected bug is expected to violate.
     OtherInvariant,
     /// The simulation failed without violating an invariant.
     Inconclusive,
 }
 
-/// The result of searching for one mutation.
+/// The result of searching for a simulation seed that detects one injected bug.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MutationTestResult {
     pub number: String,
@@ -74,8 +76,8 @@ pub fn patches() -> Result<Vec<PathBuf>> {
     Ok(patches)
 }
 
-/// Builds the mutated binary and searches for each bug in up to `within` seeds, starting at `from`. `only` selects
-/// mutations; empty means all.
+/// Builds the binary with the injected bugs, and tries to detect each bug with up to `within` seeds, starting at
+/// `from`. `only` lists the numbers of the bugs to test. If it is empty, all bugs are tested.
 pub fn run_mutations(
     driver: &SimulationRunner,
     from: u64,
@@ -125,7 +127,8 @@ fn find_detecting_seed(
 ) -> Result<Option<(u64, u64, String)>> {
     let (mut next, end) = (from, from + within);
     while next < end {
-        // `seeds` stops at the first failure, but every seed before the last one that it ran has been tried.
+        // `seeds` stops early at the first failure but skips no seed, so the search can continue after the seeds that
+        // it ran.
         let summary = enabled.seeds(next, end - next)?;
         next += summary.seeds;
         // Process in seed order, so that the result does not depend on parallelism.
@@ -280,7 +283,7 @@ mod tests {
 
     #[test]
     fn all_mutation_patches_apply_cleanly() {
-        let patches = patches().expect("they are there");
+        let patches = patches().expect("the mutation patches can be listed");
         assert_eq!(patches.len(), 18);
         let mut command = Command::new("git");
         command.args(["apply", "--check"]).args(&patches).current_dir(root());
@@ -289,7 +292,7 @@ mod tests {
 
     #[test]
     fn all_mutation_patches_name_known_invariants() {
-        for patch in patches().expect("they are there") {
+        for patch in patches().expect("the mutation patches can be listed") {
             InjectedBug::from_patch(&patch).expect("the first line names known invariants");
         }
     }
@@ -315,7 +318,8 @@ mod tests {
     #[test]
     fn simulation_startup_failure_does_not_count_as_mutation_detection() {
         for program in ["/bin/false", "/there/is/none"] {
-            let driver = mutated_driver(Path::new(program), 2, "00").expect("nothing is started yet");
+            let driver =
+                mutated_driver(Path::new(program), 2, "00").expect("creating a runner does not start the program");
             let search_error = find_detecting_seed(&driver, 1, 5, &bug()).expect_err("no simulation completed");
             assert!(search_error.to_string().contains("seed 1 failed for an unrelated reason"), "{search_error:#}");
             let baseline_error = check_baseline(&driver).expect_err("no simulation completed");

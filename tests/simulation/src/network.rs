@@ -2,8 +2,8 @@
 //! machines.
 //!
 //! As with TCP, bytes are ordered within a connection but not across connections. A partitioned link buffers traffic
-//! until it heals, possibly long after the sender has died. Latency depends on the seed, the connection and the tick,
-//! never on payload size, which varies between runs with the TLS keys.
+//! until it heals, possibly long after the sender has died. Latency depends on the seed, the connection and the tick.
+//! It never depends on payload size, because the TLS keys make that size vary between runs.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -21,7 +21,7 @@ use baton_platform::{
 };
 use tokio::sync::oneshot;
 
-use crate::{chance::NamedRandomStream, incarnation::SimulatedProcessInstance};
+use crate::{incarnation::SimulatedProcessInstance, random_streams::NamedRandomStream};
 
 mod connection;
 
@@ -34,7 +34,7 @@ pub type NetworkNodeIndex = usize;
 const SAME_SITE_LATENCY: u64 = 1;
 const CROSS_SITE_LATENCY: u64 = 2;
 
-/// A handle to the simulated network. Clones share state.
+/// A handle to the simulated network. All clones refer to the same network.
 #[derive(Clone)]
 pub struct SimulatedNetwork(Arc<Mutex<NetworkState>>);
 
@@ -54,7 +54,7 @@ struct NetworkState {
 struct NetworkNode {
     name: String,
     site: String,
-    /// The machine has power.
+    /// Whether the node's machine is powered on.
     powered: bool,
     listener: Option<SimulatedListenerState>,
 }
@@ -200,7 +200,8 @@ impl SimulatedNetwork {
         }
     }
 
-    /// Handles a process exit. `notify_peers`: the machine is still up and resets the process's connections.
+    /// Closes the listener and connections of a process that has exited. If `notify_peers` is set, the machine is still
+    /// up, so the peers receive connection resets.
     pub fn on_process_exit(&self, node: NetworkNodeIndex, life: &Arc<SimulatedProcessInstance>, notify_peers: bool) {
         let mut state = self.lock();
         state.nodes[node].listener = None;
@@ -302,7 +303,7 @@ impl NetworkState {
         match event {
             SimulatedNetworkEvent::Connect { from, to, life, reply } => self.call(from, to, &life, reply, wakers),
             SimulatedNetworkEvent::ConnectResult { reply, answer: result, .. } => {
-                // Sending the connection fails if the caller has stopped waiting for it.
+                // If the caller has stopped waiting for the new connection, close the connection.
                 if let Err(Ok(connection)) = reply.send(result) {
                     let (out, back) = connection.ends();
                     if let Some(back) = self.pipes.get_mut(&back) {
@@ -383,7 +384,7 @@ impl NetworkState {
         self.schedule(due, SimulatedNetworkEvent::ConnectResult { from: to, to: from, reply, answer: Ok(ours) });
     }
 
-    /// Removes a connection once both directions have lost their reader.
+    /// Removes a connection once neither end is reading from it any more.
     fn forget(&mut self, pipe: u64) {
         if let Some(reverse) = self.pipes.get(&pipe).map(|pipe| pipe.reverse)
             && self.pipes.get(&reverse).is_some_and(|reverse| reverse.reader_gone)

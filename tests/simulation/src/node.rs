@@ -30,13 +30,13 @@ pub struct SimulatedNode {
     pub tls: Arc<ReloadableTlsIdentity>,
     pub disk: SimulatedDisk,
     pub process: Option<SimulatedProcess>,
-    /// Set, with the reason, when the process exits on its own.
+    /// Receives the exit reason if the node's process exits without being killed.
     pub ended: SharedProcessExitReason,
     /// The tick at which a stopped process or machine restarts.
     pub up_at: Option<u64>,
     pub points: Arc<CrashPointTrigger>,
-    /// For how many ticks the machine loses power when an injected crash kills its process. If `None`, only the process
-    /// dies.
+    /// The duration in ticks of the power cut that accompanies an injected crash. If `None`, the crash kills only the
+    /// process and the machine stays up.
     pub cut: Option<u64>,
     pub starts: u64,
     pub machine: SimulatedMachine,
@@ -57,7 +57,7 @@ pub struct SimulatedMachine {
     pub boot_ms: u64,
     pub lived_ms: u64,
     pub boots: u64,
-    /// The number of the boot during which an agent last ran on this machine.
+    /// The value of `boots` when an agent last ran on this machine. It is used to detect a reboot since then.
     pub ran_in: Option<u64>,
 }
 
@@ -82,7 +82,7 @@ impl SimulatedMachine {
         ms
     }
 
-    /// The clocks for a process that is being started. Call it inside the runtime of that process.
+    /// Returns the clocks for a process that is being started. Call this inside that process's Tokio runtime.
     pub fn clock(&self) -> MachineClock {
         MachineClock {
             offset: self.offset.clone(),
@@ -93,7 +93,7 @@ impl SimulatedMachine {
     }
 }
 
-/// The exit reason of a process that exited on its own. Clones share state.
+/// Holds the reason why a simulated process exited without being killed. All clones share the same value.
 #[derive(Clone, Default)]
 pub struct SharedProcessExitReason(Arc<Mutex<Option<String>>>);
 
@@ -108,7 +108,7 @@ impl SharedProcessExitReason {
     }
 }
 
-/// The crash point at which the agent is to be killed.
+/// Kills a simulated agent when it reaches a chosen failpoint.
 #[derive(Default)]
 pub struct CrashPointTrigger {
     next: Mutex<Option<(Failpoint, u64, Arc<SimulatedProcessInstance>)>>,
@@ -125,7 +125,7 @@ pub const POINTS: [Failpoint; 6] = [
 ];
 
 impl CrashPointTrigger {
-    /// Kills the agent the `n`th time it reaches the point, counting from 0.
+    /// Arms the trigger to kill the agent at `point`, after letting it pass that point `n` times.
     pub fn arm(&self, point: Failpoint, n: u64, life: &Arc<SimulatedProcessInstance>) {
         *self.lock() = Some((point, n, life.clone()));
     }

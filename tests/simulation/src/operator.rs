@@ -1,6 +1,6 @@
-//! A simulated operator: runs the real CLI client over the simulated network and records the responses.
+//! A simulated operator, which runs the real CLI client over the simulated network and records the responses.
 //!
-//! An acknowledged request must never be lost, so the invariants compare these records with the log.
+//! An acknowledged request must never be lost, so the invariant checks compare these records with the Raft log.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::sync::mpsc;
 
-use crate::{coordinator, ground::SimulatedHosts, product, trace::SimulationTrace};
+use crate::{coordinator, product, simulated_hosts::SimulatedHosts, trace::SimulationTrace};
 
 mod change;
 
@@ -67,7 +67,7 @@ pub enum OperatorCommand {
     Lead {
         to: String,
     },
-    /// `baton cluster add`, `replace` or `remove`, retried until it completes.
+    /// Runs `baton cluster add`, `replace` or `remove`, retrying until the membership change completes.
     Change {
         verb: String,
         names: Vec<String>,
@@ -79,13 +79,13 @@ pub enum OperatorCommand {
     },
     /// Takes a backup with `baton cluster backup`.
     BackUp,
-    /// `baton cluster recover`, repeated for up to a minute.
+    /// Runs `baton cluster recover`, retrying for up to a minute.
     Recover,
     /// Runs `baton status`.
     Status,
     /// Lists the cluster's coordinators.
     Count,
-    /// Issues commands until the group has no open run.
+    /// Confirms, retries, skips or aborts until the group has no unfinished run.
     Mend {
         group: String,
     },
@@ -100,11 +100,11 @@ pub struct OperatorRequestRecord {
     /// The reason text sent with the request. It is unique, so it identifies the request in the run's history.
     pub token: String,
     pub sent: u64,
-    /// Whether the coordinators acknowledged it.
+    /// Whether the coordinators acknowledged the request.
     pub acknowledged: bool,
 }
 
-/// The record of all operator requests. Clones share state.
+/// Records all requests that the simulated operators send. All clones share the same log.
 #[derive(Clone, Default)]
 pub struct OperatorRequestLog(Arc<Mutex<Vec<OperatorRequestRecord>>>, Arc<Mutex<OperatorClusterView>>);
 
@@ -113,15 +113,16 @@ struct OperatorClusterView {
     members: BTreeSet<String>,
     /// The number of completed membership changes.
     changes: usize,
-    /// The last backup.
+    /// The most recent cluster backup that an operator took.
     backup: Option<Vec<u8>>,
     /// The tick at which the last backup was requested.
     backup_tick: u64,
     /// The last status that an operator saw.
     status: Option<SystemStatusView>,
-    /// The number of finished commands, and the error of the last one.
+    /// The number of operator commands that have finished, and the error of the last one, if it failed.
     finished: (usize, Option<String>),
-    /// For each coordinator in a completed membership change: whether it should be a member.
+    /// Whether each coordinator should now belong to the cluster, according to the completed membership changes that
+    /// named it.
     expected_membership: BTreeMap<String, bool>,
 }
 
@@ -394,7 +395,8 @@ impl SimulatedOperator {
         }
     }
 
-    /// Takes one step towards closing the group's open run. Returns true once there is none.
+    /// Issues the next operator command that helps the group's unfinished run to end. Returns `true` once the group has
+    /// no unfinished run.
     async fn advance_open_run(&mut self, group: &str, attempts: u32) -> Result<bool, CliError> {
         let view = self.group(group).await?;
         if view.disputed.is_some() {

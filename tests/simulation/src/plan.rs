@@ -4,7 +4,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{chance::NamedRandomStream, coordinator, ground::ServiceStopFault, operator::OperatorCommand, product};
+use crate::{
+    coordinator, operator::OperatorCommand, product, random_streams::NamedRandomStream,
+    simulated_hosts::ServiceStopFault,
+};
 
 mod scenarios;
 pub mod sequence;
@@ -59,7 +62,7 @@ pub enum InjectedFault {
         n: u64,
         ticks: u64,
     },
-    /// Kills the agent at this crash point, after letting it pass `n` times.
+    /// Kills the agent at the failpoint `point`, after letting it pass that point `n` times.
     KillAtPoint {
         who: String,
         point: u8,
@@ -109,12 +112,12 @@ pub enum InjectedFault {
         a: String,
         b: String,
     },
-    /// The machine's clock runs fast or slow from the beginning.
+    /// Makes the machine's clock run fast or slow, by `ppm` parts per million, from the start of the simulation.
     Drift {
         who: String,
         ppm: i64,
     },
-    /// Steps the machine's wall clock.
+    /// Makes the machine's wall clock jump by `ms` milliseconds.
     Jump {
         who: String,
         ms: i64,
@@ -135,11 +138,11 @@ pub enum InjectedFault {
         restored: String,
         ticks: u64,
     },
-    /// Runs an extra coordinator from the start, which has not joined a cluster.
+    /// Runs a spare coordinator from the start of the simulation. The spare has not joined the cluster.
     Waits {
         who: String,
     },
-    /// The service crashes.
+    /// Crashes this service on this host.
     Dies {
         host: String,
         service: String,
@@ -148,18 +151,18 @@ pub enum InjectedFault {
     Unwatched {
         host: String,
     },
-    /// Removes the host's start condition. From now on, its exclusive services start at boot, before the agent, and
-    /// nothing blocks them.
+    /// Removes the host's start condition, the check that blocks primary-only services without the agent's permission.
+    /// From then on, those services start at boot, before the agent.
     StartsFreely {
         host: String,
     },
-    /// From now on the service fails to stop correctly.
+    /// Makes all later attempts to stop this service misbehave in the way that `habit` describes.
     Stops {
         host: String,
         service: String,
         habit: ServiceStopFault,
     },
-    /// The service is started outside a run, by an operator or by its own supervisor.
+    /// Starts the service outside any runbook run, as an operator or a service manager might.
     ComesUp {
         host: String,
         service: String,
@@ -206,7 +209,7 @@ impl SimulationPlan {
         Self { seed, ticks: ticks.max(scenario.min_ticks), events }
     }
 
-    /// Coordinators that run from the start but have not joined a cluster.
+    /// Returns the spare coordinators that run from the start of the simulation but have not joined the cluster.
     pub fn joining_nodes(&self) -> impl Iterator<Item = &'static str> {
         let waits = |event: &PlannedSimulationEvent, name: &str| matches!(&event.what, PlannedEventKind::Fault(InjectedFault::Waits { who }) if who == name);
         let is_used = move |name: &&str| self.is_sequence() || self.events.iter().any(|event| waits(event, name));
@@ -241,14 +244,15 @@ impl SimulationPlan {
         self.events.iter().any(begins)
     }
 
-    /// Returns a fault-free plan for every kind of membership change. Each contains an inactive power cut, which
-    /// [`Self::cut_at`] can schedule.
+    /// Returns a fault-free plan for every kind of membership change. Each plan contains a placeholder for a power cut,
+    /// which [`Self::cut_at`] can activate.
     pub fn undisturbed() -> Vec<Self> {
         let all = scenarios::undisturbed();
         all.map(|(seed, of)| Self { seed, ticks: of.min_ticks, events: of.events }).collect()
     }
 
-    /// Returns the same plan with the power cut at this sync. The simulation is identical up to that point.
+    /// Returns a copy of this plan in which the power is cut at the given disk sync. Both plans behave identically up
+    /// to that point.
     pub fn cut_at(&self, sync: u64) -> Self {
         let mut plan = self.clone();
         for event in &mut plan.events {

@@ -1,7 +1,7 @@
-//! A simulated process: its own runtime, on which time advances only under the simulator's control.
+//! A simulated process, which runs Baton's real, unmodified code on its own Tokio runtime.
 //!
-//! The simulator kills it, pauses it and skews its clock through that runtime. It runs the real, unmodified product
-//! code.
+//! Time on that runtime advances only when the simulator says so. The simulator also uses the runtime to kill the
+//! process, pause it and skew its clock.
 
 use std::{future::Future, sync::Arc, time::Duration};
 
@@ -14,12 +14,13 @@ pub struct SimulatedProcess {
     runtime: Option<Runtime>,
     started: Instant,
     uptime: Duration,
-    /// Remaining pause time, in milliseconds of its machine's clock.
+    /// How much longer the process stays paused, in milliseconds of its machine's clock.
     pub stalled_ms: u64,
 }
 
 impl SimulatedProcess {
-    /// `begin` creates the program's future. It is called inside the runtime, where the clock is available.
+    /// Starts a simulated process. `begin` creates the future that the process runs. `begin` is called inside the new
+    /// runtime, so it can read that runtime's clock.
     pub fn start<F>(life: Arc<SimulatedProcessInstance>, begin: impl FnOnce() -> F) -> Self
     where
         F: Future<Output = ()> + Send + 'static,
@@ -36,7 +37,8 @@ impl SimulatedProcess {
         Self { incarnation: life, runtime: Some(runtime), started, uptime: Duration::ZERO, stalled_ms: 0 }
     }
 
-    /// Advances the process by `ms`. After a pause, all missed time elapses at once.
+    /// Runs the process for `ms` milliseconds of simulated time. If the process was paused, all the time that it missed
+    /// elapses at once.
     pub fn advance(&mut self, ms: u64) {
         self.uptime += Duration::from_millis(ms);
         let Some(runtime) = &self.runtime else { return };
@@ -59,7 +61,7 @@ impl SimulatedProcess {
 }
 
 impl Drop for SimulatedProcess {
-    /// Kills the process. Its destructors have no observable effect.
+    /// Kills the process before shutting down its runtime, so that its destructors cannot affect the simulation.
     fn drop(&mut self) {
         self.incarnation.kill();
         if let Some(runtime) = self.runtime.take() {

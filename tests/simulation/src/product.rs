@@ -11,7 +11,7 @@ pub const GROUPS: [&str; 3] = ["ledger", "lone", "pair"];
 /// The members of each group.
 pub const MEMBERS: [&str; 2] = ["east", "west"];
 
-/// The exclusive services: group, service, and each member's hosts.
+/// The primary-only services. Each entry has the group, the service, and the hosts of each member.
 pub const EXCLUSIVE: [(&str, &str, [&[&str]; 2]); 2] =
     [("lone", "solo", [&["e1"], &["w1"]]), ("pair", "duo", [&["e1", "e2"], &["w1", "w2"]])];
 
@@ -22,7 +22,7 @@ pub const RUNBOOKS: [(&str, &[&str]); 3] = [
     ("pair", &["switchover", "start"]),
 ];
 
-/// The exclusive services of a host.
+/// Returns the primary-only services that can run on a host.
 pub fn exclusive_on(host: &str) -> Vec<&'static str> {
     let here = EXCLUSIVE.into_iter().filter(|(_, _, members)| members.iter().any(|hosts| hosts.contains(&host)));
     here.map(|(_, service, _)| service).collect()

@@ -18,26 +18,26 @@ use baton_engine::{
 use baton_model::{ids::TaskId, outcome::TaskOutcome};
 
 use crate::{
-    ground::SimulatedHosts,
-    invariant::{InvariantViolation, agreement, one_primary, one_run, truth},
+    invariant::{InvariantViolation, accurate_outcomes, agreement, one_primary, one_run},
+    simulated_hosts::SimulatedHosts,
     trace::SimulationTrace,
 };
 
-/// A task order for an agent, as recorded in the Raft log.
+/// Records when the Raft log authorized a task, and when that authorization ended.
 #[derive(Debug, Clone)]
 pub struct CommittedTaskOrder {
     pub due: u64,
-    /// The tick after which the task order must no longer take effect, and the reason why it ended.
+    /// The tick after which the task must no longer take effect, and the reason why its authorization ended.
     pub closed: Option<(u64, String)>,
 }
 
 pub type OrdersByTask = BTreeMap<TaskId, CommittedTaskOrder>;
 
-/// The history of committed entries. Clones share state.
+/// The history of committed Raft log entries. All clones share the same history.
 #[derive(Clone)]
-pub struct CommitHistory(Arc<Mutex<CommitHistoryState>>);
+pub struct CommitHistory(Arc<Mutex<RecordedRaftHistory>>);
 
-struct CommitHistoryState {
+struct RecordedRaftHistory {
     ground: SimulatedHosts,
     trace: SimulationTrace,
     latest: Arc<ReplicatedState>,
@@ -48,7 +48,7 @@ struct CommitHistoryState {
     violations: Vec<InvariantViolation>,
     entries: u64,
     requests: CommittedRequests,
-    /// The index ranges lost in each disaster recovery.
+    /// The ranges of Raft log indexes that disaster recoveries have lost, one per recovery.
     lost: Vec<Range<u64>>,
     without_engine: bool,
 }
@@ -65,7 +65,7 @@ pub struct CommittedRequest {
     pub is_lost: bool,
 }
 
-/// Records what one coordinator applies.
+/// Adds the Raft log entries that one coordinator applies to the shared commit history.
 struct CommitObserver {
     name: String,
     record: CommitHistory,
@@ -73,7 +73,7 @@ struct CommitObserver {
 
 impl CommitHistory {
     pub fn new(ground: SimulatedHosts, trace: SimulationTrace) -> Self {
-        Self(Arc::new(Mutex::new(CommitHistoryState {
+        Self(Arc::new(Mutex::new(RecordedRaftHistory {
             ground,
             trace,
             latest: Arc::default(),
@@ -93,7 +93,7 @@ impl CommitHistory {
         Arc::new(CommitObserver { name: name.to_owned(), record: self.clone() })
     }
 
-    fn lock(&self) -> MutexGuard<'_, CommitHistoryState> {
+    fn lock(&self) -> MutexGuard<'_, RecordedRaftHistory> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -127,8 +127,8 @@ impl CommitHistory {
         self.lock().state_by_node.insert(name.to_owned(), state);
     }
 
-    /// Rolls all coordinators back to `state`, taken at tick `since`. Later entries are lost, and their indexes may be
-    /// reused.
+    /// Rolls the recorded history back to `state`, which was saved at tick `since`. Later Raft log entries count as
+    /// lost, and their indexes may be reused.
     pub fn rewind(&self, state: ReplicatedState, since: u64) {
         let mut requests = self.committed_requests();
         requests.values_mut().for_each(|request| request.is_lost |= request.tick >= since);
@@ -175,8 +175,9 @@ impl ApplyObserver for CommitObserver {
                 found.map(|found| InvariantViolation::new(&format!("engine: {}", found.invariant), found.message));
             history.violations.extend(found);
         }
-        // Record a request again if it is accepted at a higher log index. Coordinators excluded by a disaster recovery
-        // may keep accepting requests for a while, and those count as accepted too.
+        // If the same request is accepted again at a higher log index, replace its record. A coordinator that a
+        // disaster recovery has excluded may keep accepting requests for a while, and those requests count as accepted
+        // too.
         let is_newer = history.requests.get(&proposal.author.why).is_none_or(|request| position.index > request.index);
         if !matches!(answer, ProposalResult::Refused { .. }) && is_newer {
             let request = CommittedRequest {
@@ -197,7 +198,7 @@ impl ApplyObserver for CommitObserver {
         let ended = track_orders(&mut history.tasks, before, after, fenced, history.ground.tick());
         for (task, outcome) in ended {
             let due = history.tasks.get(&task).map_or(0, |order| order.due);
-            history.violations.extend(truth::check(&task, outcome, due, after, &history.ground));
+            history.violations.extend(accurate_outcomes::check(&task, outcome, due, after, &history.ground));
         }
         let rejection = match answer {
             ProposalResult::Refused { fault } => format!(", refused: {fault}"),
@@ -240,7 +241,7 @@ impl ApplyObserver for CommitObserver {
     }
 }
 
-/// A short description of a command, omitting the long plan.
+/// Returns a short description of a Raft log command for the trace. A run's plan is omitted because it is long.
 fn summarize_command(command: &LogCommand) -> String {
     match command {
         LogCommand::StartRun { plan, cause, .. } => {
@@ -258,11 +259,11 @@ fn summarize_command(command: &LogCommand) -> String {
     }
 }
 
-/// Records the task orders that this log entry authorizes, and closes those that it definitely ends. Returns the
-/// finished tasks with their outcomes.
+/// Records the tasks that this Raft log entry authorizes, and marks the tasks that it definitely ends as closed.
+/// Returns the finished tasks with their outcomes.
 ///
-/// `fenced` means that the entry is a host's report that it has persisted a fence and runs no older task. Only then
-/// does an unknown outcome close an order, because the task might otherwise still be running.
+/// `fenced` is true if the entry is a host's acknowledgement that it has persisted a fencing token and runs no older
+/// task. A task with an unknown outcome is closed only in that case, because it might otherwise still be running.
 fn track_orders(
     tasks: &mut OrdersByTask,
     before: &ReplicatedState,

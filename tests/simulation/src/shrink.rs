@@ -1,4 +1,4 @@
-//! Shrinks a failing plan while it keeps violating the same invariant.
+//! Reduces a failing simulation plan to as few events as possible that still violate the same invariant.
 
 use crate::{driver::SimulationRunner, plan::SimulationPlan, simulator::TICK_MS, verdict::SimulationFailure};
 

@@ -18,16 +18,13 @@ use tokio::sync::mpsc;
 
 use crate::{
     agent::SimulatedAgent,
-    chance::NamedRandomStream,
     coordinator::{self, SimulatedCoordinator},
-    deed::SimulatedHostAccess,
     entropy,
-    ground::{HostTickEvents, SimulatedHosts},
     incarnation::SimulatedProcessInstance,
     invariant::{
-        InvariantViolation, ends, exclusive, intent, kept,
-        leave::{InvariantExemptions, MissingHostSafeguard},
-        once, order,
+        InvariantViolation, at_most_once, durability, exclusive, intent,
+        leave::{HostsExemptFromSafetyChecks, MissingHostSafeguard},
+        liveness, order,
     },
     network::SimulatedNetwork,
     node::{SharedProcessExitReason, SimulatedMachine, SimulatedNode, SimulatedNodeKind},
@@ -35,7 +32,10 @@ use crate::{
     plan::{AGENTS, OPERATORS, SimulationPlan},
     process::SimulatedProcess,
     product,
+    random_streams::NamedRandomStream,
     record::CommitHistory,
+    simulated_action::SimulatedHostAccess,
+    simulated_hosts::{HostTickEvents, SimulatedHosts},
     trace::SimulationTrace,
     verdict::{SimulationFailure, SimulationResult},
 };
@@ -45,13 +45,13 @@ mod faults;
 mod lifecycle;
 mod sequence;
 
-/// The length of a tick. Any message between two processes takes at least one.
+/// The length of one simulation tick. Any message between two processes takes at least one tick.
 pub const TICK_MS: u64 = 10;
-/// Ticks allowed for the groups to be applied, before any fault is injected.
+/// How many ticks the initial `baton apply` of the groups may take. No fault is injected during this time.
 const SETUP_TICKS: u64 = 6_000;
 /// Ticks allowed for all runs to finish after the faults are healed.
 const RECOVERY_TICKS: u64 = 90_000;
-/// Ticks for which the system must then stay idle.
+/// How many ticks the system must stay idle after all faults are healed and all runs have finished.
 const STEADY_TICKS: u64 = 500;
 /// The operator's timeout for one request.
 const REQUEST_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(8);
@@ -60,25 +60,25 @@ pub struct Simulator {
     plan: SimulationPlan,
     tick: u64,
     network: SimulatedNetwork,
-    ground: SimulatedHosts,
+    hosts: SimulatedHosts,
     history: CommitHistory,
     operator_log: OperatorRequestLog,
     trace: SimulationTrace,
     nodes: Vec<SimulatedNode>,
     /// The channel to each operator.
     operator_channels: Vec<mpsc::UnboundedSender<OperatorCommand>>,
-    counts: once::TaskEffectCounts,
-    leave: InvariantExemptions,
+    counts: at_most_once::TaskEffectCounts,
+    exemptions: HostsExemptFromSafetyChecks,
     faults: faults::ActiveFaults,
     events: u64,
     crashes: u64,
-    /// The number of power cuts triggered at their scheduled sync.
+    /// The number of power cuts that happened at the disk sync for which they were scheduled.
     cuts: u64,
     /// The node scheduled for a power cut at a disk sync, and how many syncs it had made when the power cut was
     /// scheduled.
-    awaited: Option<(usize, u64)>,
-    /// The number of disk syncs that the node in `awaited` made between the scheduling of its power cut and the end of
-    /// the last membership change.
+    pending_power_cut: Option<(usize, u64)>,
+    /// How many disk syncs the node with a scheduled power cut made until the last membership change completed.
+    /// Counting starts when the power cut is scheduled.
     syncs: Option<u64>,
     /// The tick at which fault injection began.
     faults_start_tick: u64,
@@ -107,7 +107,7 @@ impl Simulator {
             SimulatedNetwork::new(seed, &names.iter().map(|(name, site, _)| (*name, *site)).collect::<Vec<_>>());
         let ground = SimulatedHosts::new(seed, &AGENTS, trace.clone());
         let record = CommitHistory::new(ground.clone(), trace.clone());
-        let seats = (names.iter().enumerate())
+        let nodes = (names.iter().enumerate())
             .zip(certificates::issue(directory, &names)?)
             .map(|((node, (name, _, kind)), tls)| SimulatedNode {
                 name: (*name).to_owned(),
@@ -117,8 +117,8 @@ impl Simulator {
                 disk: Default::default(),
                 process: None,
                 ended: SharedProcessExitReason::default(),
-                // In a recovery sequence, spare coordinators start on demand instead of at the beginning of the
-                // simulation.
+                // If the plan is a sequence of disaster recovery operations, spare coordinators start on demand instead
+                // of at the beginning of the simulation.
                 up_at: (!plan.is_sequence() || !coordinator::SPARE_COORDINATORS.contains(name))
                     .then_some(1 + node as u64),
                 points: Default::default(),
@@ -134,19 +134,19 @@ impl Simulator {
             plan,
             tick: 0,
             network,
-            ground,
+            hosts: ground,
             history: record,
             operator_log: OperatorRequestLog::default(),
             trace,
-            nodes: seats,
+            nodes,
             operator_channels: Vec::new(),
-            counts: once::TaskEffectCounts::default(),
-            leave: InvariantExemptions::default(),
+            counts: at_most_once::TaskEffectCounts::default(),
+            exemptions: HostsExemptFromSafetyChecks::default(),
             faults: faults::ActiveFaults::default(),
             events: 0,
             crashes: 0,
             cuts: 0,
-            awaited: None,
+            pending_power_cut: None,
             syncs: None,
             faults_start_tick: 0,
             violation: None,
@@ -154,7 +154,8 @@ impl Simulator {
         })
     }
 
-    /// Disables the engine's internal invariants, to test whether the external ones detect a bug on their own.
+    /// Disables the engine's internal invariant checks, to test whether the simulation's own checks detect a bug
+    /// without them.
     pub fn disable_engine_invariants(&mut self) {
         self.history.disable_engine_invariants();
     }
@@ -182,7 +183,7 @@ impl Simulator {
             events: self.events,
             entries: self.history.entries(),
             runs: state.groups.values().map(|group| group.last_run).sum(),
-            effects: self.ground.effects().len() as u64,
+            effects: self.hosts.effects().len() as u64,
             crashes: self.crashes,
             cuts: self.cuts,
             syncs: self.syncs,
@@ -194,8 +195,11 @@ impl Simulator {
 
     /// Runs the setup phase, before any fault is injected. Returns false if an invariant was violated.
     fn set_up(&mut self) -> bool {
-        let operator =
-            self.nodes.iter().position(|seat| seat.kind == SimulatedNodeKind::Operator).expect("there are operators");
+        let operator = self
+            .nodes
+            .iter()
+            .position(|sim_node| sim_node.kind == SimulatedNodeKind::Operator)
+            .expect("there are operators");
         while self.tick < SETUP_TICKS {
             if self.tick == 200 {
                 self.send_command(operator, OperatorCommand::Apply);
@@ -236,7 +240,7 @@ impl Simulator {
     }
 
     fn count_syncs(&mut self) {
-        let (None, Some((at, before))) = (self.syncs, self.awaited) else { return };
+        let (None, Some((at, before))) = (self.syncs, self.pending_power_cut) else { return };
         let done = self.operator_log.changes();
         if done > 0 && done == self.plan.changes() {
             self.syncs = Some(self.nodes[at].disk.syncs() - before);
@@ -247,15 +251,19 @@ impl Simulator {
         self.trace.record("", "== all faults are healed");
         self.heal();
         let begin = self.tick;
-        let first =
-            self.nodes.iter().position(|seat| seat.kind == SimulatedNodeKind::Operator).expect("there are operators");
-        // Query the cluster members only if the plan changes them. An extra query would alter the simulation of all
-        // other seeds.
+        let first = self
+            .nodes
+            .iter()
+            .position(|sim_node| sim_node.kind == SimulatedNodeKind::Operator)
+            .expect("there are operators");
+        // List the cluster's coordinators only if the plan changes them. Sending this extra request in every simulation
+        // would alter the results of all other seeds.
         let changes = self.plan.changes_coordinators();
         let mut steady_since = None;
         let mut last = None;
         while self.tick < begin + RECOVERY_TICKS {
-            // Repeat this every 2,000 ticks, because an automatic failover may start another run that halts.
+            // Make the operators finish all open runs again every 2,000 ticks, because an automatic failover may start
+            // another run that halts.
             if (self.tick - begin) % 2_000 == 300 {
                 if changes {
                     self.send_command(first, OperatorCommand::Count);
@@ -271,7 +279,7 @@ impl Simulator {
                 return false;
             }
             let pending =
-                ends::pending_work(&self.history.latest(), &self.history.applied(), &self.operator_log.members());
+                liveness::pending_work(&self.history.latest(), &self.history.applied(), &self.operator_log.members());
             if self.tick < begin + 400 || pending.is_some() {
                 steady_since = None;
             } else if self.tick - *steady_since.get_or_insert(self.tick) >= STEADY_TICKS {
@@ -280,14 +288,14 @@ impl Simulator {
             last = pending.map(|message| (self.tick, message)).or(last);
         }
         let (tick, message) = last.unwrap_or_default();
-        self.violation = Some(ends::violation(&message, self.tick - tick));
+        self.violation = Some(liveness::violation(&message, self.tick - tick));
         false
     }
 
     fn check_final_state(&self) -> Option<InvariantViolation> {
-        self.history
-            .check_end(&self.operator_log.members())
-            .or_else(|| kept::check(&self.operator_log, &self.history.committed_requests(), &self.history.latest()))
+        self.history.check_end(&self.operator_log.members()).or_else(|| {
+            durability::check(&self.operator_log, &self.history.committed_requests(), &self.history.latest())
+        })
     }
 
     fn record_violation(&mut self, invariant: &str, message: impl Into<String>) {
@@ -296,10 +304,13 @@ impl Simulator {
         }
     }
 
-    fn send_command(&mut self, seat: usize, command: OperatorCommand) {
-        let first =
-            self.nodes.iter().position(|seat| seat.kind == SimulatedNodeKind::Operator).expect("there are operators");
-        if let Some(operator) = self.operator_channels.get(seat - first) {
+    fn send_command(&mut self, sim_node: usize, command: OperatorCommand) {
+        let first = self
+            .nodes
+            .iter()
+            .position(|sim_node| sim_node.kind == SimulatedNodeKind::Operator)
+            .expect("there are operators");
+        if let Some(operator) = self.operator_channels.get(sim_node - first) {
             // The send cannot fail, because a simulated operator process never exits.
             let _ = operator.send(command);
         }
@@ -311,29 +322,29 @@ impl Simulator {
         entropy::set_now_us(self.tick * TICK_MS * 1_000);
         self.expire_faults();
         self.events += self.network.deliver(self.tick);
-        let HostTickEvents { effects, resets, unordered_starts: intruded } = self.ground.step(self.tick);
+        let HostTickEvents { effects, resets, unordered_starts } = self.hosts.step(self.tick);
         self.events += effects.len() as u64;
-        for host in intruded {
-            self.leave.grant(&host, MissingHostSafeguard::StartCondition);
+        for host in unordered_starts {
+            self.exemptions.grant(&host, MissingHostSafeguard::StartCondition);
         }
         for host in resets {
             self.trace.record(&host, "is reset by its watchdog");
             let ticks = NamedRandomStream::of(self.plan.seed ^ self.tick, &["boot", &host]).between(300, 1_500);
-            if let Some(seat) = self.nodes.iter().position(|seat| seat.name == host) {
-                self.power_cut(seat, ticks);
+            if let Some(sim_node) = self.nodes.iter().position(|sim_node| sim_node.name == host) {
+                self.power_cut(sim_node, ticks);
             }
         }
         let state = self.history.latest();
         for effect in &effects {
-            let found = self.history.with_tasks(|tasks| intent::check(effect, tasks, &self.leave));
+            let found = self.history.with_tasks(|tasks| intent::check(effect, tasks, &self.exemptions));
             let found = found
                 .or_else(|| order::check(effect, &state))
                 .or_else(|| self.counts.check(effect, &self.operator_log));
             self.violation = self.violation.take().or(found);
         }
-        self.violation = self.violation.take().or_else(|| exclusive::check(&self.ground, &self.leave));
-        for seat in 0..self.nodes.len() {
-            self.step_node(seat);
+        self.violation = self.violation.take().or_else(|| exclusive::check(&self.hosts, &self.exemptions));
+        for sim_node in 0..self.nodes.len() {
+            self.step_node(sim_node);
         }
         self.violation = self.violation.take().or_else(|| self.history.take_violation());
         if let Some(violation) = &self.violation {
@@ -343,26 +354,26 @@ impl Simulator {
     }
 
     fn step_node(&mut self, at: usize) {
-        let seat = &self.nodes[at];
-        if seat.machine.paused {
+        let sim_node = &self.nodes[at];
+        if sim_node.machine.paused {
             return;
         }
-        if seat.kind == SimulatedNodeKind::Agent && seat.machine.powered {
-            let is_running = seat.process.as_ref().is_some_and(|process| process.stalled_ms == 0);
-            self.leave.record_tick(&seat.name, is_running, seat.machine.has_watchdog);
+        if sim_node.kind == SimulatedNodeKind::Agent && sim_node.machine.powered {
+            let is_running = sim_node.process.as_ref().is_some_and(|process| process.stalled_ms == 0);
+            self.exemptions.record_tick(&sim_node.name, is_running, sim_node.machine.has_watchdog);
         }
         let ms = self.nodes[at].machine.advance();
         if self.nodes[at].up_at.is_some_and(|up_at| up_at <= self.tick) {
             self.start(at);
             return;
         }
-        let seat = &mut self.nodes[at];
-        let Some(process) = &mut seat.process else { return };
+        let sim_node = &mut self.nodes[at];
+        let Some(process) = &mut sim_node.process else { return };
         process.advance(ms);
         let incarnation = process.incarnation.clone();
         let panics = incarnation.take_panics();
         if !panics.is_empty() {
-            let message = format!("{}: {}", seat.name, panics.join("; "));
+            let message = format!("{}: {}", sim_node.name, panics.join("; "));
             self.record_violation("no panic", message);
         }
         if incarnation.is_dead() {
@@ -379,25 +390,26 @@ impl Simulator {
 
     fn start(&mut self, at: usize) {
         let (seed, data) = (self.plan.seed, self.data_directory(at));
-        let seat = &mut self.nodes[at];
-        seat.up_at = None;
-        seat.starts += 1;
-        if !std::mem::replace(&mut seat.machine.powered, true) {
-            seat.machine.boots += 1;
-            seat.machine.boot_ms = 0;
-            self.network.power(seat.node, true);
+        let sim_node = &mut self.nodes[at];
+        sim_node.up_at = None;
+        sim_node.starts += 1;
+        if !std::mem::replace(&mut sim_node.machine.powered, true) {
+            sim_node.machine.boots += 1;
+            sim_node.machine.boot_ms = 0;
+            self.network.power(sim_node.node, true);
         }
-        if seat.starts > 1 {
-            self.trace.record(&seat.name, "restarts");
+        if sim_node.starts > 1 {
+            self.trace.record(&sim_node.name, "restarts");
         }
-        let incarnation = SimulatedProcessInstance::start(&seat.name);
+        let incarnation = SimulatedProcessInstance::start(&sim_node.name);
         let ended = SharedProcessExitReason::default();
-        seat.ended = ended.clone();
-        let (network, node, tls, disk) = (self.network.clone(), seat.node, seat.tls.clone(), seat.disk.clone());
-        let machine = &seat.machine;
-        let process = match seat.kind {
+        sim_node.ended = ended.clone();
+        let (network, node, tls, disk) =
+            (self.network.clone(), sim_node.node, sim_node.tls.clone(), sim_node.disk.clone());
+        let machine = &sim_node.machine;
+        let process = match sim_node.kind {
             SimulatedNodeKind::Coordinator => {
-                let observer = self.history.observer(&seat.name);
+                let observer = self.history.observer(&sim_node.name);
                 let snapshot_every = *NamedRandomStream::of(seed, &["snapshots"]).pick(&[20, 60, 2_000]);
                 if let Some(data) = &data {
                     fs::create_dir_all(data).expect("the temporary directory is writable");
@@ -424,17 +436,17 @@ impl Simulator {
             SimulatedNodeKind::Agent => {
                 let (boots, has_watchdog) = (machine.boots, machine.has_watchdog);
                 let rebooted = machine.ran_in != Some(boots);
-                let doors = SimulatedHostAccess {
-                    ground: self.ground.clone(),
-                    host: seat.name.clone(),
-                    life: incarnation.clone(),
+                let host_access = SimulatedHostAccess {
+                    hosts: self.hosts.clone(),
+                    host: sim_node.name.clone(),
+                    process: incarnation.clone(),
                 };
-                let (crash, directory) = (seat.points.clone(), self.directory.join("state").join(&seat.name));
-                let seed = NamedRandomStream::of(seed, &[&seat.name, &seat.starts.to_string()]).next_u64();
+                let (crash, directory) = (sim_node.points.clone(), self.directory.join("state").join(&sim_node.name));
+                let seed = NamedRandomStream::of(seed, &[&sim_node.name, &sim_node.starts.to_string()]).next_u64();
                 let learns = self.plan.changes_coordinators();
                 let process = SimulatedProcess::start(incarnation, || {
                     let agent = SimulatedAgent {
-                        host_access: doors,
+                        host_access,
                         clock: machine.clock(),
                         disk,
                         network,
@@ -451,15 +463,14 @@ impl Simulator {
                     };
                     async move { ended.record(agent.run().await) }
                 });
-                seat.machine.ran_in = Some(boots);
+                sim_node.machine.ran_in = Some(boots);
                 process
             }
             SimulatedNodeKind::Operator => {
                 let (sender, commands) = mpsc::unbounded_channel();
                 self.operator_channels.push(sender);
-                let (operator_log, ground, trace) =
-                    (self.operator_log.clone(), self.ground.clone(), self.trace.clone());
-                let name = seat.name.clone();
+                let (operator_log, ground, trace) = (self.operator_log.clone(), self.hosts.clone(), self.trace.clone());
+                let name = sim_node.name.clone();
                 SimulatedProcess::start(incarnation.clone(), || {
                     let random = RandomSource::from_seed(NamedRandomStream::of(seed, &[&name]).next_u64());
                     let connector =

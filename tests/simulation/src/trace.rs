@@ -5,12 +5,12 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use crate::{chance::NamedRandomStream, entropy};
+use crate::{entropy, random_streams::NamedRandomStream};
 
 /// Number of trailing lines retained to explain a failure without `--trace`.
 const TAIL_LINES: usize = 60;
 
-/// The event trace of a simulation. Clones share state.
+/// The event trace of a simulation. All clones write to the same trace.
 #[derive(Clone, Default)]
 pub struct SimulationTrace(Arc<Mutex<TraceBuffer>>);
 

@@ -1,4 +1,4 @@
-//! The result of one simulation, as its process reports it to the driver.
+//! The result of one simulation, which the simulation's child process reports to the runner.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,24 +9,23 @@ pub struct SimulationResult {
     pub seed: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<SimulationFailure>,
-    /// The simulated duration.
+    /// The simulated duration, in seconds.
     pub seconds: f64,
-    /// The number of delivered messages plus effects on hosts.
+    /// The number of network messages delivered plus the number of changes made on hosts.
     pub events: u64,
     pub entries: u64,
     pub runs: u64,
     pub effects: u64,
     pub crashes: u64,
-    /// The number of power cuts triggered at their scheduled sync.
+    /// The number of power cuts that happened at the disk sync for which they were scheduled.
     pub cuts: u64,
-    /// The number of disk syncs that the coordinator chosen for a power cut had made by the end of the last membership
-    /// change.
+    /// How many disk syncs the coordinator with a scheduled power cut made until the last membership change completed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub syncs: Option<u64>,
     /// The number of lines in the trace. Like the trace's digest, it is the same in every run of a seed.
     pub lines: u64,
     pub digest: String,
-    /// CPU time used.
+    /// The real CPU time that the simulation used, in seconds.
     pub cpu_seconds: f64,
 }
 
@@ -36,7 +35,7 @@ pub struct SimulationFailure {
     pub what: String,
     /// When the violation was detected, in simulated seconds.
     pub at: f64,
-    /// When fault injection began.
+    /// When fault injection began, in simulated seconds.
     #[serde(default)]
     pub begun: f64,
     pub last_lines: Vec<String>,
@@ -47,8 +46,8 @@ impl SimulationResult {
     /// The result for a simulation that did not complete.
     pub fn broken(plan: SimulationPlan, invariant: &str, message: String, at: f64, last_lines: Vec<String>) -> Self {
         let seed = plan.seed;
-        // The start time of fault injection is unknown. Report a value that keeps shrinking from discarding any event
-        // as happening after the failure.
+        // The start time of fault injection is unknown here, so report 0. Plan shrinking then keeps every event that
+        // might have happened before the failure.
         let failure =
             SimulationFailure { invariant: invariant.to_owned(), what: message, at, begun: 0.0, last_lines, plan };
         Self {

@@ -18,28 +18,34 @@ fn simulation() -> Command {
 }
 
 #[test]
-fn random_seeds_violate_no_invariant() {
+fn simulations_with_random_faults_violate_no_invariant() {
     let (seeds, from) = (env_number("SIM_SEEDS", SEEDS).max(1), env_number("SIM_FROM", 1));
-    let run =
-        simulation().args(["--seeds", &seeds.to_string(), "--from", &from.to_string()]).output().expect("it runs");
+    let run = simulation()
+        .args(["--seeds", &seeds.to_string(), "--from", &from.to_string()])
+        .output()
+        .expect("the simulation binary starts");
     let stdout = String::from_utf8_lossy(&run.stdout);
     assert!(run.status.success(), "{stdout}\n{}", String::from_utf8_lossy(&run.stderr));
-    // The count proves that the seeds actually ran.
+    // Check the seed count in the output, to prove that the seeds actually ran.
     assert!(stdout.contains(&format!("{seeds} seeds, 0 failed")), "{stdout}");
 }
 
 #[test]
-fn recovery_sequences_violate_no_invariant() {
+fn simulated_disaster_recoveries_violate_no_invariant() {
     let from = baton_simulation::plan::sequence::FIRST_SEED.to_string();
-    let run =
-        simulation().args(["--seeds", "2", "--from", &from, "--jobs", "1", "--no-shrink"]).output().expect("it runs");
+    let run = simulation()
+        .args(["--seeds", "2", "--from", &from, "--jobs", "1", "--no-shrink"])
+        .output()
+        .expect("the simulation binary starts");
     let stdout = String::from_utf8_lossy(&run.stdout);
     assert!(run.status.success() && stdout.contains("2 seeds, 0 failed"), "{stdout}");
 }
 
 #[test]
 fn same_seed_produces_identical_trace() {
-    let trace = |seed: &str| simulation().args(["--seed", seed, "--trace"]).output().expect("it runs").stdout;
+    let trace = |seed: &str| {
+        simulation().args(["--seed", seed, "--trace"]).output().expect("the simulation binary starts").stdout
+    };
     let [first_trace, other] = ["3", "5"].map(|seed| {
         let (first, again) = (trace(seed), trace(seed));
         assert!(first.len() > 1_000, "the trace is unexpectedly short");
@@ -55,13 +61,14 @@ fn same_seed_produces_identical_trace() {
 /// Replays saved simulation plans that once exposed bugs. They keep covering those bugs even when the plans generated
 /// from seeds change.
 #[test]
-fn saved_regression_plans_violate_no_invariant() {
+fn replayed_regression_simulations_violate_no_invariant() {
     let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/plans");
     let plans: Vec<_> =
         std::fs::read_dir(directory).expect("the plans directory exists").flatten().map(|entry| entry.path()).collect();
     assert!(!plans.is_empty(), "no regression plans found");
     for plan in plans {
-        let run = simulation().arg("--plan").arg(&plan).arg("--no-shrink").output().expect("it runs");
+        let run =
+            simulation().arg("--plan").arg(&plan).arg("--no-shrink").output().expect("the simulation binary starts");
         assert!(run.status.success(), "{}: {}", plan.display(), String::from_utf8_lossy(&run.stdout));
     }
 }

@@ -40,7 +40,6 @@ pub struct ProgressNote {
     pub percent: Option<u8>,
 }
 
-/// The inputs for building an [`ActionContext`].
 pub struct ActionContextOptions {
     /// The id of the task that runs the action. It is `None` in a dry run.
     pub task: Option<TaskId>,
@@ -57,7 +56,7 @@ pub struct ActionContextOptions {
     pub progress: Option<mpsc::Sender<ProgressNote>>,
 }
 
-/// The execution context of an action.
+/// Gives a running action access to its deadline, cancellation, secrets, output and the local host.
 pub struct ActionContext {
     options: ActionContextOptions,
     limits: DatabaseOperationLimits,
@@ -94,8 +93,8 @@ impl ActionContext {
     pub fn run_directory(&self) -> Option<&Path> {
         self.options.run_directory.as_deref()
     }
-    /// The directory that all runs of the group share on this host. It stays when runs are removed. `None` in a dry
-    /// run.
+    /// Returns the directory on this host that all runs of the failover group share. Removing a run does not delete
+    /// this directory. Returns `None` in a dry run.
     pub fn group_directory(&self) -> Option<&Path> {
         self.options.run_directory.as_deref().and_then(Path::parent)
     }
@@ -119,7 +118,7 @@ impl ActionContext {
     pub fn progress(&self, note: impl AsRef<str>, percent: Option<u8>) {
         if let Some(sender) = &self.options.progress {
             let note = ProgressNote { note: self.redactor.redact(note.as_ref()), percent };
-            // A slow watcher must not delay the action, so a note may be dropped.
+            // Drop the progress note if the channel is full, so that a slow client cannot delay the action.
             let _ = sender.try_send(note);
         }
     }
@@ -144,7 +143,8 @@ impl ActionContext {
     pub fn is_cancelled(&self) -> bool {
         self.limits.cancel.is_cancelled() || Instant::now() >= self.limits.deadline
     }
-    /// A token for background work. It fires when the task is cancelled, but not at the deadline.
+    /// Returns the cancellation token for background work. The token fires when the task is cancelled, but not when the
+    /// task's deadline passes.
     pub fn cancel_token(&self) -> &CancellationToken {
         &self.limits.cancel
     }

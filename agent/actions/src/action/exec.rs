@@ -1,10 +1,10 @@
-//! `exec.run`: runs a program with an argument list, never a shell string.
+//! The `exec.run` action, which runs a program with an argument list and without a shell.
 //!
-//! `host/program.rs` starts and stops the process; this file interprets its exit. The effect can be checked only
-//! through `creates` or `unless`. For read-only commands see [`check`].
+//! `host/program.rs` starts and stops the process, and this file interprets the exit status. The agent can check the
+//! program's effect only through the `creates` or `unless` parameter. For read-only commands, see [`check`].
 //!
-//! A client that is denied access may exit with the same code as one that found no server, which may count as success.
-//! The exit code alone is therefore not enough when an unverifiable effect is relied on: see [`HostAction::act_unverified`].
+//! A database client may exit with the same code when it is denied access as when the server is down. The exit code
+//! alone therefore cannot prove that a server has stopped: see [`HostAction::act_unverified`].
 
 use std::path::Path;
 
@@ -36,7 +36,10 @@ pub fn check_argv(context_name: &str, argv: &[String]) -> Result<(), Fault> {
         Some(program) if Path::new(program).is_absolute() => Ok(()),
         description => Err(Fault::new(
             "BTN-0531",
-            format!("{context_name}: program {:?} is not an absolute path.", description.map_or("", String::as_str)),
+            format!(
+                "invalid command in {context_name}: program {:?} is not an absolute path.",
+                description.map_or("", String::as_str)
+            ),
             "Use the program's absolute path as the first element of argv.",
         )),
     }
@@ -132,14 +135,15 @@ async fn run_to_completion(
     })
 }
 
-/// Whether a successful exit proves that the command did its work or had nothing to do.
+/// Whether the program's exit proves that the command took effect or had nothing to do. An ambiguous exit code counts
+/// only if the database client found no server listening.
 async fn exit_proves_effect(result: &ProgramOutput, code: i32) -> bool {
     !db_client_errors::was_not_executed(result)
         && (!AMBIGUOUS_EXIT_CODES.contains(&code) || db_client_errors::found_no_listener(result).await)
 }
 
-/// Whether a path exists. The inner error means unknown: an unresponsive network share does not prove that the file is
-/// missing.
+/// Checks whether a path exists. Returns `Ok(Err(reason))` if that cannot be determined, for example because a network
+/// share does not respond.
 async fn exists(path: &str, context: &ActionContext) -> Result<Result<bool, String>, Fault> {
     let path = context.allowed_path(path).await?;
     let check = move |call: &BlockingCallHandle| match call.enter(&path) {
@@ -180,7 +184,7 @@ impl HostAction for ExecRunParams {
             );
             return Ok(DryRunObservation::CannotTell { why: reason });
         };
-        // Capture the output of the condition command separately, because it does not belong in the task's output.
+        // Capture the output of the `unless` command separately, so that it does not appear in the task's output.
         let program =
             ProgramSpec { capture: OutputCaptureMode::Response, ..ProgramSpec::from_command(unless, context).await? };
         let command = line::short(&unless.argv);
@@ -194,8 +198,8 @@ impl HostAction for ExecRunParams {
             Ok(result) => {
                 DryRunObservation::CannotTell { why: format!("{command} was terminated by {}", result.format_status()) }
             }
-            // If the condition command cannot run, report an unknown state instead of an error, because the supervisor
-            // must still be able to stop the component.
+            // If the `unless` command cannot run, report an unknown state instead of an error. An error would prevent
+            // the service supervisor from running the stop command.
             Err(error) => {
                 let Fault { message, remedy, .. } = error.fault();
                 DryRunObservation::CannotTell { why: format!("{message} {remedy}").trim_end().to_owned() }
@@ -215,14 +219,14 @@ impl HostAction for ExecRunParams {
         run_to_completion(self, true, context).await
     }
 
-    /// Returns result data in the same form as when the program runs, because later steps may read it even if a
-    /// repeated run skips the program.
+    /// Returns a successful exit code as result data when the program is skipped, because later steps may still read
+    /// that data.
     async fn unchanged_data(&self, _: &ActionContext) -> Result<Value, Fault> {
         Ok(json!({ "exit_code": self.exit_codes.first().copied().unwrap_or(0) }))
     }
 
-    /// The command may be run again if its `creates` or `unless` condition is unmet, because that shows that it has not
-    /// taken effect.
+    /// A command with a `creates` or `unless` condition is safe to run again, because an unmet condition shows that the
+    /// command has not taken effect yet.
     fn repeatable(&self) -> bool {
         self.repeatable || self.creates.is_some() || self.unless.is_some()
     }

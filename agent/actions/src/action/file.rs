@@ -1,8 +1,8 @@
-//! `file.*`: edits or replaces files atomically, and saves the original for `undo`.
+//! The `file.*` actions, which edit or replace files atomically and save the original for `undo`.
 //!
-//! All these actions work alike: read the file, compute the new content, compare, save the original, write a temporary
-//! file and rename it. An [`FileEdit`] computes the content and never writes. No file is written in place, and no diff
-//! shows a secret.
+//! Each action reads the file, computes the new content and compares the two. If they differ, the action saves the
+//! original, writes a temporary file and renames it. A [`FileEdit`] only computes the content. No file is written in
+//! place, and no diff shows a secret.
 
 use std::path::{Path, PathBuf};
 
@@ -32,7 +32,7 @@ pub use original::FileSnapshot;
 pub use restore::{FileBackupAction, FileRestoreAction};
 
 use diff::DiffRedactions;
-use replace_file::{FileAttributes, FileOwner, FileWriteResult};
+use replace_file::{FileOwner, FileWriteResult, NewFileAttributes};
 use worker::{FileOperationWorker, run_file_operation};
 
 /// Maximum number of attempts when another process modifies the file concurrently.
@@ -43,7 +43,7 @@ const SECRET_FILE_MODE: u32 = 0o600;
 
 /// The desired content of a file.
 #[derive(Debug, Default)]
-pub struct DesiredFile {
+pub struct DesiredFileState {
     pub bytes: Vec<u8>,
     /// Mode and owner, used only if the file does not exist yet.
     pub new_file: NewFileOptions,
@@ -56,8 +56,9 @@ pub struct DesiredFile {
     pub unknown_reason: Option<String>,
 }
 
-impl DesiredFile {
-    /// Whether the file is already in the desired state, which may be that it is absent.
+impl DesiredFileState {
+    /// Whether the file is already in the desired state. A missing file counts as up to date if `unchanged_reason` is
+    /// set.
     fn matches(&self, original: &FileSnapshot) -> bool {
         original.bytes.as_ref().map_or(self.unchanged_reason.is_some(), |bytes| *bytes == self.bytes)
     }
@@ -71,9 +72,9 @@ pub struct NewFileOptions {
     pub holds_secret: bool,
 }
 
-/// The secrets and owner that an edit resolves before the file is read.
+/// The secret values and the file owner that an edit needs. They are looked up before the file is read.
 #[derive(Default)]
-pub struct ResolvedEditInputs {
+pub struct FileEditInputs {
     /// The texts to insert, with secrets substituted.
     pub texts: Vec<Secret>,
     pub owner: Option<FileOwner>,
@@ -83,17 +84,17 @@ pub struct ResolvedEditInputs {
 #[async_trait]
 pub trait FileEdit: Clone + Send + Sync + 'static {
     fn path(&self) -> &str;
-    /// Looks up secrets and accounts.
-    async fn resolve_inputs(&self, _context: &ActionContext) -> Result<ResolvedEditInputs, Fault> {
-        Ok(ResolvedEditInputs::default())
+    /// Looks up the secrets and user accounts that the edit refers to.
+    async fn resolve_inputs(&self, _context: &ActionContext) -> Result<FileEditInputs, Fault> {
+        Ok(FileEditInputs::default())
     }
     /// Computes the content, without side effects.
     fn desired_content(
         &self,
         original: &FileSnapshot,
-        given: &ResolvedEditInputs,
+        given: &FileEditInputs,
         worker: &FileOperationWorker<'_>,
-    ) -> Result<DesiredFile, Fault>;
+    ) -> Result<DesiredFileState, Fault>;
 }
 
 /// Wraps a [`FileEdit`] so that it can run as a [`HostAction`].
@@ -102,9 +103,9 @@ pub struct FileEditAction<E>(pub E);
 /// Reads the file at the edit's path and computes its desired content.
 fn plan_edit<E: FileEdit>(
     edit: &E,
-    inputs: &ResolvedEditInputs,
+    inputs: &FileEditInputs,
     worker: &FileOperationWorker<'_>,
-) -> Result<(PathBuf, FileSnapshot, DesiredFile), Fault> {
+) -> Result<(PathBuf, FileSnapshot, DesiredFileState), Fault> {
     let path = worker.allowed_path(edit.path())?;
     let original = worker.read(&path)?;
     let desired = edit.desired_content(&original, inputs, worker)?;
@@ -131,7 +132,7 @@ impl<E: FileEdit> HostAction for FileEditAction<E> {
 
 fn observe<E: FileEdit>(
     edit: &E,
-    inputs: &ResolvedEditInputs,
+    inputs: &FileEditInputs,
     worker: &FileOperationWorker<'_>,
 ) -> Result<DryRunObservation, Fault> {
     let (path, original, desired) = plan_edit(edit, inputs, worker)?;
@@ -156,7 +157,7 @@ fn observe<E: FileEdit>(
 
 fn act<E: FileEdit>(
     edit: &E,
-    inputs: &ResolvedEditInputs,
+    inputs: &FileEditInputs,
     worker: &FileOperationWorker<'_>,
 ) -> Result<ActionEffect, Fault> {
     let mut before: Option<FileSnapshot> = None;
@@ -170,22 +171,23 @@ fn act<E: FileEdit>(
         }
         undo_store::save_original(&worker.originals, &path, &original, &desired.bytes)?;
         let attributes = match original.exists() {
-            true => FileAttributes {
+            true => NewFileAttributes {
                 mode: original.mode,
                 owner: FileOwner::IfAllowed(original.uid, original.gid),
                 attributes: Some(&original.attributes),
             },
             false => desired.new_file.file_attributes(&path, worker)?,
         };
-        // If two reads are identical, the file has not changed, whatever its timestamps say.
+        // If this attempt read the same content as the previous attempt, skip the check for concurrent modification.
+        // Only the file's timestamps have changed.
         let is_unchanged = before.as_ref().is_some_and(|before| before.is_same(&original));
         match worker.write(&path, &desired.bytes, &attributes, (!is_unchanged).then_some(&original))? {
-            FileWriteResult::Done { sync_error: doubt } => {
-                let doubt = doubt
+            FileWriteResult::Done { sync_error: sync_warning } => {
+                let sync_warning = sync_warning
                     .map(|reason| format!("; the change may not survive a power failure: {reason}"))
                     .unwrap_or_default();
                 return Ok(ActionEffect {
-                    summary: format!("{}: {}{doubt}", path.display(), desired.summary),
+                    summary: format!("{}: {}{sync_warning}", path.display(), desired.summary),
                     data: json!({ "path": path, "existed": original.exists() }),
                     changed: Some(true),
                 });
@@ -202,7 +204,11 @@ impl NewFileOptions {
         self.holds_secret && self.mode.is_none()
     }
 
-    fn file_attributes(&self, path: &Path, worker: &FileOperationWorker<'_>) -> Result<FileAttributes<'static>, Fault> {
+    fn file_attributes(
+        &self,
+        path: &Path,
+        worker: &FileOperationWorker<'_>,
+    ) -> Result<NewFileAttributes<'static>, Fault> {
         let owner = match self.owner {
             Some(owner) => owner,
             // A private file is given to the owner of its directory. That user can replace the file anyway, and often
@@ -211,7 +217,7 @@ impl NewFileOptions {
             None => FileOwner::Process,
         };
         let mode = self.mode.unwrap_or(if self.holds_secret { SECRET_FILE_MODE } else { DEFAULT_MODE });
-        Ok(FileAttributes { mode, owner, attributes: None })
+        Ok(NewFileAttributes { mode, owner, attributes: None })
     }
 }
 
@@ -226,7 +232,7 @@ pub mod bind {
         Ok(Box::new(FileEditAction(parameters.clone())))
     }
     pub fn line(parameters: &parameters::FileLineParams) -> Result<Box<dyn HostAction>, Fault> {
-        Ok(Box::new(FileEditAction(line::LineEdit::new(parameters)?)))
+        Ok(Box::new(FileEditAction(line::FileLineEdit::new(parameters)?)))
     }
     pub fn replace(parameters: &parameters::FileReplaceParams) -> Result<Box<dyn HostAction>, Fault> {
         replace::validate(parameters)?;

@@ -1,8 +1,8 @@
-//! SQL Server actions: availability groups, backups and log shipping. Each action has its own file.
+//! SQL Server actions for availability groups, backups and log shipping. Each action has its own file.
 //!
-//! Every availability group action reads the state of all replicas, decides, sends at most one kind of statement, and
-//! finishes when the replicas show the effect. A statement's own result counts as neither success nor failure until the
-//! replicas have been read.
+//! An availability group action first reads the state of all replicas. It then sends at most one kind of SQL statement,
+//! and waits until the replicas show the effect. The replicas' state decides whether the action succeeded, not the
+//! result of the statement.
 
 use baton_model::outcome::Fault;
 
@@ -41,10 +41,12 @@ fn monitor_role_change<'a>(
     group: &'a str,
     now: &state::AvailabilityGroupState,
     statement: &'static str,
-    verdict: fn(&state::AvailabilityGroupState) -> Result<decide::RoleChangeProgress, Fault>,
+    verdict: fn(&state::AvailabilityGroupState) -> Result<decide::ReplicaRoleChangeProgress, Fault>,
 ) -> role_change::ReplicaRoleChange<'a> {
     let own = decide::target_replica(now).ok();
-    let start =
-        decide::FailoverEndpoints { target: own.map(|replica| replica.name.clone()).unwrap_or_default(), from: None };
+    let start = decide::FailoverSourceAndTarget {
+        target: own.map(|replica| replica.name.clone()).unwrap_or_default(),
+        from: None,
+    };
     role_change::ReplicaRoleChange { group, start, keyword: statement, decide: verdict }
 }

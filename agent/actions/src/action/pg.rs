@@ -1,8 +1,8 @@
-//! `pg.*`: PostgreSQL's built-in streaming replication.
+//! The `pg.*` actions, which manage PostgreSQL's built-in streaming replication.
 //!
-//! Files and processes are inspected before SQL is used, because they are available when the server is not. A failed
-//! login never shows whether a server accepts writes. SQL uses the server's Unix socket, as the server's OS user and
-//! without a password. Polling starts at one-millisecond intervals.
+//! The actions inspect files and processes before they use SQL, because those are available even when the server is
+//! down. A failed login is never taken as evidence of whether a server accepts writes. SQL sessions use the server's
+//! Unix socket, as the server's OS user and without a password. Polling starts at one-millisecond intervals.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::{ActionContext, sql::limits};
 use crate::host::{
     postgres::{PgError, PgSession},
-    postmaster::{LocalPgServer, Lsn, PgServerSnapshot},
+    postmaster::{LocalPgServer, LocalPgServerStatus, Lsn},
 };
 
 mod archive;
@@ -41,7 +41,7 @@ const POLL_INTERVAL_MAX: Duration = Duration::from_millis(50);
 /// Opens a superuser session over the server's Unix socket.
 async fn open_session(
     server: &LocalPgServer,
-    status: &PgServerSnapshot,
+    status: &LocalPgServerStatus,
     context: &ActionContext,
 ) -> Result<PgSession, Fault> {
     let remedy = format!(
@@ -49,7 +49,8 @@ async fn open_session(
         server.name, server.owner
     );
     let Some(socket) = server.socket_login(status) else {
-        let message = format!("{} is not listening on a Unix socket: {}", server.name, status.describe());
+        let message =
+            format!("PostgreSQL server {} is not listening on a Unix socket: {}", server.name, status.describe());
         return Err(Fault::new("BTN-0832", message, "Start the server, and set unix_socket_directories."));
     };
     PgSession::open_local(&socket, &limits(context))
@@ -64,7 +65,7 @@ fn statement_error(error: &PgError) -> Fault {
 
 /// Builds the result data that describes a server whose WAL ends at `end`. A later promotion step uses it as a
 /// [`NoDataLossProof`].
-fn wal_end_json(server: &LocalPgServer, status: &PgServerSnapshot, role: &str, end: Option<Lsn>) -> Value {
+fn wal_end_json(server: &LocalPgServer, status: &LocalPgServerStatus, role: &str, end: Option<Lsn>) -> Value {
     let timeline = server.timeline(&status.control);
     json!({ "role": role, "system": status.control.system.to_string(), "timeline": timeline, "wal": end.map(|end| end.0) })
 }

@@ -1,11 +1,11 @@
-//! Exponential poll intervals, which start short and double. A wait then takes at most about twice as long as
-//! necessary, and a long one does not poll too often.
+//! Exponential backoff for polling: intervals start short and double up to a maximum. A wait then takes at most about
+//! twice as long as necessary, and a long wait does not poll too often.
 
 use std::time::Duration;
 
 use super::ActionContext;
 
-/// The first interval is the maximum divided by this.
+/// The first poll interval is the maximum interval divided by this number.
 const FIRST_INTERVAL_DIVISOR: u32 = 100;
 
 #[derive(Debug, Clone)]
@@ -19,7 +19,6 @@ impl PollBackoff {
         Self { next: (longest / FIRST_INTERVAL_DIVISOR).max(Duration::from_millis(1)), longest }
     }
 
-    /// Returns the next interval.
     pub fn next_interval(&mut self) -> Duration {
         let now = self.next.min(self.longest);
         self.next = now * 2;

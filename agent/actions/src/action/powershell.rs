@@ -1,9 +1,9 @@
-//! `exec.powershell`: runs one cmdlet with its parameters as data, and another that checks the result.
+//! `exec.powershell`: runs the cmdlet given in `run`, and checks the result with the cmdlet given in `get`.
 //!
-//! The shell's exit code is unreliable, because a non-terminating cmdlet error leaves it at 0. Success is decided by
-//! the reply of Baton's wrapper script (see [`script`]), then by the result of `get`. Runbook text never becomes part
-//! of a script. `get` must begin with Get- or Test-, so that it is read-only. If `run` equals `get`, the step is a
-//! check.
+//! PowerShell's exit code is unreliable, because a non-terminating cmdlet error leaves it at 0. Success is decided by
+//! the reply of Baton's wrapper script (see [`script`]), then by the result of `get`. Parameters are passed as data, so
+//! runbook text never becomes part of a script. `get` must begin with Get- or Test-, so that it is read-only. If `run`
+//! equals `get`, the step only checks the state.
 
 use async_trait::async_trait;
 use baton_encoding::truncate_chars;
@@ -40,7 +40,7 @@ pub fn bind(parameters: &ExecPowershellParams) -> Result<Box<dyn HostAction>, Fa
     let get = match (&parameters.get, &parameters.expect) {
         (Some(get), Some(expect)) => {
             if !["Get-", "Test-"].iter().any(|verb| get.cmdlet.starts_with(verb)) {
-                let message = format!("get must use a read-only cmdlet, but uses {}", get.cmdlet);
+                let message = format!("in exec.powershell, get must use a read-only cmdlet, but uses {}", get.cmdlet);
                 return Err(invalid(message, "Use a cmdlet that begins with Get- or Test-."));
             }
             let expect = Expression::parse(expect)
@@ -49,10 +49,16 @@ pub fn bind(parameters: &ExecPowershellParams) -> Result<Box<dyn HostAction>, Fa
         }
         (None, None) => None,
         (Some(_), None) => {
-            return Err(invalid("get is set without expect".to_owned(), "Add expect with the required result."));
+            return Err(invalid(
+                "in exec.powershell, get is set without expect".to_owned(),
+                "Add expect with the required result.",
+            ));
         }
         (None, Some(_)) => {
-            return Err(invalid("expect is set without get".to_owned(), "Add get with the cmdlet to query."));
+            return Err(invalid(
+                "in exec.powershell, expect is set without get".to_owned(),
+                "Add get with the cmdlet to query.",
+            ));
         }
     };
     let is_check_only = get.as_ref().is_some_and(|query| query.cmdlet == parameters.run);
@@ -85,7 +91,8 @@ struct PowershellAction {
     repeatable: bool,
 }
 
-/// The `get` cmdlet and its `expect` expression.
+/// The read-only cmdlet that checks a step's result (`get` in the runbook), and the expression that its output must
+/// satisfy (`expect`).
 struct CmdletCheck {
     argv: Vec<String>,
     cmdlet: PowershellCmdlet,
@@ -108,7 +115,7 @@ impl CmdletCheck {
         let description = format!("{} returned {}", format_cmdlet(&self.cmdlet), truncate(&result.to_string()));
         let scope = ExpressionScope::from([("result".to_owned(), result.clone())]);
         let holds = self.expect.holds(&scope).map_err(|error| {
-            let message = format!("{error}; {description}");
+            let message = format!("cannot evaluate the step's expect expression: {error}; {description}");
             Fault::new("BTN-0554", message, "Correct the expect expression, or check what the cmdlet returns.")
         });
         Ok(CmdletCheckResult { result, description, holds })
@@ -136,8 +143,8 @@ impl HostAction for PowershellAction {
             Ok(false) => {
                 Ok(DryRunObservation::Differs { change: format!("{} ({description})", format_cmdlet(&self.cmdlet)) })
             }
-            // The check failed, but some cmdlet versions do not report the value that they set. A step marked as
-            // repeatable can safely run anyway.
+            // The `expect` expression could not be evaluated, for example because some cmdlet versions do not report
+            // the value that they set. A step marked as repeatable is safe to run anyway.
             Err(fault) if self.repeatable && !self.is_check_only => {
                 Ok(DryRunObservation::CannotTell { why: fault.message })
             }
@@ -180,8 +187,8 @@ impl HostAction for PowershellAction {
     }
 }
 
-/// Runs one cmdlet. `Failed` means that it reported an error, `UnknownOutcome` that the shell exited without the wrapper's
-/// reply.
+/// Runs one cmdlet. Returns `Failed` if the cmdlet reported an error, and `UnknownOutcome` if PowerShell exited without
+/// printing the wrapper script's reply.
 async fn run_cmdlet(
     argv: &[String],
     cmdlet: &PowershellCmdlet,

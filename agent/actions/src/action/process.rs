@@ -1,9 +1,9 @@
 //! `process.stop` and `process.running`: find processes by selector, terminate them, and verify that they do not
 //! restart.
 //!
-//! The order is: watchdogs first, then SIGTERM, a grace period, SIGKILL, and a settle time to catch restarts.
-//! `host/processes.rs` reads and signals processes. A process counts as stopped only once it has exited, not when a
-//! signal was sent.
+//! `process.stop` terminates the listed watchdog processes first. Each process gets SIGTERM, and SIGKILL after a grace
+//! period. The action then watches for restarts during the `settle` time. `host/processes.rs` reads and signals
+//! processes. A process counts as stopped only once it has exited, not when a signal was sent.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -32,14 +32,15 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for asking systemd whether it would restart a service. On timeout the processes are terminated anyway.
 const SYSTEMD_QUERY_TIMEOUT: Duration = Duration::from_secs(5);
-/// Poll interval during the settle time. A restarted process that lives for less than this may be missed.
+/// How often to look for restarted processes after a stop. A restarted process that lives for less than this interval
+/// may be missed.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
-/// The remedy if a process matches a probe but may belong to another service.
+/// The advice shown in an error when a process matches a component's status probe but may belong to another service.
 pub const AMBIGUOUS_PROCESS_REMEDY: &str = "If the process belongs to another service, add user or arguments_contain to the probe. Otherwise stop \
      it on the host.";
 
-/// The stopped processes, by the signal that stopped them.
+/// The processes that `process.stop` ended, grouped by whether SIGTERM or SIGKILL was needed.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct StoppedProcesses {
     pub terminated: Vec<String>,
@@ -99,8 +100,8 @@ pub async fn check_stop_permitted(stop: &ProcessStopParams, policy: &Arc<Policy>
     Ok(())
 }
 
-/// Terminates the watchdogs, then the processes, and verifies that they do not restart. `progress` gets a line per
-/// phase.
+/// Terminates the watchdog processes, then the selected processes, and verifies that they do not restart. Calls
+/// `progress` with one message per phase.
 pub async fn stop(
     stop: &ProcessStopParams,
     policy: &Arc<Policy>,
@@ -111,8 +112,9 @@ pub async fn stop(
     let mut stopped = StoppedProcesses::default();
     let running_watchdogs = find_all(&watchdogs).await?;
     terminate_all(running_watchdogs.matching, stop, policy, deadline, progress, &mut stopped).await?;
-    // Search again, because processes do not all exit at once. A process started while others are still exiting is
-    // terminated like the original ones. Only one that starts after all have exited counts as a restart.
+    // Search for matching processes repeatedly, because they do not all exit at once. A process that starts while
+    // others are still exiting is terminated too. A process counts as restarted only if it starts after all the others
+    // have exited.
     let found = find(&matcher).await?;
     if let Some(reason) = found.container_uncertainty() {
         let remedy = "Stop containerized processes with a command or a service. If this process is unrelated, add user \
@@ -229,11 +231,10 @@ async fn terminate_all(
     Ok(())
 }
 
-/// The systemd units that own the processes. systemd restarts some units whenever they exit, possibly after the settle
-/// time.
+/// The systemd service units that own the processes to be stopped. They are checked because systemd may restart a unit
+/// later than the `settle` time for which `process.stop` watches for restarts.
 struct OwningSystemdUnits {
     systemd: SystemdManager,
-    /// The processes by unit.
     units: BTreeMap<String, Vec<ProcessInfo>>,
 }
 
@@ -363,12 +364,14 @@ pub(crate) fn bad_selector(error: ProcessSelectorError) -> Fault {
             format!("invalid process selector: {error}."),
             "Set program, arguments_contain or user.",
         ),
-        ProcessSelectorError::NoSuchUser(_) => {
-            Fault::new("BTN-0516", format!("{error}."), "Correct the step's user, or create the user.")
-        }
+        ProcessSelectorError::NoSuchUser(_) => Fault::new(
+            "BTN-0516",
+            format!("cannot select processes by user: {error}."),
+            "Correct the step's user, or create the user.",
+        ),
         ProcessSelectorError::UnknownUser { .. } => Fault::new(
             "BTN-0475",
-            format!("{error}."),
+            format!("cannot select processes by user: {error}."),
             "Check that the host can reach its user directory service, then retry.",
         ),
         ProcessSelectorError::Unresponsive(timeout_error) => timeout_error.into(),
@@ -383,7 +386,7 @@ fn unconfirmed_stop_fault(selector: &ProcessSelector, reason: &str, remedy: &str
 fn cannot_terminate_fault(process: &ProcessInfo, reason: &str) -> Fault {
     Fault::new(
         "BTN-0512",
-        format!("cannot terminate {process} ({}): {reason}.", short_command_line(process)),
+        format!("cannot terminate process {process} ({}): {reason}.", short_command_line(process)),
         "Stop the process manually, then retry the step.",
     )
 }
@@ -393,7 +396,7 @@ async fn respawned(restarted: &ProcessInfo, stop: &ProcessStopParams) -> Fault {
     Fault::new(
         "BTN-0513",
         format!(
-            "{restarted} ({}) was restarted within {}; it was started by {origin}.",
+            "process {restarted} ({}) was restarted within {}; it was started by {origin}.",
             short_command_line(restarted),
             stop.settle
         ),
@@ -430,8 +433,8 @@ impl HostAction for ProcessStopParams {
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
-        // Only runbook steps check whether systemd would restart the process. When the agent fences a process, it
-        // terminates the process again after each restart.
+        // Check systemd's restart policy only when running a runbook step. When the agent stops a process to fence the
+        // host, it skips this check and terminates the process again after each restart.
         let units = match context.task() {
             Some(_) => {
                 timeout(SYSTEMD_QUERY_TIMEOUT, OwningSystemdUnits::find(self, context.host())).await.ok().flatten()
@@ -469,7 +472,7 @@ impl HostAction for ProcessStopParams {
         Ok(json!({ "ended": [], "killed": [] }))
     }
 
-    /// Idempotent: the action describes which processes must not run.
+    /// Safe to repeat, because the action only ensures that the selected processes are not running.
     fn repeatable(&self) -> bool {
         true
     }

@@ -1,12 +1,12 @@
-//! Maps each model action to its implementation.
+//! Maps each runbook `Action` to the code that executes it on a host.
 
 use baton_model::{action::Action, outcome::Fault};
 
 use super::{HostAction, exec, file, mssql, powershell, service, sql, wait};
 use crate::host::supported_actions;
 
-/// Creates the implementation of a model action. Invalid parameters (an empty selector, a relative path) fail here with
-/// `BTN-0498`, before the host is inspected.
+/// Creates the `HostAction` that executes an `Action` from a runbook. Invalid parameters (an empty selector, a relative
+/// path) fail here with `BTN-0498`, before the host is inspected.
 pub fn bind(action: &Action) -> Result<Box<dyn HostAction>, Fault> {
     supported_actions::check(action.name())?;
     match action {
@@ -84,7 +84,7 @@ pub fn bind(action: &Action) -> Result<Box<dyn HostAction>, Fault> {
     }
 }
 
-/// Binds an action whose parameters implement [`HostAction`] themselves.
+/// Validates and boxes a parameter struct that implements [`HostAction`] itself.
 fn from_params(params: &(impl HostAction + Clone + 'static)) -> Result<Box<dyn HostAction>, Fault> {
     params.validate()?;
     Ok(Box::new(params.clone()))

@@ -20,12 +20,12 @@ use crate::host::{
 
 /// The host's measured memory, load and disk space.
 #[derive(Debug, Clone, Copy)]
-struct MeasuredResources {
+struct MeasuredHostResources {
     host: HostResources,
     disk: Option<DiskSpace>,
 }
 
-impl MeasuredResources {
+impl MeasuredHostResources {
     fn summarize(&self, path: Option<&str>) -> String {
         let HostResources { memory_bytes, memory_free_bytes, processors, load } = self.host;
         let of = |resource: &str, free: u64, total: u64| {
@@ -48,7 +48,7 @@ impl MeasuredResources {
 }
 
 /// Describes each resource that is below the step's requirement.
-fn find_shortages(room: &HostResourcesParams, measured: &MeasuredResources) -> Vec<String> {
+fn find_shortages(room: &HostResourcesParams, measured: &MeasuredHostResources) -> Vec<String> {
     let too_little = |resource: &str, wanted: Option<ByteSize>, free: u64| {
         let wanted = wanted.filter(|wanted| free < wanted.0)?;
         Some(format!(
@@ -66,7 +66,10 @@ fn find_shortages(room: &HostResourcesParams, measured: &MeasuredResources) -> V
     [disk, memory, busy].into_iter().flatten().collect()
 }
 
-async fn measure_resources(room: &HostResourcesParams, context: &ActionContext) -> Result<MeasuredResources, Fault> {
+async fn measure_resources(
+    room: &HostResourcesParams,
+    context: &ActionContext,
+) -> Result<MeasuredHostResources, Fault> {
     let disk = match &room.path {
         Some(path) => {
             let directory = PathBuf::from(path);
@@ -82,7 +85,7 @@ async fn measure_resources(room: &HostResourcesParams, context: &ActionContext) 
         let message = "cannot read this host's memory size and processor count.";
         Fault::new("BTN-0581", message, resources::READ_LOAD_REMEDY)
     })?;
-    Ok(MeasuredResources { host: room, disk })
+    Ok(MeasuredHostResources { host: room, disk })
 }
 
 fn disk_space_fault(path: &str, error: &io::Error) -> Fault {
@@ -95,9 +98,11 @@ fn disk_space_fault(path: &str, error: &io::Error) -> Fault {
 impl HostAction for HostResourcesParams {
     fn validate(&self) -> Result<(), Fault> {
         match &self.path {
-            None if self.free.is_some() => {
-                Err(Fault::new("BTN-0498", "host.room: free is set without path.", "Set path."))
-            }
+            None if self.free.is_some() => Err(Fault::new(
+                "BTN-0498",
+                "invalid host.room step: the parameter free is set without path.",
+                "Set path.",
+            )),
             Some(path) if !paths::is_absolute(path) => {
                 let message = format!("host.room: path {path:?} is not absolute.");
                 Err(Fault::new(
@@ -153,7 +158,7 @@ mod tests {
     fn disk_memory_and_load_limits_are_each_checked() {
         let room = HostResources { memory_bytes: 16 * GIB, memory_free_bytes: 4 * GIB, processors: 4, load: 6.0 };
         let measured =
-            MeasuredResources { host: room, disk: Some(DiskSpace { bytes: 100 * GIB, free_bytes: 20 * GIB }) };
+            MeasuredHostResources { host: room, disk: Some(DiskSpace { bytes: 100 * GIB, free_bytes: 20 * GIB }) };
         for (params, expected) in [
             (json!({}), ""),
             (json!({ "path": "/srv", "free": "20GiB", "memory": "4GiB", "load": 1.5 }), ""),
@@ -171,13 +176,14 @@ mod tests {
         let fixture = ActionTestFixture::new();
         let context = fixture.context("1", Duration::from_secs(20));
         let existing = action("host.room", json!({ "path": fixture.path(""), "free": 1, "memory": 1 }));
-        let data = existing.act(&context).await.expect("there is a little left").data;
+        let data =
+            existing.act(&context).await.expect("the host has at least one byte of free disk space and memory").data;
         for (free, total) in [("disk_free_bytes", "disk_bytes"), ("memory_free_bytes", "memory_bytes")] {
             assert!(data[free].as_u64() > Some(0) && data[free].as_u64() <= data[total].as_u64(), "{data}");
         }
         assert!(data["processors"].as_u64() > Some(0), "{data}");
         let missing = action("host.room", json!({ "path": fixture.path("gone") }));
-        let fault = missing.observe(&context).await.expect_err("it is not there");
+        let fault = missing.observe(&context).await.expect_err("the directory does not exist");
         assert!(fault.code == "BTN-0581" && fault.message.contains("gone"), "{fault}");
     }
 }

@@ -20,7 +20,8 @@ use crate::host::{
     services::{self, ManagedServiceState, ServiceManager, ServiceStartOutcome},
 };
 
-/// Interval between state polls. For a stop, the maximum interval.
+/// Interval between polls of a service's state while it starts. While it stops, the interval starts shorter and grows
+/// to this value.
 const STATE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const READINESS_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A started service must stay up this long, because many fail just after reporting a successful start.
@@ -41,11 +42,11 @@ struct ServiceAction {
     manager: ServiceManagerSpec,
     ready: Option<ServiceReadiness>,
     desired: DesiredServiceState,
-    /// Only check the state, without changing it.
+    /// Whether the action only checks the service's state and never changes it.
     is_check_only: bool,
 }
 
-/// Validates the parameters and creates the actions.
+/// Constructors for the `service.*` actions. Each one validates its parameters first.
 pub mod bind {
     use super::*;
 
@@ -87,7 +88,8 @@ fn validate_and_build(
             return Err(Fault::new(
                 "BTN-0508",
                 format!(
-                    "{name}: ready.services cannot be used with manager.commands, which cannot query services by name."
+                    "service {name}: ready.services cannot be used with manager.commands, which cannot \
+                     query services by name."
                 ),
                 "Use ready.probe with a command that exits 0 when all of the services are running.",
             ));
@@ -119,8 +121,8 @@ impl ServiceAction {
         services::manager(&self.manager, context).await
     }
 
-    /// Why the service is not ready (dependent services that are down, or the probe's result), or `None` if it is
-    /// ready.
+    /// Returns why the service is not ready: the services in `ready.services` that are down, or the readiness probe's
+    /// result. Returns `None` if the service is ready.
     async fn not_ready_reason(&self, manager: &dyn ServiceManager, context: &ActionContext) -> Option<String> {
         let ready = self.ready.as_ref()?;
         let mut down = Vec::new();
@@ -158,7 +160,7 @@ impl ServiceAction {
     fn timeout_failure(&self, verb: &str, code: &str, detail: &str) -> ActionFailure {
         ActionFailure::Failed(Fault::new(
             code,
-            format!("{} did not {verb} in time; last state: {detail}.", self.name),
+            format!("service {} did not {verb} in time; last state: {detail}.", self.name),
             "Check the service's log on the host, then retry the step, or increase its timeout.",
         ))
     }
@@ -192,7 +194,7 @@ impl ServiceAction {
                 }
                 // The service started and then exited, so waiting longer is pointless.
                 ManagedServiceState::Stopped(detail) if is_confirmed || since.is_some() => {
-                    let message = format!("{} exited immediately after it was started: {detail}.", self.name);
+                    let message = format!("service {} exited immediately after it was started: {detail}.", self.name);
                     let remedy = "Check the service's log on the host, then retry the step.";
                     return Err(ActionFailure::Failed(Fault::new("BTN-0503", message, remedy)));
                 }
@@ -236,7 +238,8 @@ impl ServiceAction {
         }
     }
 
-    /// The marker file that exists while a stop in this run is in progress. `None` in a dry run.
+    /// Returns the path of the marker file that exists while the current run is stopping this service. Returns `None`
+    /// in a dry run.
     fn stop_marker_path(&self, context: &ActionContext) -> Option<PathBuf> {
         Some(context.run_directory()?.join(STOP_MARKER_DIRECTORY).join(&*paths::directory_name(&self.name)))
     }
@@ -250,12 +253,13 @@ impl ServiceAction {
     }
 
     fn unmark_stop(&self, context: &ActionContext) {
-        // Ignore errors. If the marker file remains, an abort only stops the service once more before starting it.
+        // Ignore a failure to remove the marker file. If the file remains and the run is aborted, the undo step merely
+        // stops the service once more before starting it.
         let _ = self.stop_marker_path(context).map(fs::remove_file);
     }
 
-    /// Whether this task undoes a stop that was interrupted, in which case the service may still be about to exit. An
-    /// init script reports such a service as running, whereas systemd reports the pending stop.
+    /// Whether this task undoes a `service.stop` that was interrupted, so that the service may still be about to exit.
+    /// An init script reports such a service as running, whereas systemd reports the pending stop.
     async fn has_interrupted_stop(
         &self,
         state: &ManagedServiceState,
@@ -285,9 +289,9 @@ impl ServiceAction {
         manager.state(&self.name, context).await
     }
 
-    /// Checks the service's state once and, if it is running, waits for it to become ready for as long as the step
-    /// allows. After one successful probe the service is not probed again, because it may be briefly busy and fail that
-    /// probe.
+    /// Checks the service's state without changing it. If the service is running and `ready.within` is set, waits that
+    /// long for it to become ready. After one successful readiness probe the service is not probed again, because a
+    /// briefly busy service could fail a second probe.
     async fn verify(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
         let manager = self.service_manager(context).await?;
         let state = manager.state(&self.name, context).await?;
@@ -302,7 +306,7 @@ impl ServiceAction {
             DryRunObservation::InPlace { note } => Ok(unchanged(note)),
             DryRunObservation::Differs { change } => Err(ActionFailure::Failed(Fault::new(
                 "BTN-0507",
-                format!("{} is not in the expected state; required action: {change}.", self.name),
+                format!("service {} is not in the expected state; required action: {change}.", self.name),
                 "Bring the service into the expected state, then retry the step.",
             ))),
             DryRunObservation::CannotTell { why: reason } => {
@@ -332,8 +336,10 @@ impl ServiceAction {
                 last_reported.clone_from(&detail);
             }
             if let ManagedServiceState::Stopped(state) = manager.state(&self.name, context).await? {
-                let message =
-                    format!("{} exited before it was ready: {state}; last readiness check: {detail}.", self.name);
+                let message = format!(
+                    "service {} exited before it was ready: {state}; last readiness check: {detail}.",
+                    self.name
+                );
                 let remedy = "Check the service's log on the host, then retry the step.";
                 return Err(ActionFailure::Failed(Fault::new("BTN-0505", message, remedy)));
             }
@@ -344,7 +350,7 @@ impl ServiceAction {
             };
             if timed_out {
                 let message = format!(
-                    "{} is running but was not ready within {}; last readiness check: {detail}.",
+                    "service {} is running but was not ready within {}; last readiness check: {detail}.",
                     self.name,
                     ready.within()
                 );
@@ -381,8 +387,8 @@ impl ServiceAction {
                     },
                 }
             }
-            // The service was started and left no running process, so there is nothing to start. Whether it works
-            // cannot be checked.
+            // The service already ran and exited without leaving a process, as a one-shot service does. Treat it as
+            // started, although Baton cannot check whether it works.
             (DesiredServiceState::Running, ManagedServiceState::Exited(detail)) if !self.is_check_only => {
                 DryRunObservation::InPlace {
                     note: format!("{name} is {detail}: it was started and has no running process"),
@@ -408,10 +414,10 @@ impl ServiceAction {
                 return Err(self.not_found_fault(&detail));
             }
             (DesiredServiceState::Running, state) => {
-                // If systemd would refuse the start, only note that in the plan instead of failing, because this host
-                // may become primary before the step runs.
-                let withheld = manager.start_denial_reason(name, context).await.ok().flatten();
-                let until = withheld.map(|reason| {
+                // If systemd would currently refuse to start the service on this host, mention that in the planned
+                // change instead of failing. The host may become primary before the step runs.
+                let denial_reason = manager.start_denial_reason(name, context).await.ok().flatten();
+                let until = denial_reason.map(|reason| {
                     format!("; systemd starts it only on a host where it is allowed to run, and currently {reason}")
                 });
                 let change = format!("start {name}: it is {}{}", state.text(), until.unwrap_or_default());
@@ -434,7 +440,7 @@ impl ServiceAction {
                     why: format!("{name} is {detail}, but the check for leftover processes failed: {}", fault.message),
                 },
             },
-            // A misspelt name must not count as a stopped service.
+            // Fail if the service does not exist, so that a misspelt name is not mistaken for a stopped service.
             (_, ManagedServiceState::Missing(detail)) => return Err(self.not_found_fault(&detail)),
             (_, state) => DryRunObservation::Differs { change: format!("stop {name}: it is {}", state.text()) },
         })
@@ -499,7 +505,7 @@ impl HostAction for ServiceAction {
         Ok(ActionEffect::new(format!("{summary} in {:.1}s{remark}", started.elapsed().as_secs_f64())))
     }
 
-    /// Start and stop are idempotent. Restart is not.
+    /// Starting and stopping a service are idempotent. Restarting it is not.
     fn repeatable(&self) -> bool {
         self.desired != DesiredServiceState::Restarted
     }

@@ -1,8 +1,9 @@
-//! Actions for Slony-I on PostgreSQL, one per file. Facts and their sources are in docs/actions.
+//! Actions for Slony-I replication on PostgreSQL, one per file. docs/actions lists the Slony behaviour that they rely
+//! on, with sources.
 //!
-//! Every action reads the state of both nodes and verifies the direction of replication before it changes anything, and
-//! is idempotent. None relies solely on a process that appears to be running, the vendor's verification row, or an
-//! earlier step's result.
+//! Every action is idempotent. Before it changes anything, it reads the state of both nodes and verifies the direction
+//! of replication. No action relies solely on a process that appears to be running, on the vendor's verification query,
+//! or on an earlier step's result.
 
 use baton_model::{
     action::slony::{SlonyCaughtUpParams, SlonyOriginParams, SlonyStateParams},
@@ -43,8 +44,8 @@ mod tests;
 use node::SlonyNode;
 use state::{connect_and_read_status, read_relations};
 
-/// The vendor's verification query (Horizon DaaS, "Promote the Secondary Service Provider Appliance to Primary"),
-/// verbatim except for the schema name.
+/// The query that the Horizon DaaS manual uses to verify which Slony node is the origin (section "Promote the Secondary
+/// Service Provider Appliance to Primary"). It is verbatim, except that `@` stands for the schema name.
 const VENDOR_QUERY: &str = "SELECT a.set_id, a.set_comment, (SELECT last_value FROM @.sl_local_node_id) AS local_id, CASE WHEN a.set_origin = (SELECT last_value FROM @.sl_local_node_id)THEN TRUE ELSE FALSE END AS master_node from @.sl_set a;";
 
 /// Joins per-database results into one summary.
@@ -68,7 +69,8 @@ fn combine_observations(parts: Vec<(String, Result<String, String>)>) -> DryRunO
     }
 }
 
-/// Checks that the origin is the group's primary: a copy in the wrong direction would overwrite the good data.
+/// Checks that the Slony origin (the source of a copy) is the group's primary. A copy in the wrong direction would
+/// overwrite the primary's data.
 fn check_origin_is_primary(origin: &str, primary: &str) -> Result<(), Fault> {
     if origin == primary {
         return Ok(());
@@ -112,8 +114,8 @@ impl SlonyStateReader for SlonyStateParams {
         let mut statuses = Vec::new();
         for node in SlonyNode::all(&self.server, &self.databases, &self.cluster, context).await? {
             let (session, mut view) = connect_and_read_status(&node, context).await?;
-            // Redact the Slony connection paths. Replication samples are stored in the Raft log, and a path that Baton
-            // did not create may contain a password.
+            // Mask passwords in Slony's connection strings. This result is stored in the Raft log, and a connection
+            // string that Baton did not create may contain a password.
             for path in view.iter_mut().flat_map(|view| &mut view.paths) {
                 path.conninfo = passwords::mask_script(&path.conninfo);
             }
@@ -126,8 +128,8 @@ impl SlonyStateReader for SlonyStateParams {
             if let Some(view) = &view {
                 entry["view"] = serde_json::to_value(view).unwrap_or(Value::Null);
                 if let Some(Value::Object(applied)) = entry["view"].get_mut("applied") {
-                    // Remove the transaction snapshot, which lists every open transaction. It belongs in the saved
-                    // evidence, not in this result.
+                    // Omit the transaction snapshot from this result, because it lists every open transaction. The
+                    // `slony.evidence` action saves it instead.
                     applied.remove("snapshot");
                 }
                 if let Some(set) = view.set() {
@@ -178,7 +180,8 @@ trait SlonyOriginVerifier {
 }
 
 impl SlonyOriginVerifier for SlonyOriginParams {
-    /// The inner error means that the server responded with an unexpected result.
+    /// Checks that each node is or is not the Slony origin, as the step expects. The outer error means that a node
+    /// could not be queried. The inner error means that a node's response did not match the expectation.
     async fn verify_origin(&self, context: &ActionContext) -> Result<Result<ActionEffect, Fault>, Fault> {
         let mut parts = Vec::new();
         let mut data = serde_json::Map::new();
@@ -261,8 +264,8 @@ impl HostAction for SlonyCaughtUpParams {
             ));
             synced.push(pair);
         }
-        // Check table coverage only after all databases are synchronized, so that a failover that continues despite a
-        // coverage error has the replicated rows of every database.
+        // Check for unreplicated tables only after all databases have caught up. If the operator continues the failover
+        // despite that error, the subscriber then has the replicated rows of every database.
         for pair in synced {
             pair.check_coverage().await?;
         }

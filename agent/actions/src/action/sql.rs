@@ -33,8 +33,9 @@ use server::SqlSession;
 /// Maximum interval between attempts of a query with `wait`.
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(500);
 
-/// Creates the actions. Rejects a statement that forces an availability group failover: only `mssql.ag.force_failover`
-/// may do that, after an operator has accepted the data loss.
+/// Constructors for the `sql.exec` and `sql.query` actions. They reject a statement that forces a SQL Server
+/// availability group failover. Only `mssql.ag.force_failover` may do that, after an operator has accepted the data
+/// loss.
 pub mod bind {
     use baton_model::{
         action::sql::{SqlExecParams, SqlQueryParams},
@@ -129,8 +130,8 @@ impl HostAction for SqlExecParams {
         self.unless.iter().try_for_each(|unless| read_only::reject_irreversible(self.connection.kind, &unless.sql))?;
         let mut session = SqlSession::open(&self.connection, context).await?;
         if let Some(unless) = &self.unless {
-            // Wait for any session of a killed agent to close, because its COMMIT may still be in progress. Only then
-            // does the `unless` query show whether that COMMIT succeeded.
+            // Take an advisory lock, which waits for any session left by a killed agent to close. That session's COMMIT
+            // may still be in progress, and the step's `unless` query can only show afterwards whether it succeeded.
             session.acquire_lock(self.lock_key(), self.lock_timeout).await?;
             if evaluate_unless(&mut session, unless).await? {
                 let summary = format!("{}: `unless` is already true: {}", session.label(), unless.sql);
@@ -168,8 +169,8 @@ impl HostAction for SqlExecParams {
         })
     }
 
-    /// The action can be retried if it has an `unless` query, because a false result shows that the transaction did not
-    /// commit.
+    /// The action can be retried if it has an `unless` query (which returns true once the change has been made). A
+    /// false result shows that the transaction did not commit.
     fn repeatable(&self) -> bool {
         self.repeatable || self.unless.is_some()
     }
@@ -196,8 +197,10 @@ async fn evaluate_unless(session: &mut SqlSession, statement: &SqlStatement) -> 
     let value = found.first().and_then(Value::as_object).filter(|row| found.len() == 1 && row.len() == 1);
     let value = value.and_then(|row| row.values().next()).and_then(Value::as_bool);
     value.ok_or_else(|| {
-        let message =
-            format!("`unless` must return one row with one boolean, but returned {}", Value::Array(found.clone()));
+        let message = format!(
+            "the step's `unless` query must return one row with one boolean, but returned {}",
+            Value::Array(found.clone())
+        );
         Fault::new("BTN-0721", message, "Correct the step's `unless`.")
     })
 }
@@ -277,7 +280,8 @@ impl HostAction for SqlQueryParams {
         let mut session: Option<SqlSession> = None;
         let mut backoff = PollBackoff::up_to(POLL_INTERVAL_MAX);
         loop {
-            // Keep waiting across a server restart.
+            // Reconnect if the previous attempt lost its session, so that a query with `wait` survives a server
+            // restart.
             let found = async {
                 if session.is_none() {
                     session = Some(SqlSession::open(&self.connection, context).await?);
@@ -328,7 +332,8 @@ impl HostAction for SqlQueryParams {
     }
 }
 
-/// Describes an unexpected query result. Names the server, because a step may involve two.
+/// Describes a query result that does not satisfy the step's `expect` expression. The text names the server, because a
+/// step may involve two.
 fn describe_mismatch(query: &SqlQueryParams, rows: &[Value]) -> String {
     const SHOWN: usize = 5;
     let shown: Vec<String> = rows.iter().take(SHOWN).map(Value::to_string).collect();

@@ -27,10 +27,10 @@ pub struct ActionTestFixture {
     pub directory: tempfile::TempDir,
     pub host: HostEnvironment,
     pub secrets: BTreeMap<String, String>,
-    /// The host's policy. Allows everything by default.
+    /// The text of the agent's policy file, which limits what actions may access. The default allows everything.
     pub policy: &'static str,
     pub cancel: CancellationToken,
-    /// Simulates a dry run, as in `baton plan`: there is no run directory.
+    /// Whether to simulate a dry run, as in `baton plan`. The contexts then have no run directory.
     pub is_dry_run: bool,
 }
 
@@ -61,16 +61,16 @@ impl ActionTestFixture {
     }
 
     pub fn path(&self, name: &str) -> PathBuf {
-        self.directory.path().canonicalize().expect("it exists").join(name)
+        self.directory.path().canonicalize().expect("the temporary directory exists").join(name)
     }
 
-    /// Creates a file on the host.
+    /// Creates a file in the fixture's temporary directory and returns its path.
     pub fn file(&self, name: &str, bytes: impl AsRef<[u8]>) -> String {
         std::fs::write(self.path(name), bytes).expect("written");
         self.path(name).to_str().expect("text").to_owned()
     }
 
-    /// Creates a program on the host.
+    /// Creates an executable bash script in the fixture's temporary directory and returns its path.
     pub fn script(&self, name: &str, body: &str) -> String {
         let path = self.file(name, format!("#!/bin/bash\n{body}\n"));
         let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
@@ -85,7 +85,7 @@ impl ActionTestFixture {
     pub fn context_with_notes(&self, step: &str, timeout: Duration) -> (ActionContext, mpsc::Receiver<ProgressNote>) {
         let run_directory = self.path("run");
         let task = run_directory.join(step.replace('/', "_"));
-        std::fs::create_dir_all(&task).expect("made");
+        std::fs::create_dir_all(&task).expect("the task directory is created");
         let (progress, notes) = mpsc::channel(64);
         let context = ActionContext::new(ActionContextOptions {
             task: Some(TaskId {
@@ -109,7 +109,7 @@ impl ActionTestFixture {
 
 /// Creates an action from a runbook's parameters.
 pub fn action(name: &str, params: Value) -> Box<dyn HostAction> {
-    bind(&Action::parse(name, &params).expect("parameters")).expect("they make sense")
+    bind(&Action::parse(name, &params).expect("parameters")).expect("valid parameters")
 }
 
 /// Whether the test runs as root. If not, this prints a notice and the calling test skips its checks.

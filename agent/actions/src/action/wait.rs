@@ -1,5 +1,5 @@
-//! `wait.tcp`, `wait.http` and `wait.until`: poll until a condition is met. They report progress when the result
-//! changes, and the last result on timeout. They are read-only.
+//! `wait.tcp`, `wait.http` and `wait.until`: read-only actions that poll until a condition is met. They report progress
+//! whenever the result of a poll changes. On timeout, the error includes the last result.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use baton_model::outcome::{DryRunObservation, Fault};
 use baton_model::time::TimeSpan;
 use serde_json::Value;
 
-use super::exec::check::{CheckCommand as Program, CheckCommandOutcome};
+use super::exec::check::{CheckCommand, CheckCommandOutcome};
 use super::{ActionContext, ActionEffect, ActionFailure, HostAction};
 
 pub mod http;
@@ -23,13 +23,13 @@ use probe::ProbeOutcome;
 /// Minimum poll interval, even if the runbook sets a shorter one.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(20);
 
-/// Validates the parameters and creates the actions.
+/// Constructors for the `wait.*` actions. Each one validates its parameters first.
 pub mod bind {
     use super::*;
 
     pub fn tcp(parameters: &WaitTcpParams) -> Result<Box<dyn HostAction>, Fault> {
         let target = TcpProbe { host: parameters.host.clone(), port: parameters.port };
-        let wait_for = if parameters.closed { ExpectedPortState::Closed } else { ExpectedPortState::Success };
+        let wait_for = if parameters.closed { ExpectedProbeResult::Closed } else { ExpectedProbeResult::Success };
         Ok(Box::new(WaitAction {
             condition: WaitCondition::Probe(ReadinessProbe::Tcp(target), wait_for),
             every: parameters.every,
@@ -39,12 +39,12 @@ pub mod bind {
         let probe = parameters.probe();
         super::http::check(&probe)?;
         Ok(Box::new(WaitAction {
-            condition: WaitCondition::Probe(ReadinessProbe::Http(probe), ExpectedPortState::Success),
+            condition: WaitCondition::Probe(ReadinessProbe::Http(probe), ExpectedProbeResult::Success),
             every: parameters.every,
         }))
     }
     pub fn until(parameters: &WaitUntilParams) -> Result<Box<dyn HostAction>, Fault> {
-        let program = Program::new("wait.until", parameters.check())?;
+        let program = CheckCommand::new("wait.until", parameters.check())?;
         Ok(Box::new(WaitAction { condition: WaitCondition::Program(Box::new(program)), every: parameters.every }))
     }
     pub fn pause(parameters: &WaitPauseParams) -> Result<Box<dyn HostAction>, Fault> {
@@ -53,15 +53,15 @@ pub mod bind {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum ExpectedPortState {
+enum ExpectedProbeResult {
     Success,
     /// The port refuses connections. A timeout does not count, because the service may still be running.
     Closed,
 }
 
 enum WaitCondition {
-    Probe(ReadinessProbe, ExpectedPortState),
-    Program(Box<Program>),
+    Probe(ReadinessProbe, ExpectedProbeResult),
+    Program(Box<CheckCommand>),
 }
 
 impl WaitCondition {
@@ -72,13 +72,13 @@ impl WaitCondition {
         }
     }
 
-    /// Checks once. `Ok` means that the condition is met and carries data for later steps. `Err` describes any other
-    /// result.
+    /// Checks the condition once. If it is met, returns a description and data for later steps. Otherwise returns a
+    /// description of the result as the error.
     async fn check(&self, context: &ActionContext) -> Result<(String, Value), String> {
         match self {
             WaitCondition::Probe(probe, wait_for) => match (wait_for, probe::run_probe(probe, context).await) {
-                (ExpectedPortState::Success, ProbeOutcome::Passed(detail))
-                | (ExpectedPortState::Closed, ProbeOutcome::Refused(detail)) => Ok((detail, Value::Null)),
+                (ExpectedProbeResult::Success, ProbeOutcome::Passed(detail))
+                | (ExpectedProbeResult::Closed, ProbeOutcome::Refused(detail)) => Ok((detail, Value::Null)),
                 (
                     _,
                     ProbeOutcome::Passed(detail)

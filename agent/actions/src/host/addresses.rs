@@ -1,5 +1,5 @@
 //! Determines whether an address belongs to this host. A virtual IP, load balancer or DNS name may point to another
-//! machine, whose response says nothing about this host.
+//! machine, and a response from that machine says nothing about this host.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket},

@@ -1,11 +1,12 @@
 //! Runs blocking calls that may never return, such as I/O on a dead network share, a directory service lookup, or
 //! inspecting a process that is stuck in the kernel.
 //!
-//! A system call cannot be timed out, so each call gets its own thread while heartbeats, leases and the guard keep
-//! running. The caller waits as long as the call makes progress. A hung call keeps its thread until the kernel releases
-//! it. Later calls to the same path fail immediately, so a dead share costs a few threads, not thousands.
+//! A system call cannot be timed out, so each call gets its own thread. Heartbeats, lease renewals and fencing keep
+//! running meanwhile. The caller waits as long as the call makes progress. A hung call keeps its thread until the
+//! kernel releases it. Later calls to the same path fail immediately, so a dead share ties up only a few threads.
 //!
-//! The agent's state directory is not accessed this way: an agent that cannot write its journal must not act.
+//! The agent's state directory is not accessed through this module, because an agent that cannot write its journal must
+//! not act.
 
 use std::{
     fs::File,
@@ -43,10 +44,10 @@ const READ_CHUNK_BYTES: u64 = 1 << 20;
 const PREALLOCATE_BYTES_MAX: u64 = 64 << 20;
 
 /// All blocking calls in progress.
-static CALLS: Mutex<Vec<BlockingCallEntry>> = Mutex::new(Vec::new());
+static CALLS: Mutex<Vec<RunningBlockingCall>> = Mutex::new(Vec::new());
 static NEXT_CALL_ID: AtomicU64 = AtomicU64::new(0);
 
-struct BlockingCallEntry {
+struct RunningBlockingCall {
     id: u64,
     runtime: runtime::Id,
     /// The path being read or written, or `None` while the call only computes.
@@ -61,13 +62,13 @@ struct BlockingCallEntry {
     abandoned: bool,
 }
 
-impl BlockingCallEntry {
+impl RunningBlockingCall {
     fn is_hung(&self, stall_timeout: Duration) -> bool {
         self.path.is_some() && !self.writes && self.since.elapsed() >= stall_timeout
     }
 }
 
-fn calls() -> MutexGuard<'static, Vec<BlockingCallEntry>> {
+fn calls() -> MutexGuard<'static, Vec<RunningBlockingCall>> {
     CALLS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -105,21 +106,23 @@ impl From<BlockingCallError> for Fault {
 const HUNG_PATH_REMEDY: &str =
     "Check on the host whether the file server is responding. Restore it or unmount the share, then retry.";
 
-/// The error to report if `error` is a timeout on a hung path.
+/// Converts an I/O timeout, which indicates a hung path, to a user-facing error. Returns `None` for any other I/O
+/// error.
 pub fn hung_path_fault(error: &io::Error, message: &str) -> Option<Fault> {
     (error.kind() == io::ErrorKind::TimedOut).then(|| Fault::new("BTN-0467", message, HUNG_PATH_REMEDY))
 }
 
-/// Returns the I/O stall timeout for a caller that has `time` left. It is a third of that time, which leaves the rest
-/// for later work.
+/// Returns how long an I/O call may make no progress before it counts as hung, for a caller that has `time` left. The
+/// result is a third of `time`, so that the rest remains for later work.
 pub fn io_timeout(time: Duration) -> Duration {
     (time / 3).clamp(IO_TIMEOUT_MIN, IO_TIMEOUT)
 }
 
-/// Runs a blocking call on its own thread. There is no total time limit, but the wait ends if the call makes no
-/// progress for `stall_timeout` on a path that it has [entered](BlockingCall::enter).
+/// Runs a blocking call on its own thread, with no total time limit. The call announces each path that it accesses with
+/// [`BlockingCallHandle::enter`]. The wait ends with an error if the call makes no progress on that path for
+/// `stall_timeout`.
 ///
-/// If this future is dropped or times out, the call fails at the next path that it enters.
+/// If this future is dropped or times out, the call's next `enter` fails.
 pub async fn run_blocking_call<T: Send + 'static>(
     stall_timeout: Duration,
     call: impl FnOnce(&BlockingCallHandle) -> T + Send + 'static,
@@ -144,8 +147,8 @@ pub async fn run_skipping_hung_paths<T: Send + 'static>(
     }
 }
 
-/// Detects which paths of a list hang, concurrently, so that many take about as long as one. Later calls to those paths
-/// fail immediately.
+/// Runs `call` on all items concurrently to find the paths that hang, so that many hung paths take about as long as
+/// one. Later calls to those paths fail immediately.
 pub async fn detect_hung_paths<T: Send + 'static>(
     stall_timeout: Duration,
     list: Vec<T>,
@@ -209,7 +212,7 @@ impl BlockingCallWaiter {
         }
         let id = NEXT_CALL_ID.fetch_add(1, Ordering::Relaxed);
         let since = Instant::now();
-        calls.push(BlockingCallEntry {
+        calls.push(RunningBlockingCall {
             id,
             runtime,
             path: None,
@@ -258,8 +261,8 @@ impl BlockingCallHandle {
         self.enter_path(target, false)
     }
 
-    /// Like [`BlockingCallHandle::enter`], for a write. Writes have no time limit. Readers of the same path wait for it, so that they
-    /// never see a partial state.
+    /// Records that the call is about to write to `target`. Unlike reads, writes never time out. Calls that read the
+    /// same path wait for the write, so that they never see a partly written file.
     pub fn write(&self, target: &Path) -> io::Result<()> {
         self.enter_path(target, true)
     }
@@ -332,8 +335,8 @@ impl BlockingCallHandle {
     }
 }
 
-fn active_entry(calls: &mut [BlockingCallEntry], id: u64) -> io::Result<&mut BlockingCallEntry> {
-    let own = calls.iter_mut().find(|call| call.id == id).expect("it is taken out when its call is dropped");
+fn active_entry(calls: &mut [RunningBlockingCall], id: u64) -> io::Result<&mut RunningBlockingCall> {
+    let own = calls.iter_mut().find(|call| call.id == id).expect("a call stays registered until its handle is dropped");
     if own.abandoned { Err(io::Error::other("the caller has stopped waiting for this call")) } else { Ok(own) }
 }
 

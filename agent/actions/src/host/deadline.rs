@@ -1,4 +1,5 @@
-//! The deadline and cancellation of an operation, and the sleep between two polls that honours both.
+//! The deadline and cancellation token of an operation, and a sleep for polling loops that ends early if either one
+//! fires.
 
 use std::time::Duration;
 

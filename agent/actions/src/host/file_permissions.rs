@@ -1,5 +1,6 @@
-//! Detects whether other users can write a file that the agent trusts: its policy, or its configuration, which names a
-//! program that runs as root. This only warns, so that existing hosts keep working.
+//! Detects whether other users can write the agent's policy or configuration file. That would be a security risk,
+//! because the configuration names a program that runs as root. The check only warns, so that existing hosts keep
+//! working.
 
 use std::{
     fmt,
@@ -16,20 +17,20 @@ pub fn find_insecure_path(file: &Path) -> Option<InsecureFileWarning> {
     let real = file.canonicalize().ok()?;
     let find = |path: &Path| Some((path.to_owned(), untrusted_write_access(&path.metadata().ok()?, false, None)?));
     let (path, reason) = real.ancestors().find_map(find)?;
-    Some(InsecureFileWarning { file: file.to_owned(), place: path, why: reason })
+    Some(InsecureFileWarning { file: file.to_owned(), writable_path: path, why: reason })
 }
 
 /// A warning that untrusted users can modify a trusted file.
 #[derive(Debug)]
 pub struct InsecureFileWarning {
     file: PathBuf,
-    place: PathBuf,
+    writable_path: PathBuf,
     why: String,
 }
 
 impl fmt::Display for InsecureFileWarning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (file, path, reason) = (self.file.display(), self.place.display(), &self.why);
+        let (file, path, reason) = (self.file.display(), self.writable_path.display(), &self.why);
         write!(f, "BTN-0411 other users can modify {file} and thereby control this agent: {path} {reason}. ")?;
         write!(f, "Run \"chown root:root {path} && chmod go-w {path}\" on this host.")
     }
@@ -65,23 +66,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn insecure_file_warning_names_writable_path() {
+    fn warning_names_file_or_directory_that_other_users_can_write() {
         let directory = tempfile::tempdir().expect("a directory");
         let config_directory = directory.path().canonicalize().expect("real").join("baton");
         let file = config_directory.join("policy.toml");
-        fs::create_dir(&config_directory).expect("made");
+        fs::create_dir(&config_directory).expect("the directory is created");
         fs::write(&file, "").expect("written");
-        for (of_folder, of_file, path) in [
+        for (directory_mode, file_mode, path) in [
             (0o755, 0o644, None),
             (0o755, 0o646, Some(&file)),
             (0o757, 0o644, Some(&config_directory)),
             (0o1777, 0o644, None),
             (0o700, 0o600, None),
         ] {
-            fs::set_permissions(&config_directory, fs::Permissions::from_mode(of_folder)).expect("set");
-            fs::set_permissions(&file, fs::Permissions::from_mode(of_file)).expect("set");
+            fs::set_permissions(&config_directory, fs::Permissions::from_mode(directory_mode)).expect("set");
+            fs::set_permissions(&file, fs::Permissions::from_mode(file_mode)).expect("set");
             let finding = find_insecure_path(&file);
-            assert_eq!(finding.as_ref().map(|finding| &finding.place), path, "{of_folder:o} {of_file:o}: {finding:?}");
+            assert_eq!(
+                finding.as_ref().map(|finding| &finding.writable_path),
+                path,
+                "{directory_mode:o} {file_mode:o}: {finding:?}"
+            );
             if let (Some(finding), Some(path)) = (finding, path) {
                 let remedy = format!("chmod go-w {}", path.display());
                 assert!(finding.to_string().contains(&remedy), "{finding}");

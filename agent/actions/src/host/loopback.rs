@@ -37,7 +37,11 @@ impl UnresponsiveListener {
         for _ in 0..4 {
             callers.spawn(TcpStream::connect(address));
         }
-        let first = callers.join_next().await.expect("there are callers").expect("no panic");
-        Self { address, _listener: listener, _queued: (first.expect("somebody has room"), callers) }
+        let first = callers.join_next().await.expect("connections were started").expect("no panic");
+        Self {
+            address,
+            _listener: listener,
+            _queued: (first.expect("the backlog accepts the first connection"), callers),
+        }
     }
 }

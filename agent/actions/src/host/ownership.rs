@@ -1,7 +1,7 @@
 //! File ownership by uid and gid, and the atomic exchange of two directories.
 //!
-//! PostgreSQL servers need both, because they run as their own user. Windows supports neither: every request fails
-//! there, and every file belongs to uid 0.
+//! The PostgreSQL actions need both, and a PostgreSQL server runs as its own OS user. On Windows, these operations
+//! always fail, and every file is reported as owned by uid 0.
 
 #[cfg_attr(unix, path = "ownership/unix.rs")]
 #[cfg_attr(windows, path = "ownership/windows.rs")]

@@ -16,7 +16,7 @@ pub use system::{
     is_normal, is_same, program_name,
 };
 
-/// In a path pattern, `*` does not match a separator.
+/// Options for matching a file path against a glob pattern. `*` does not match a directory separator.
 pub const PATH_MATCH_OPTIONS: MatchOptions = MatchOptions {
     case_sensitive: CASE_SENSITIVE,
     require_literal_separator: true,

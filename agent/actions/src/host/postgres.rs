@@ -1,7 +1,8 @@
 //! PostgreSQL sessions that never hang, even if the server is frozen.
 //!
-//! Connecting has a timeout, since an open TCP port does not prove that the server is alive. So does every statement,
-//! and a task that ends early sends a cancel request. Passwords never appear in messages.
+//! Connecting has a timeout, because an open TCP port does not prove that the server is alive. Every statement has a
+//! timeout too. If a task ends during a statement, the session sends a cancel request. Passwords never appear in
+//! messages.
 
 use std::{
     fmt, io,
@@ -45,7 +46,7 @@ const SERVER_GRACE: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PgTlsMode {
     Off,
-    /// TLS, with a certificate for the host's name that is signed by the CA in this file.
+    /// Require TLS. The server's certificate must match the host name and be signed by the CA in the given file.
     Verify(String),
     /// Like `Verify`, but falls back to an unencrypted connection.
     Attempt(String),
@@ -191,18 +192,8 @@ impl PgSession {
                 .map_err(|_| failed(format!("no response within {:?}; the server may be frozen", target.connect_timeout)))??,
         };
         let limits = limits.clone();
-        let (socket, open_because, in_flight) = (None, None, Arc::default());
-        Ok(Self {
-            client,
-            label,
-            limits,
-            connection,
-            tls,
-            socket,
-            unencrypted_reason: open_because,
-            in_flight,
-            version,
-        })
+        let (socket, unencrypted_reason, in_flight) = (None, None, Arc::default());
+        Ok(Self { client, label, limits, connection, tls, socket, unencrypted_reason, in_flight, version })
     }
 
     /// Whether the server has at least this version (90300 for 9.3, 100000 for 10). True if the server reports no
@@ -288,8 +279,8 @@ impl PgSession {
         Ok(self.row("SELECT pg_backend_pid()", &[]).await?.get(0))
     }
 
-    /// Runs a request under the session's deadline and cancellation. The future is boxed so that the compiler need not
-    /// prove `Send` down to the socket for every action.
+    /// Runs a request, and cancels it on the server if the session's deadline passes or the task is cancelled. The
+    /// future is boxed so that the compiler does not have to check `Send` for the whole driver future in every action.
     async fn with_limits<T>(&self, request: BoxFuture<'_, Result<T, tokio_postgres::Error>>) -> Result<T, PgError> {
         self.in_flight.store(true, Ordering::Relaxed);
         let result = tokio::select! {
@@ -324,7 +315,8 @@ impl PgSession {
 
 impl Drop for PgSession {
     fn drop(&mut self) {
-        // The future was dropped during a statement. Without a cancel request the server would keep running it.
+        // If the session is dropped during a statement, send a cancel request. Otherwise the server would keep running
+        // the statement.
         if self.in_flight.load(Ordering::Relaxed)
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
@@ -337,7 +329,7 @@ impl Drop for PgSession {
 /// Picks a reachable address if the host has several, because the client library would spend the whole timeout on the
 /// first. The test connections are harmless, because PostgreSQL ignores a connection that sends nothing.
 async fn pick_reachable_address(resolver: &dyn HostResolver, host: &str, port: u16) -> io::Result<Option<IpAddr>> {
-    // A path is a local Unix socket.
+    // A host that starts with `/` is a local Unix socket directory, so there is no address to pick.
     if host.starts_with('/') {
         return Ok(None);
     }

@@ -1,8 +1,9 @@
-//! A local PostgreSQL server, observed and controlled through its files and processes.
+//! Observes and controls a local PostgreSQL server through its files and processes, without connecting to it
+//! (`postgres.rs` handles connections).
 //!
-//! `postgres.rs` queries servers over a connection. Files and processes remain readable when connections are exhausted,
-//! the server hangs or logins fail, so a failed login never counts as a stopped server. A server is down only when all
-//! its processes have exited: a backend that outlives its postmaster can still acknowledge a commit.
+//! Files and processes remain readable when connections are exhausted, the server hangs or logins fail. A failed login
+//! therefore never counts as a stopped server. A server is down only when all its processes have exited, because a
+//! backend that outlives its postmaster can still acknowledge a commit.
 
 use std::{
     fs, io,
@@ -30,7 +31,7 @@ pub use history::{is_segment, switch_point};
 pub use lsn::Lsn;
 pub use settings::PgSetting;
 
-/// Where Debian's tools keep the configuration of `15/main`.
+/// The directory under which Debian's tools keep each PostgreSQL cluster's configuration, for example in `15/main`.
 const DEBIAN_CONFIG_ROOT: &str = "/etc/postgresql";
 /// Server executable names: PostgreSQL's current and former name, and those of EDB Postgres Advanced Server.
 pub const SERVER_PROGRAM_NAMES: [&str; 4] = ["postgres", "postmaster", "edb-postgres", "edb-postmaster"];
@@ -40,10 +41,11 @@ const VERSIONED_BIN_DIRECTORIES: [&str; 3] = ["/usr/lib/postgresql/{}/bin", "/us
 const DEFAULT_BIN_DIRECTORIES: [&str; 2] = ["/usr/local/pgsql/bin", "/usr/bin"];
 /// A server with this file in its data directory starts as a standby.
 pub const SIGNAL_FILE: &str = "standby.signal";
-/// Marker file that identifies the postmaster whose promotion was requested. PostgreSQL deletes its own `promote` file
-/// as soon as it reads it, and may then replay WAL for minutes.
+/// The name of a marker file that Baton writes to record which postmaster process was asked to promote. PostgreSQL's
+/// own `promote` file cannot show this, because the server deletes it immediately and may then replay WAL for minutes.
 const PROMOTION_MARKER_FILE: &str = "baton.promoted";
-/// The oldest version that can change its upstream without a restart.
+/// The oldest supported PostgreSQL major version. It is the first in which a standby can change its upstream without a
+/// restart.
 const MIN_SUPPORTED_VERSION: u32 = 13;
 /// Default names of host-specific files that may be in the data directory: configuration, certificate and key. A base
 /// backup of another server would overwrite them.
@@ -60,13 +62,13 @@ const HOST_SPECIFIC_FILES: [&str; 7] = [
 /// A PostgreSQL server installed on this host, running or not.
 #[derive(Debug, Clone)]
 pub struct LocalPgServer {
-    /// `15/main`, or the data directory.
+    /// The server's name: a Debian cluster name such as `15/main`, or the path of the data directory.
     pub name: String,
     pub data: PathBuf,
-    /// The service that starts it.
+    /// The name of the system service that starts this server.
     pub service: String,
     pub version: u32,
-    /// The OS user that the server runs as, by default also its superuser.
+    /// The OS user that the server runs as. By default, the PostgreSQL superuser has the same name.
     pub owner: String,
     uid: u32,
     gid: u32,
@@ -86,7 +88,7 @@ pub enum PgServerMode {
 
 /// A server's state, read from its files and processes without connecting.
 #[derive(Debug, Clone)]
-pub struct PgServerSnapshot {
+pub struct LocalPgServerStatus {
     pub control: PgControlData,
     /// All of the server's running processes.
     pub processes: Vec<ProcessInfo>,
@@ -115,7 +117,7 @@ impl PostmasterPidFile {
     }
 }
 
-impl PgServerSnapshot {
+impl LocalPgServerStatus {
     pub fn mode(&self) -> PgServerMode {
         if self.processes.is_empty() {
             return PgServerMode::Down;
@@ -149,7 +151,8 @@ impl PgServerSnapshot {
         self.postmaster().is_some() && matches!(self.lock.status.as_str(), "" | "starting")
     }
 
-    /// Whether the server's promotion was requested. After that, only a shutdown can prevent it.
+    /// Whether promotion was requested for the running postmaster. Once it has been requested, only a shutdown can
+    /// prevent the promotion.
     pub fn is_promotion_requested(&self) -> bool {
         self.postmaster().is_some_and(|process| self.promoted.as_deref() == Some(identity(process).as_str()))
     }
@@ -185,8 +188,8 @@ impl PgServerSnapshot {
         matches!(self.control.state, PgControlState::StoppedInRecovery | PgControlState::InRecovery)
     }
 
-    /// An LSN just past the start of the last WAL record. Known only for a cleanly shut down primary: a standby's last
-    /// checkpoint may be long past, and nothing is certain after a crash.
+    /// Returns an LSN just past the start of the last WAL record, or `None` unless the server is a cleanly shut down
+    /// primary. Only then is the last checkpoint known to be the last record.
     pub fn wal_end(&self) -> Option<Lsn> {
         let is_known = self.mode() == PgServerMode::Down && self.control.state == PgControlState::Stopped;
         is_known.then(|| Lsn(self.control.checkpoint.0 + 1))
@@ -198,8 +201,8 @@ impl PgServerSnapshot {
         self.processes.iter().find(|process| process.pid == pid)
     }
 
-    /// Whether the dead postmaster is still a zombie. Under some containers' init process this lasts for seconds, and
-    /// the server refuses to start until then.
+    /// Whether the postmaster has exited but is still a zombie process. Some container init processes take seconds to
+    /// reap it, and PostgreSQL refuses to start until then.
     pub fn has_zombie_postmaster(&self) -> bool {
         self.lock.pid.is_some_and(processes::is_zombie)
     }
@@ -229,12 +232,12 @@ impl PgServerSnapshot {
 
 impl LocalPgServer {
     /// Finds the server by its files.
-    pub async fn find(place: &PgServer, io_timeout: Duration) -> Result<Self, Fault> {
-        let wanted = place.clone();
+    pub async fn find(server_spec: &PgServer, io_timeout: Duration) -> Result<Self, Fault> {
+        let wanted = server_spec.clone();
         let found =
             blocking::run_blocking_call(io_timeout, move |call: &BlockingCallHandle| find(&wanted, call)).await?;
         let server = found.map_err(|reason| {
-            let message = format!("PostgreSQL server {} was not found on this host: {reason}", place.name());
+            let message = format!("PostgreSQL server {} was not found on this host: {reason}", server_spec.name());
             Fault::new(
                 "BTN-0830",
                 message,
@@ -243,8 +246,9 @@ impl LocalPgServer {
         })?;
         if server.version < MIN_SUPPORTED_VERSION {
             let Self { name, version, .. } = &server;
-            let message =
-                format!("{name} runs PostgreSQL {version}, but pg.* actions require {MIN_SUPPORTED_VERSION} or later");
+            let message = format!(
+                "server {name} runs PostgreSQL {version}, but pg.* actions require {MIN_SUPPORTED_VERSION} or later"
+            );
             let remedy = "Upgrade it with pg_upgrade. Until then, use a runbook with your own commands (exec.run).";
             return Err(Fault::new("BTN-0830", message, remedy));
         }
@@ -252,7 +256,7 @@ impl LocalPgServer {
     }
 
     /// Reads the server's state from its files and processes.
-    pub async fn inspect(&self, io_timeout: Duration) -> Result<PgServerSnapshot, Fault> {
+    pub async fn inspect(&self, io_timeout: Duration) -> Result<LocalPgServerStatus, Fault> {
         let own = ownership::effective_uid();
         if own != 0 && own != self.uid {
             let message = format!(
@@ -262,14 +266,14 @@ impl LocalPgServer {
             return Err(Fault::new("BTN-0831", message, "Run the agent as root, or as that user."));
         }
         let snapshot = self.read_snapshot(io_timeout).await?;
-        // If a standby started between the reads of its files and of its processes, it appears to have no postmaster
-        // and would be killed. Read its state again in that case.
+        // A standby that started between the read of its files and the read of its processes appears to have no
+        // postmaster. It would count as writable and be killed, so read its state again.
         let may_be_new =
             snapshot.has_standby_signal && snapshot.mode() == PgServerMode::Writable && snapshot.postmaster().is_none();
         if may_be_new { self.read_snapshot(io_timeout).await } else { Ok(snapshot) }
     }
 
-    async fn read_snapshot(&self, io_timeout: Duration) -> Result<PgServerSnapshot, Fault> {
+    async fn read_snapshot(&self, io_timeout: Duration) -> Result<LocalPgServerStatus, Fault> {
         let data = self.data.clone();
         let read = blocking::run_blocking_call(io_timeout, move |call: &BlockingCallHandle| {
             call.enter(&data)?;
@@ -279,9 +283,10 @@ impl LocalPgServer {
             Ok::<_, io::Error>((control, lock.unwrap_or_default(), data.join(SIGNAL_FILE).exists(), promoted))
         });
         let (control, lock, is_marked, promoted) = read.await?.map_err(|error| self.file_access_fault(&error))?;
-        // Read the processes last, so that a race errs toward reporting the server as running.
+        // Read the processes after the files. If the server starts in between, it is then reported as running, which is
+        // the safe mistake.
         let processes = processes::find_by_working_directory(&self.data, &SERVER_PROGRAM_NAMES).await?;
-        Ok(PgServerSnapshot { control, processes, has_standby_signal: is_marked, promoted, lock })
+        Ok(LocalPgServerStatus { control, processes, has_standby_signal: is_marked, promoted, lock })
     }
 
     /// Reads only `pg_control`, which shows when a promotion is complete. Cheaper than a full snapshot, for polling.
@@ -321,12 +326,12 @@ impl LocalPgServer {
     }
 
     /// Requests promotion as `pg_ctl promote` does, without connecting or waiting. The files are not synced to disk,
-    /// because this runs during the outage.
+    /// because that would prolong the outage.
     ///
-    /// From now on the server counts as writable, so that no other host becomes primary while this one may accept
-    /// writes.
-    pub fn promote(&self, snapshot: &PgServerSnapshot) -> Result<(), Fault> {
-        let (marker, suffix) = (self.data.join(PROMOTION_MARKER_FILE), self.data.join("promote"));
+    /// After this call, Baton counts the server as writable. That keeps other hosts from becoming primary while this
+    /// one may accept writes.
+    pub fn promote(&self, snapshot: &LocalPgServerStatus) -> Result<(), Fault> {
+        let (marker, trigger_file) = (self.data.join(PROMOTION_MARKER_FILE), self.data.join("promote"));
         let postmaster_id = snapshot.postmaster().map(identity).unwrap_or_default();
         let written = match snapshot.is_promotion_requested() {
             // The promotion marker already exists. Do not rewrite it, because on a full disk that would only truncate
@@ -336,13 +341,14 @@ impl LocalPgServer {
                 fs::write(&marker, postmaster_id).and_then(|()| ownership::set_owner(&marker, (self.uid, self.gid)))
             }
         };
-        written.and_then(|()| fs::File::create(suffix)).map_err(|error| self.file_access_fault(&error))?;
+        written.and_then(|()| fs::File::create(trigger_file)).map_err(|error| self.file_access_fault(&error))?;
         self.signal(snapshot, Signal::USR1)
     }
 
-    /// Removes the promotion marker once the server accepts writes and its own state shows that.
+    /// Removes Baton's promotion marker file. Call this once `pg_control` shows that the server accepts writes.
     pub fn clear_promotion_marker(&self) {
-        // A leftover marker is harmless: it identifies this postmaster, not a later one.
+        // Ignore errors. A leftover marker file names the current postmaster process, so it has no effect after a
+        // restart.
         let _ = fs::remove_file(self.data.join(PROMOTION_MARKER_FILE));
     }
 
@@ -363,16 +369,16 @@ impl LocalPgServer {
         entries.filter_map(|entry| entry.file_name().into_string().ok()).collect()
     }
 
-    /// The path of a marker that exists while `pg_rewind` runs and remains if it is interrupted. The data is then
-    /// inconsistent, but PostgreSQL would still start on it. The marker is outside the data directory, because
-    /// `pg_rewind` deletes files that its source lacks.
+    /// Returns the path of a marker file that exists while `pg_rewind` runs. If the file remains, the rewind was
+    /// interrupted and the data is inconsistent, although PostgreSQL would still start. The marker is outside the data
+    /// directory, because `pg_rewind` deletes files that its source lacks.
     pub fn rewind_marker_path(&self) -> PathBuf {
         self.sibling_path("rewinding")
     }
 
-    /// The path `DATA.SUFFIX`, next to the data directory.
-    pub fn sibling_path(&self, suffix: &str) -> PathBuf {
-        PathBuf::from(format!("{}.{suffix}", self.data.display()))
+    /// Returns the data directory's path with `.{suffix}` appended.
+    pub fn sibling_path(&self, trigger_file: &str) -> PathBuf {
+        PathBuf::from(format!("{}.{trigger_file}", self.data.display()))
     }
 
     /// A setting's value in `postgresql.auto.conf`, if it is set there.
@@ -386,13 +392,13 @@ impl LocalPgServer {
     }
 
     /// The Unix socket login for the server's OS user, or `None` if it has no socket.
-    pub fn socket_login(&self, snapshot: &PgServerSnapshot) -> Option<PgSocketLogin> {
+    pub fn socket_login(&self, snapshot: &LocalPgServerStatus) -> Option<PgSocketLogin> {
         let socket = snapshot.lock.socket.as_ref()?.join(format!(".s.PGSQL.{}", snapshot.lock.port?));
         Some(PgSocketLogin { socket, user: self.owner.clone(), uid: self.uid })
     }
 
     /// Sends a signal to the postmaster.
-    pub fn signal(&self, snapshot: &PgServerSnapshot, signal: Signal) -> Result<(), Fault> {
+    pub fn signal(&self, snapshot: &LocalPgServerStatus, signal: Signal) -> Result<(), Fault> {
         snapshot.postmaster().map_or(Ok(()), |postmaster| self.signal_process(postmaster, signal))
     }
 
@@ -416,18 +422,19 @@ impl LocalPgServer {
     /// The path of a program that belongs to the server's version.
     pub fn program(&self, name: &str) -> Result<String, Fault> {
         let version = self.version.to_string();
-        let directories = VERSIONED_BIN_DIRECTORIES.iter().map(|place| place.replace("{}", &version));
-        let mut paths =
-            directories.chain(DEFAULT_BIN_DIRECTORIES.map(str::to_owned)).map(|place| format!("{place}/{name}"));
+        let directories = VERSIONED_BIN_DIRECTORIES.iter().map(|server_spec| server_spec.replace("{}", &version));
+        let mut paths = directories
+            .chain(DEFAULT_BIN_DIRECTORIES.map(str::to_owned))
+            .map(|server_spec| format!("{server_spec}/{name}"));
         paths.find(|path| Path::new(path).is_file()).ok_or_else(|| {
             let message = format!("program {name} of PostgreSQL {version} was not found on this host");
             Fault::new("BTN-0830", message, "Install the package that provides it, such as postgresql-client.")
         })
     }
 
-    /// Copies this server's host-specific files from its previous data directory `from` into a data directory that was
-    /// cloned from another server. Existing symlinks are kept: cloning does not copy them, so they are this server's
-    /// own.
+    /// Restores this server's own configuration files, certificate and key after it was cloned from another server.
+    /// `from` is the previous data directory, and `to` is the cloned one. Symlinks in `to` are left alone, because
+    /// cloning does not copy symlinks and they therefore belong to this server.
     pub fn copy_host_specific_files(&self, from: &Path, to: &Path) -> Result<(), Fault> {
         for name in HOST_SPECIFIC_FILES.into_iter().filter(|name| !to.join(name).is_symlink()) {
             let restored = match fs::read(from.join(name)) {
@@ -440,14 +447,14 @@ impl LocalPgServer {
     }
 }
 
-/// Identifies a process even if its pid is reused later.
+/// Returns a process's pid and start time as text, which identifies the process even if its pid is reused later.
 fn identity(process: &ProcessInfo) -> String {
     format!("{} {}", process.pid, process.started_ticks)
 }
 
-fn find(place: &PgServer, call: &BlockingCallHandle) -> Result<LocalPgServer, String> {
+fn find(server_spec: &PgServer, call: &BlockingCallHandle) -> Result<LocalPgServer, String> {
     let describe_error = |path: &Path, error: io::Error| format!("{}: {error}", path.display());
-    let (name, data) = match place {
+    let (name, data) = match server_spec {
         PgServer::Installation(own) => (own.data.clone(), PathBuf::from(&own.data)),
         PgServer::Cluster(name) => {
             let (version, cluster) =
@@ -474,7 +481,7 @@ fn find(place: &PgServer, call: &BlockingCallHandle) -> Result<LocalPgServer, St
     let version: u32 = version.ok_or_else(|| format!("{} contains an invalid version: {text:?}", file.display()))?;
     let metadata = data.metadata().map_err(|error| describe_error(&data, error))?;
     let (uid, gid) = ownership::of(&metadata);
-    Ok(LocalPgServer { name, data, service: place.service(), version, owner: users::display_name(uid), uid, gid })
+    Ok(LocalPgServer { name, data, service: server_spec.service(), version, owner: users::display_name(uid), uid, gid })
 }
 
 /// Reads `pg_control` until two reads match, because the server may be writing it.

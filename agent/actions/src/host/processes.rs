@@ -38,7 +38,7 @@ pub use tree::{ProcessTree, session, signal_session};
 
 use table::{protected_pids, stat};
 
-/// Timeout for reading a command line. The read either returns at once or hangs.
+/// Timeout for reading a process's command line from /proc. The read either returns at once or hangs.
 const PROC_READ_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A snapshot of one process.
@@ -57,7 +57,7 @@ pub struct ProcessInfo {
     pub unreadable: bool,
 }
 
-/// Short display form: `slon[4711]`.
+/// Formats the process as its program name and pid, for example `slon[4711]`.
 impl std::fmt::Display for ProcessInfo {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let named = self.script().or(self.arguments.first().map(String::as_str)).or(self.executable());
@@ -67,7 +67,8 @@ impl std::fmt::Display for ProcessInfo {
 }
 
 impl ProcessInfo {
-    /// The full command line, including passwords. For matching only; `program/line.rs` builds a redacted one.
+    /// Returns the full command line, including any passwords. Use it only for matching. For display, `program/line.rs`
+    /// builds a redacted one.
     pub fn command_line(&self) -> String {
         self.arguments.join(" ")
     }
@@ -101,7 +102,8 @@ impl ProcessInfo {
         if !self.is_interpreter() {
             return None;
         }
-        // `-c` is followed by a command and not by a script.
+        // Find the interpreter's first argument that is not an option. If `-c` comes first, the interpreter runs an
+        // inline command and has no script.
         let mut rest = self.arguments.iter().skip(1);
         let first = rest.find(|argument| !argument.starts_with('-') || argument.as_str() == "-c")?;
         (first != "-c").then_some(first.as_str())
@@ -115,8 +117,8 @@ impl ProcessInfo {
         let cwd = || table::working_directory(self.pid).unwrap_or_default();
         let script = self.script().map(|script| cwd().join(script)).filter(|script| script.is_absolute());
         let script = script.and_then(|script| real_path(&script, enter).ok()).filter(|script| {
-            // If the path does not exist, the argument was not a script. A path on an unresponsive network share may
-            // still exist.
+            // Keep the script's path unless it is known not to exist, which means that the argument was not a script. A
+            // path on an unresponsive network share may still exist.
             let metadata = enter(script).and_then(|()| script.symlink_metadata());
             !metadata.is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
         });
@@ -140,7 +142,8 @@ impl ProcessInfo {
                 paths::is_same(name, program)
                     || resolved_path.is_some_and(|real| paths::is_same_path(real, Path::new(name)))
             }
-            // `postgres: checkpointer` has overwritten its arguments, and a login shell calls itself `-bash`.
+            // Match by name against the executable as well as the arguments, because a process can change its own name.
+            // Examples are `postgres: checkpointer` and a login shell's `-bash`.
             false => paths::is_same(paths::program_name(paths::last_component(name)), paths::program_name(program)),
         })
     }
@@ -161,18 +164,18 @@ pub struct ProcessMatches {
 impl ProcessMatches {
     /// Returns why it is unknown whether any process matches; `None` if the result is certain.
     pub fn uncertainty(&self) -> Option<String> {
-        let silent = self
+        let hung = self
             .unreadable
             .iter()
             .map(|process| format!("{process} is hung in the kernel and its command line cannot be read"));
-        let reasons: Vec<String> = self.resolve_errors.iter().cloned().chain(silent).collect();
+        let reasons: Vec<String> = self.resolve_errors.iter().cloned().chain(hung).collect();
         (self.matching.is_empty() && !reasons.is_empty()).then(|| reasons.join("; "))
     }
 
-    /// Returns a reason for uncertainty if all matching processes run in containers, because the selector may be meant
-    /// to match one of them.
+    /// Returns a message if every matching process runs in a container. Baton then cannot tell whether the selector
+    /// refers to one of them or the host's process has stopped.
     pub fn container_uncertainty(&self) -> Option<String> {
-        // One match is enough for the message: a server's children would all look the same.
+        // Name only the first process in the message, because a server's child processes all look the same.
         let process = self.in_containers.first().filter(|_| self.matching.is_empty())?;
         Some(format!("{} runs in a container: identify it by a command or a service instead", process.describe()))
     }
@@ -194,8 +197,8 @@ pub async fn find_among(
     let scan = move |call: &BlockingCallHandle| -> io::Result<ProcessMatches> {
         let enter = |path: &Path| call.enter(path);
         let resolved = matcher.resolved(uid, &enter);
-        let unclear = resolved.resolve_error.iter().cloned().collect();
-        let mut found = ProcessMatches { resolve_errors: unclear, ..ProcessMatches::default() };
+        let resolve_errors = resolved.resolve_error.iter().cloned().collect();
+        let mut found = ProcessMatches { resolve_errors, ..ProcessMatches::default() };
         let protected = protected_pids();
         let candidates = pids.clone().map_or_else(table::pids, Ok)?.into_iter().filter(|pid| !protected.contains(pid));
         for process in read_all(candidates, &enter)? {
@@ -221,8 +224,8 @@ pub async fn all() -> Result<Vec<ProcessInfo>, BlockingCallError> {
     scan_processes(scan).await
 }
 
-/// Runs a scan of all processes like [`run_skipping_hung_paths`]. After the first hung process, the others are checked
-/// concurrently, because a server blocked on a dead network share may have a hundred hung processes.
+/// Runs a scan of the process table, skipping processes whose /proc files hang. After the first hung process, the
+/// others are checked concurrently, because a server blocked on a dead network share may have a hundred hung processes.
 async fn scan_processes<T: Send + 'static>(
     scan: impl Fn(&BlockingCallHandle) -> io::Result<T> + Clone + Send + 'static,
 ) -> Result<T, BlockingCallError> {
@@ -255,11 +258,12 @@ pub async fn find_by_working_directory(
 ) -> Result<Vec<ProcessInfo>, BlockingCallError> {
     let directory = directory.to_owned();
     let scan = move |call: &BlockingCallHandle| -> io::Result<Vec<ProcessInfo>> {
-        let has_cwd = |pid: &i32| table::has_working_directory(*pid, &directory, &|place| call.enter(place));
+        let has_cwd =
+            |pid: &i32| table::has_working_directory(*pid, &directory, &|accessed_path| call.enter(accessed_path));
         let runs = |process: &ProcessInfo| {
             process.executable().is_some_and(|path| programs.contains(&paths::last_component(path)))
         };
-        let found = read_all(table::pids()?.into_iter().filter(has_cwd), &|place| call.enter(place))?;
+        let found = read_all(table::pids()?.into_iter().filter(has_cwd), &|accessed_path| call.enter(accessed_path))?;
         Ok(found.into_iter().filter(runs).collect())
     };
     scan_processes(scan).await
@@ -297,8 +301,8 @@ pub fn age(pid: i32) -> Option<Duration> {
     Some(Duration::from_millis(ticks * 1_000 / table::ticks_per_second()))
 }
 
-/// Returns those of the processes that are exiting: they still exist, but have released the memory that identifies
-/// them.
+/// Returns the given processes that are in the middle of exiting. Such a process still exists, but its command line and
+/// executable can no longer be read.
 pub async fn filter_exiting(processes: Vec<ProcessInfo>) -> Result<Vec<ProcessInfo>, BlockingCallError> {
     let scan = move |call: &BlockingCallHandle| -> Vec<ProcessInfo> {
         let is_unnamed = |process: &ProcessInfo| matches!(table::read(process.pid, &|path| call.enter(path)), Ok(None));
@@ -313,7 +317,7 @@ pub fn uptime() -> Duration {
     Duration::from_millis(os::boot_ms())
 }
 
-/// Describes what started a process: its parent, or its unit if the parent is systemd.
+/// Describes what started a process: its parent process, or its systemd unit if the parent is systemd.
 pub async fn describe_origin(process: &ProcessInfo) -> String {
     let unit = unit_of(process.pid);
     let pid = process.parent;

@@ -47,8 +47,8 @@ pub mod session;
 pub use launch::{DEFAULT_PATH, bind_to_agent, detach};
 pub use session::ProgramSession;
 
-/// Error code for a killed program of which some processes are still running. They may still change the host, so
-/// checking its state is inconclusive.
+/// The error code for a killed program that left some of its processes running. Those processes may still change the
+/// host, so checking the host's state cannot show whether the action took effect.
 pub const KILL_INCOMPLETE: &str = "BTN-0469";
 /// Error code for a killed program whose processes have all exited. The coordinators check for this code.
 pub const ALL_KILLED: &str = baton_model::error_code::PROCESS_TREE_KILLED;
@@ -56,8 +56,8 @@ pub const ALL_KILLED: &str = baton_model::error_code::PROCESS_TREE_KILLED;
 pub const KILL_GRACE_PERIOD: Duration = Duration::from_secs(2);
 /// How long to read output after the program exits, if a background process keeps the pipe open.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
-/// Maximum number of programs whose output is drained in the background. Beyond that the pipe is closed, and the next
-/// write to it gets SIGPIPE.
+/// Maximum number of finished programs whose background processes may keep writing to the output pipe. Beyond this
+/// limit the pipe is closed, and the next write to it gets SIGPIPE.
 const BACKGROUND_DRAINS_MAX: usize = 256;
 static BACKGROUND_DRAINS: Semaphore = Semaphore::const_new(BACKGROUND_DRAINS_MAX);
 
@@ -74,7 +74,8 @@ pub struct ProgramSpec {
     pub capture: OutputCaptureMode,
 }
 
-/// Which output is returned to the caller, at most [`CAPTURE_BYTES_MAX`] of each stream.
+/// Which of a program's output streams are returned to the caller, and which are copied to the task's output. At most
+/// [`CAPTURE_BYTES_MAX`] is captured per stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum OutputCaptureMode {
     /// Capture nothing; all output goes to the task's output.
@@ -115,7 +116,8 @@ impl ProgramOutput {
     /// Formats the exit status: `exit code 3` or `signal 9`.
     pub fn format_status(&self) -> String {
         match (self.status.code(), launch::signal_of(self.status)) {
-            // Windows ends a crashed program with such a code, whose hexadecimal form names the reason.
+            // On Windows, a crashed program has a negative exit code. Show it in hexadecimal too, because that form
+            // identifies the cause.
             (Some(code), _) if code < 0 => format!("exit code {code} ({code:#010X})"),
             (Some(code), _) => format!("exit code {code}"),
             (None, Some(signal)) => format!("signal {signal}"),
@@ -216,7 +218,7 @@ impl ProgramSpec {
             biased;
             started = self.start(context, until) => started?,
             () = context.cancelled() => {
-                let message = format!("{name:?} had not started yet: {}", cancellation_reason(context));
+                let message = format!("program {name:?} had not started yet: {}", cancellation_reason(context));
                 return Err(ProgramError::Killed(Fault::new(ALL_KILLED, message, "")));
             }
         };
@@ -279,7 +281,8 @@ impl ProgramSpec {
                 return Err(ProgramError::Killed(Fault::new(
                     KILL_INCOMPLETE,
                     format!(
-                        "{name:?} was killed ({reason}), but its child processes with pid {survivors} could not be terminated"
+                        "program {name:?} was killed ({reason}), but its child processes with pid \
+                         {survivors} could not be terminated"
                     ),
                     "Check on the host what the processes are blocked on, and terminate them manually.",
                 )));
@@ -290,13 +293,13 @@ impl ProgramSpec {
             let last_line = last_line.map_or_else(String::new, |line| format!("; last output: {line}"));
             return Err(ProgramError::Killed(Fault::new(
                 ALL_KILLED,
-                format!("{name:?} and all its child processes were killed: {reason}{last_line}"),
+                format!("program {name:?} and all its child processes were killed: {reason}{last_line}"),
                 "",
             )));
         };
         session.mark_reaped();
         if !drained {
-            // A background process may hold the pipe open forever. The task finishes anyway.
+            // Wait only briefly for the remaining output, because a background process may hold the pipe open forever.
             drained = tokio::time::timeout(DRAIN_TIMEOUT, &mut both).await.is_ok();
         }
         drop(both);
@@ -310,8 +313,9 @@ impl ProgramSpec {
         Ok(ProgramOutput { status, stdout: captured, stderr: captured_stderr, last_output_line: last_line })
     }
 
-    /// Starts the program on a thread that outlives it, because the kernel kills the program when that thread exits
-    /// (see [`ProgramSpec::command`]). The files needed to start it may be on an unresponsive network share.
+    /// Starts the program on its own thread, because the program's files may be on an unresponsive network share. The
+    /// thread stays alive as long as the program does, because the kernel kills the program when its parent thread
+    /// exits (see [`ProgramSpec::command`]).
     async fn start(&self, context: &ActionContext, until: mpsc::Receiver<()>) -> Result<Child, ProgramError> {
         let account = match &self.user {
             None => None,
@@ -328,7 +332,8 @@ impl ProgramSpec {
         let directory = self.directory.clone();
         let runtime = runtime::Handle::current();
         let start = move |call: &BlockingCallHandle| {
-            // If a network share hangs, block here, before a process exists.
+            // Access the working directory and the program file before spawning. If they are on a hung network share,
+            // the call then blocks before any process exists.
             for path in directory.iter().chain([&program]) {
                 call.enter(path)?;
                 if path.metadata().is_ok_and(|found| found.is_file()) {
@@ -336,7 +341,7 @@ impl ProgramSpec {
                 }
             }
             call.enter(&program)?;
-            // Stop tracking the path, which lifts the stall timeout: starting the process may be slow on a busy host.
+            // Disable the hung-I/O timeout before spawning, because starting a process may be slow on a busy host.
             call.leave();
             let _runtime = runtime.enter();
             command.spawn()
@@ -368,7 +373,8 @@ impl ProgramSpec {
         for (name, value) in &self.environment {
             command.env(name, value.expose());
         }
-        // Set last so that nothing overwrites it: this variable identifies the task's processes later.
+        // Set the task's environment variable last, so that nothing overwrites it. The agent uses it later to find
+        // processes that the task left behind.
         if let Some(task) = context.task() {
             command.env(orphans::TASK_ENV_VAR, task.to_string());
         }
@@ -416,7 +422,8 @@ fn start_error_remedy(error: &io::Error) -> String {
     remedy.to_owned()
 }
 
-/// Reads and discards the output of background processes, which a closed pipe would kill.
+/// Keeps reading and discarding the output of a finished program's background processes. Closing the pipes instead
+/// would kill those processes with SIGPIPE.
 fn drain(mut stdout: ChildStdout, mut stderr: ChildStderr) {
     let Ok(permit) = BACKGROUND_DRAINS.try_acquire() else {
         tracing::warn!(

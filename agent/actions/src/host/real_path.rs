@@ -1,6 +1,7 @@
-//! Resolves a path one component at a time, following every symlink. The standard library's `canonicalize` may hang and
-//! does not report how far it got. The part of a path that does not exist yet, or is on an unreachable network share,
-//! is kept as written.
+//! Resolves a path one component at a time, following every symlink.
+//!
+//! The standard library's `canonicalize` is not used, because it may hang without revealing which component it is stuck
+//! on. Any part of the path that does not exist yet, or is on an unreachable network share, is kept as written.
 
 use std::{
     collections::VecDeque,
@@ -11,10 +12,11 @@ use std::{
 
 use rustix::io::Errno;
 
-/// Hook called with each path before it is accessed. An error from it is treated as the result of that access.
+/// A callback that is called with each path just before the path is accessed, for example to detect hung I/O. If it
+/// returns an error, the access fails with that error.
 pub type PathAccessHook<'a> = &'a dyn Fn(&Path) -> io::Result<()>;
 
-/// Allows every path. For threads that may block.
+/// A [`PathAccessHook`] that does nothing. Use it only on threads that are allowed to block.
 pub fn allow_any_path(_: &Path) -> io::Result<()> {
     Ok(())
 }
@@ -78,8 +80,8 @@ fn path_components(path: &Path) -> impl Iterator<Item = OsString> {
     })
 }
 
-/// Whether a mount's server is unreachable, as after a site loss. The path is then kept as written, so that the caller
-/// gets the real I/O error and not a policy denial.
+/// Whether the error means that a network mount's server is unreachable, for example after a site is lost. Such a path
+/// is left unresolved, so that the user sees the real I/O error instead of a denial by the agent's policy.
 fn is_mount_unreachable(error: &io::Error) -> bool {
     const UNREACHABLE_ERRNOS: &[Errno] = &[
         Errno::HOSTDOWN,
@@ -112,10 +114,10 @@ mod tests {
     }
 
     #[test]
-    fn symlink_resolution_matches_kernel() {
+    fn real_path_resolves_symlinks_like_canonicalize() {
         let directory = tempfile::tempdir().expect("a directory");
         let root = directory.path().canonicalize().expect("real");
-        std::fs::create_dir_all(root.join("a/b")).expect("made");
+        std::fs::create_dir_all(root.join("a/b")).expect("the directories are created");
         std::fs::write(root.join("a/file"), "x").expect("written");
         for (link, target) in [
             ("up", "a/b/../file"),
@@ -127,27 +129,31 @@ mod tests {
         }
         for path in ["a/file", "up", "a/b/back", "whole/back", "whole", "a/b"] {
             let path = root.join(path);
-            let found = real_path(&path, &allow_any_path).expect("it is there");
-            assert_eq!(found, path.canonicalize().expect("it is there"), "{path:?}");
+            let found = real_path(&path, &allow_any_path).expect("the path resolves");
+            assert_eq!(found, path.canonicalize().expect("the path exists"), "{path:?}");
         }
         assert_eq!(real_path(&root.join("whole/new/file"), &allow_any_path).expect("new"), root.join("a/b/new/file"));
         for path in ["self", "a/file/below"] {
             let path = root.join(path);
-            let refused = real_path(&path, &allow_any_path).expect_err("it leads nowhere");
-            assert_eq!(refused.raw_os_error(), path.canonicalize().expect_err("nor there").raw_os_error(), "{path:?}");
+            let refused = real_path(&path, &allow_any_path).expect_err("the path cannot be resolved");
+            assert_eq!(
+                refused.raw_os_error(),
+                path.canonicalize().expect_err("canonicalize fails too").raw_os_error(),
+                "{path:?}"
+            );
         }
     }
 
     #[test]
-    fn path_on_unresponsive_share_is_kept_as_written() {
+    fn symlink_resolution_stops_at_unresponsive_network_share() {
         let directory = tempfile::tempdir().expect("a directory");
         let root = directory.path().canonicalize().expect("real");
-        std::fs::create_dir(root.join("share")).expect("made");
+        std::fs::create_dir(root.join("share")).expect("the directory is created");
         symlink("share/logs", root.join("link")).expect("a link");
-        let silent = |place: &Path| match place.starts_with(root.join("share")) {
+        let hanging_hook = |path: &Path| match path.starts_with(root.join("share")) {
             true => Err(io::Error::new(io::ErrorKind::TimedOut, "no answer")),
             false => Ok(()),
         };
-        assert_eq!(real_path(&root.join("link/a.trn"), &silent).expect("a path"), root.join("share/logs/a.trn"));
+        assert_eq!(real_path(&root.join("link/a.trn"), &hanging_hook).expect("a path"), root.join("share/logs/a.trn"));
     }
 }

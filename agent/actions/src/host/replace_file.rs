@@ -30,10 +30,10 @@ pub enum FileOwner {
 
 /// The mode, owner and extended attributes of a new file.
 #[derive(Debug)]
-pub struct FileAttributes<'a> {
+pub struct NewFileAttributes<'a> {
     pub mode: u32,
     pub owner: FileOwner,
-    /// The attributes of the replaced file; `None` if there was none.
+    /// The extended attributes to copy from the file being replaced, or `None` if that file does not exist yet.
     pub attributes: Option<&'a [ExtendedAttribute]>,
 }
 

@@ -1,5 +1,7 @@
-//! Free resources of this host: memory, CPU and disk space. Heartbeats report the first two, so reading them must not
-//! block. Disk space is read for one path only: `sysinfo` queries every disk, and a network share among them may hang.
+//! Measures this host's free memory, CPU load and free disk space.
+//!
+//! Agent heartbeats report memory and load, so reading them must never block. Disk space is read for one path at a
+//! time. The `sysinfo` crate would query every disk, and a network share among them may hang.
 
 use std::{
     io,
@@ -22,7 +24,8 @@ pub use system::{OPEN_FILES_REMEDY, READ_LOAD_REMEDY};
 /// How often memory and load are read again. This matches the interval at which the kernel computes the load average.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Reads memory and load for all callers. The default gauge returns nothing, as for a simulated host.
+/// A shared, cached reader of this host's memory and CPU load. The default value reports nothing, which suits a
+/// simulated host.
 #[derive(Clone, Default)]
 pub struct HostResourceGauge(Option<Arc<Mutex<ResourceSampler>>>);
 
@@ -67,7 +70,7 @@ impl ResourceSampler {
     }
 }
 
-/// The file system that contains a path.
+/// The total and free space of a file system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DiskSpace {
     pub bytes: u64,
@@ -83,8 +86,8 @@ impl DiskSpace {
     }
 }
 
-/// Whether the agent or the host has run out of file descriptors, rather than the file being at fault. Libraries report
-/// this only as text.
+/// Whether an error message says that the agent or the host has run out of file descriptors. The text is matched
+/// because some libraries do not expose the OS error code.
 pub fn is_out_of_files(message: &str) -> bool {
     system::OUT_OF_FILES_ERRORS.iter().any(|code| message.contains(&format!("(os error {code})")))
 }

@@ -32,7 +32,8 @@ pub enum ManagedServiceState {
     /// The service was started and has no process of its own. It is unknown whether the programs that it started are
     /// still running.
     Exited(String),
-    /// Like `Exited`, for a service that should have processes: they are dead, or the manager has lost track of them.
+    /// The service should have running processes, but the service manager sees none. They have died, or the manager has
+    /// lost track of them.
     Untracked(String),
     /// The service is starting or stopping.
     Transitioning(String),
@@ -55,7 +56,7 @@ impl ManagedServiceState {
         }
     }
 
-    /// Returns the same state with another source's description prepended.
+    /// Returns the same state with `prefix` added to the start of its description.
     pub fn with_prefix(self, prefix: &str) -> Self {
         let with = |text: String| format!("{prefix}; {text}");
         match self {
@@ -102,7 +103,8 @@ pub trait ServiceManager: Send + Sync {
     async fn leftover_processes(&self, _name: &str, _context: &ActionContext) -> Result<Vec<String>, Fault> {
         Ok(Vec::new())
     }
-    /// Why a start would be refused now, if the service needs this agent's permission to start.
+    /// Returns why systemd would currently refuse to start the service. Returns `None` if the start is allowed or needs
+    /// no permission from this agent.
     async fn start_denial_reason(&self, _name: &str, _context: &ActionContext) -> Result<Option<String>, Fault> {
         Ok(None)
     }
@@ -121,11 +123,12 @@ pub trait ServiceManager: Send + Sync {
 pub const PROCESSES_UNTRACKED: &str = "BTN-0510";
 
 fn untracked_processes_error(name: &str) -> Fault {
-    let message = format!("cannot kill {name}: its service manager does not track its processes.");
+    let message = format!("cannot kill service {name}: its service manager does not track its processes.");
     Fault::new(PROCESSES_UNTRACKED, message, own::UNTRACKED_PROCESSES_REMEDY)
 }
 
-/// The service manager to use.
+/// Returns the service manager that a step's `manager` parameter selects: custom commands, or one of the host's own
+/// managers.
 pub async fn manager(manager: &ServiceManagerSpec, context: &ActionContext) -> Result<Box<dyn ServiceManager>, Fault> {
     match manager {
         ServiceManagerSpec::Commands { start, stop, status } => Ok(Box::new(CustomCommandServiceManager {
@@ -133,6 +136,6 @@ pub async fn manager(manager: &ServiceManagerSpec, context: &ActionContext) -> R
             stop: stop.clone(),
             status: status.clone(),
         })),
-        of_the_host => own::manager(of_the_host, context).await,
+        host_manager => own::manager(host_manager, context).await,
     }
 }

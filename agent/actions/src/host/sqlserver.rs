@@ -1,9 +1,11 @@
 //! SQL Server sessions that never hang, even if the server is frozen.
 //!
-//! Connections and statements use the agent's own timeouts, since the client library's would break the session in the
-//! middle of a failover. A cancelled task sends the server an attention signal. A session also verifies the instance:
-//! it rejects an unexpected server name and does not follow a listener's redirection. Passwords never appear in
-//! messages.
+//! Connections and statements use the agent's own timeouts, because the client library's timeouts would break the
+//! session in the middle of a failover. When a task is cancelled, the session sends a TDS attention signal to cancel
+//! the statement.
+//!
+//! A session verifies the instance: it rejects an unexpected server name and does not follow a listener's redirection.
+//! Passwords never appear in messages.
 
 use std::{fmt, path::Path, time::Duration};
 
@@ -29,25 +31,25 @@ pub mod text;
 use super::{blocking, deadline::DatabaseOperationLimits};
 use crate::secrets::Secret;
 pub use error::{SqlServerError, SqlServerErrorMessage};
-pub use row::{SqlServerCell, SqlServerRow};
+pub use row::{SqlServerColumnValue, SqlServerRow};
 
-/// How long the server may take to confirm an attention signal. If it does not, it is frozen, and the connection is
-/// dropped.
+/// How long SQL Server may take to acknowledge an attention signal (a request to cancel the statement). After that, the
+/// server is considered frozen and the connection is dropped.
 const ATTENTION_TIMEOUT: Duration = Duration::from_secs(2);
 /// A dead peer is detected after this time, even during a restore that runs for hours.
 const DEAD_PEER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Whether and how the connection is encrypted.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum SqlServerEncryption {
+pub enum SqlServerEncryptionMode {
     /// Only the login is encrypted, and any certificate is accepted. If the server shares no cipher with the agent, the
     /// login is not encrypted either.
     Off,
     /// Nothing is encrypted, not even the password.
     Plaintext,
-    /// TLS within the protocol, with a valid certificate.
+    /// TLS negotiated inside the TDS protocol. The server certificate must be valid.
     Verify(CertificateVerificationSettings),
-    /// TLS around the protocol (TDS 8), with a valid certificate.
+    /// TLS established before any TDS traffic (TDS 8). The server certificate must be valid.
     Strict(CertificateVerificationSettings),
     /// TLS with any certificate.
     Trust,
@@ -60,7 +62,7 @@ pub enum SqlServerEncryption {
 pub struct CertificateVerificationSettings {
     /// A file of CA certificates, trusted in addition to the host's.
     pub ca_file: Option<String>,
-    /// The name in the certificate, if it differs from the host's.
+    /// The host name expected in the server certificate, if it differs from the host that is connected to.
     pub name: Option<String>,
 }
 
@@ -72,7 +74,7 @@ pub struct SqlServerConnectionTarget {
     pub database: String,
     pub user: String,
     pub password: Option<Secret>,
-    pub encryption: SqlServerEncryption,
+    pub encryption: SqlServerEncryptionMode,
     /// The expected `@@SERVERNAME`, if known. Any other instance is refused.
     pub instance: Option<String>,
     pub connect_timeout: Duration,
@@ -93,7 +95,7 @@ impl fmt::Debug for SqlServerConnectionTarget {
     }
 }
 
-/// A value for a statement. It is bound as a parameter and never becomes part of the text.
+/// A parameter value for a SQL Server statement. It is bound, and never inserted into the SQL text.
 #[derive(Debug, Clone, PartialEq)]
 pub enum SqlServerParameter<'a> {
     Null,
@@ -121,7 +123,7 @@ impl ToSql for SqlServerParameter<'_> {
     }
 }
 
-/// One connection to one instance.
+/// A connection to a SQL Server instance.
 pub struct SqlServerSession {
     client: Client<Compat<TcpStream>>,
     label: SqlServerSessionLabel,
@@ -160,11 +162,13 @@ impl SqlServerSession {
         limits: &DatabaseOperationLimits,
     ) -> Result<Self, SqlServerError> {
         let deadline = limits.deadline.min(Instant::now() + target.connect_timeout);
-        let with = |encryption: SqlServerEncryption| SqlServerConnectionTarget { encryption, ..target.clone() };
+        let with = |encryption: SqlServerEncryptionMode| SqlServerConnectionTarget { encryption, ..target.clone() };
         match &target.encryption {
-            SqlServerEncryption::Off => Self::open_with_login_encryption(target, limits, deadline).await,
-            SqlServerEncryption::Prefer(verification) => {
-                match Self::connect(&with(SqlServerEncryption::Verify(verification.clone())), limits, deadline).await {
+            SqlServerEncryptionMode::Off => Self::open_with_login_encryption(target, limits, deadline).await,
+            SqlServerEncryptionMode::Prefer(verification) => {
+                match Self::connect(&with(SqlServerEncryptionMode::Verify(verification.clone())), limits, deadline)
+                    .await
+                {
                     // An old server reports no TLS error; it just closes the connection.
                     Err(
                         error @ (SqlServerError::Insecure { .. }
@@ -173,7 +177,8 @@ impl SqlServerSession {
                         | SqlServerError::Unreachable { .. }),
                     ) => {
                         let mut session =
-                            Self::open_with_login_encryption(&with(SqlServerEncryption::Off), limits, deadline).await?;
+                            Self::open_with_login_encryption(&with(SqlServerEncryptionMode::Off), limits, deadline)
+                                .await?;
                         session.unencrypted_reason = Some(error.to_string());
                         Ok(session)
                     }
@@ -184,13 +189,14 @@ impl SqlServerSession {
         }
     }
 
-    /// Encrypts only the login, as Microsoft's own clients do. An old server that cannot do that gets it in clear text.
+    /// Connects with only the login encrypted, as Microsoft's own clients do. If an old server cannot encrypt the
+    /// login, it is sent in clear text.
     async fn open_with_login_encryption(
         target: &SqlServerConnectionTarget,
         limits: &DatabaseOperationLimits,
         deadline: Instant,
     ) -> Result<Self, SqlServerError> {
-        let clear = SqlServerConnectionTarget { encryption: SqlServerEncryption::Plaintext, ..target.clone() };
+        let clear = SqlServerConnectionTarget { encryption: SqlServerEncryptionMode::Plaintext, ..target.clone() };
         if plaintext_fallback::is_needed(target) {
             return Self::connect(&clear, limits, deadline).await;
         }
@@ -216,8 +222,8 @@ impl SqlServerSession {
         let config = configuration(target, &label).await?;
         let opening = async {
             let unreachable = |reason: String| SqlServerError::Unreachable { who: label.clone(), reason };
-            // Try all addresses of the host. An availability group listener that spans several subnets has an address
-            // in each, but responds on only one.
+            // Try all addresses of the host. A multi-subnet availability group listener has one address per subnet, but
+            // responds on only one of them.
             let connected = dial::connect(&SystemResolver, &target.host, target.port).await;
             let stream = connected.map_err(|error| unreachable(error.to_string()))?;
             socket::enable_keepalive(&stream).map_err(|error| unreachable(error.to_string()))?;
@@ -271,13 +277,13 @@ impl SqlServerSession {
         self.is_closed
     }
 
-    /// Sets the limits of all further statements.
+    /// Sets the deadline and cancellation token for all later statements.
     pub fn set_limits(&mut self, limits: DatabaseOperationLimits) {
         self.limits = limits;
     }
 
-    /// Executes text without parameters as one batch, as needed for DDL, RESTORE, KILL and SET. Only the first error of
-    /// a batch is reported, and messages below level 11 never are.
+    /// Executes SQL without parameters as one batch, as needed for DDL, RESTORE, KILL and SET. Only the first error of
+    /// a batch is reported. Messages below severity 11 are ignored.
     pub async fn batch(&mut self, sql: &str) -> Result<(), SqlServerError> {
         self.result_sets(sql).await.map(|_| ())
     }
@@ -319,8 +325,8 @@ impl SqlServerSession {
         read.map_err(|reason| SqlServerError::Unreadable { who: self.label.clone(), reason })
     }
 
-    /// Cancels a statement on the server if it was abandoned before its response. If the server acknowledges that, the
-    /// session can be reused.
+    /// If a statement timed out or was cancelled before its response arrived, cancels it on the server too. The session
+    /// can be reused only if the server acknowledges the cancellation.
     async fn cancel_if_abandoned<T>(&mut self, result: Result<T, SqlServerError>) -> Result<T, SqlServerError> {
         match &result {
             Ok(_) => {}
@@ -335,8 +341,8 @@ impl SqlServerSession {
     }
 }
 
-/// Runs a request under the session's deadline and cancellation token. The future is boxed, so that the compiler need
-/// not prove `Send` down to the socket for every action.
+/// Runs a request under the session's deadline and cancellation token. The future is boxed so that the compiler does
+/// not have to prove `Send` for the whole client library in every action.
 async fn run_with_limits<T>(
     label: &SqlServerSessionLabel,
     limits: &DatabaseOperationLimits,
@@ -374,20 +380,20 @@ async fn configuration(
     let password = target.password.as_ref().map_or("", Secret::expose);
     config.authentication(AuthMethod::sql_server(&target.user, password));
     match &target.encryption {
-        SqlServerEncryption::Plaintext => config.encryption(EncryptionLevel::NotSupported),
-        SqlServerEncryption::Off => {
+        SqlServerEncryptionMode::Plaintext => config.encryption(EncryptionLevel::NotSupported),
+        SqlServerEncryptionMode::Off => {
             config.encryption(EncryptionLevel::Off);
             config.trust_cert();
         }
-        SqlServerEncryption::Trust => {
+        SqlServerEncryptionMode::Trust => {
             config.encryption(EncryptionLevel::Required);
             config.trust_cert();
         }
-        SqlServerEncryption::Verify(verification) | SqlServerEncryption::Prefer(verification) => {
+        SqlServerEncryptionMode::Verify(verification) | SqlServerEncryptionMode::Prefer(verification) => {
             config.encryption(EncryptionLevel::Required);
             configure_verification(&mut config, verification, label).await?;
         }
-        SqlServerEncryption::Strict(verification) => {
+        SqlServerEncryptionMode::Strict(verification) => {
             config.encryption(EncryptionLevel::Strict);
             configure_verification(&mut config, verification, label).await?;
         }

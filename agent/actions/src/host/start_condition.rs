@@ -1,5 +1,8 @@
-//! Start permits: files that a systemd unit checks for before it starts, one per component allowed to start on this
-//! host. The agent creates and removes them (`agent/src/fencing/start_permits.rs`). A start by the agent waits for the file first.
+//! Start permits are files that a systemd unit checks for before it starts. There is one file for each component that
+//! may start on this host.
+//!
+//! The agent creates and removes the files (`agent/src/fencing/start_permits.rs`). When the agent itself starts a unit,
+//! it waits for the file first.
 
 use std::{fmt, path::PathBuf};
 
@@ -10,7 +13,7 @@ use baton_model::ids::{ComponentName, GroupName};
 /// `group.component` name would be ambiguous, because names may contain dots.
 pub const PERMIT_DIRECTORY: &str = "/run/baton-agent/serve";
 
-/// A component and its group.
+/// Identifies a start permit file by group name and component name.
 pub type StartPermitKey = (GroupName, ComponentName);
 
 /// Creates and removes the start permit files.
@@ -41,8 +44,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn permit_path_round_trips_to_component() {
-        // Without a directory per group, these two would share a file.
+    fn start_permit_path_parses_back_to_group_and_component() {
+        // Without a directory per group, both of these components would map to the file name `a.b.c`.
         for (group, name) in [("a", "b.c"), ("a.b", "c")] {
             let component: StartPermitKey = (group.parse().expect("a name"), name.parse().expect("a name"));
             assert_eq!(key(&path(&component)), Some(component));

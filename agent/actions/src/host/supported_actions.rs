@@ -1,7 +1,7 @@
-//! Refuses actions that cannot work on this system.
+//! Rejects actions that cannot work on this operating system.
 //!
-//! Some actions find their servers by files and processes that only Linux has. They are refused before anything is
-//! observed.
+//! Some actions locate their servers through files and processes that exist only on Linux. On other systems, these
+//! actions are rejected before they inspect the host.
 
 #[cfg_attr(unix, path = "supported_actions/unix.rs")]
 #[cfg_attr(windows, path = "supported_actions/windows.rs")]

@@ -1,9 +1,8 @@
-//! TLS client for components such as an HTTP endpoint or a PostgreSQL server: which certificates are accepted, and why
-//! one was rejected.
+//! TLS client for connecting to managed components, such as an HTTP endpoint or a PostgreSQL server. It decides which
+//! certificates are accepted and explains rejections.
 //!
-//! A component uses whatever its owner has set up: TLS 1.2, a private CA, a self-signed certificate. Baton's own
-//! connections (`platform/src/tls.rs`) accept none of these. A rejected certificate never causes a retry without
-//! verification.
+//! Managed components may use TLS 1.2, a private CA or a self-signed certificate, none of which Baton's own connections
+//! (`platform/src/tls.rs`) accept. After a certificate is rejected, the client never retries without verification.
 
 use std::{
     io,
@@ -106,7 +105,7 @@ fn ca_file_error(path: &str, reason: &str) -> io::Error {
     io::Error::other(format!("cannot use CA file {path}: {reason}"))
 }
 
-/// The content of a certificate file.
+/// The certificates parsed from a PEM CA file.
 struct CaBundle {
     roots: RootCertStore,
     certificates: Vec<CertificateDer<'static>>,
@@ -210,8 +209,8 @@ fn is_name_mismatch(reason: &CertificateError) -> bool {
     matches!(reason, CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. })
 }
 
-/// Checks the certificate's subject alternative names. If it has none, the common name is used, as in OpenSSL:
-/// PostgreSQL's manual creates such certificates.
+/// Checks the server name against the certificate's subject alternative names. If there are none, falls back to the
+/// common name, like OpenSSL. The commands in PostgreSQL's manual create such certificates.
 fn verify_name(certificate: &CertificateDer<'_>, server_name: &ServerName<'_>) -> Result<(), Error> {
     let by_names = verify_server_name(&ParsedCertificate::try_from(certificate)?, server_name);
     let Ok((_, read)) = x509_parser::parse_x509_certificate(certificate) else { return by_names };
@@ -222,16 +221,15 @@ fn verify_name(certificate: &CertificateDer<'_>, server_name: &ServerName<'_>) -
 }
 
 fn describe_rejection(reason: &CertificateError) -> String {
-    use rustls::CertificateError as Why;
     match reason {
         reason if is_ca_used_as_end_entity(reason) => {
             "it is a CA certificate, which is accepted only if ca_file contains this exact certificate".to_owned()
         }
-        Why::UnknownIssuer => "it is signed by an unknown CA".to_owned(),
-        Why::BadSignature => "its signature does not match the trusted CA of that name".to_owned(),
+        CertificateError::UnknownIssuer => "it is signed by an unknown CA".to_owned(),
+        CertificateError::BadSignature => "its signature does not match the trusted CA of that name".to_owned(),
         reason if is_name_mismatch(reason) => "host name mismatch".to_owned(),
-        Why::Expired | Why::ExpiredContext { .. } => "it has expired".to_owned(),
-        Why::NotValidYet | Why::NotValidYetContext { .. } => "it is not valid yet".to_owned(),
+        CertificateError::Expired | CertificateError::ExpiredContext { .. } => "it has expired".to_owned(),
+        CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => "it is not valid yet".to_owned(),
         other => other.to_string(),
     }
 }

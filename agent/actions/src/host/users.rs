@@ -1,5 +1,5 @@
 //! Looks up users through the host's name service (files, LDAP, …). A lookup may block on an unreachable directory
-//! server, even for a local user. None of this may run between fork and exec, because it allocates.
+//! server, even for a local user. These functions allocate, so they must not be called between fork and exec.
 
 use std::collections::BTreeMap;
 use std::ffi::{CStr, CString};
@@ -25,7 +25,7 @@ pub struct OsUser {
 /// The errors that libc returns for an unknown user. It returns the same ones if a directory server is unreachable.
 const USER_NOT_FOUND_ERRNOS: [i32; 4] = [libc::ENOENT, libc::ESRCH, libc::EBADF, libc::EPERM];
 
-/// The last result for each name, used when the name service does not respond.
+/// The last successful lookup for each user name, used as a fallback when the name service does not respond.
 static USER_CACHE: Mutex<BTreeMap<String, OsUser>> = Mutex::new(BTreeMap::new());
 
 /// Like [`by_name`], without blocking the caller's thread. If the name service times out or gives no definite result,
@@ -75,7 +75,7 @@ fn read(path: &str) -> String {
     std::fs::read(path).map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default()
 }
 
-/// A user from the text of `passwd` and `group`.
+/// Parses a user from the contents of `/etc/passwd` and `/etc/group`.
 fn parse_from_files(name: &str, passwd: &str, group: &str) -> Option<OsUser> {
     let line = passwd.lines().find(|line| line.split(':').next() == Some(name))?;
     let fields: Vec<&str> = line.split(':').collect();
@@ -109,7 +109,7 @@ pub fn is_agent_user(name: &str) -> bool {
     named.or_else(|| name.parse().ok()) == Some(own)
 }
 
-/// A user from the host's own files, without groups that are defined elsewhere.
+/// Looks up a user in `/etc/passwd` only. The result does not include supplementary groups.
 pub fn find_local(name: &str) -> Option<OsUser> {
     parse_from_files(name, &read("/etc/passwd"), "")
 }
@@ -206,7 +206,7 @@ mod tests {
         }
         assert_eq!(find_by("remote", SHORT, hangs()).await.unwrap(), Some(user("remote")));
         assert_eq!(find_by("root", SHORT, hangs()).await.unwrap().map(|root| root.uid), Some(0));
-        // A user that is definitely deleted is removed from the cache.
+        // When the name service confirms that a user no longer exists, the user is removed from the cache.
         assert_eq!(find_by("left", LONG, |_| Ok(None)).await.unwrap(), None);
         for unknown in ["left", "nobody-knows"] {
             let error = find_by(unknown, SHORT, hangs()).await.unwrap_err();

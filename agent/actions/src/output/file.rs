@@ -1,8 +1,8 @@
-//! Stores a task's output in a file on its host: all of it, or its head and tail.
+//! Stores a task's output in a file on the host. Very long output is cut down to its head and tail.
 //!
-//! The agent may exit at any moment, and its successor continues the task with the same files, so files are
-//! append-only. The tail of a long output is stored in segments, and the oldest is deleted. When the task finishes, the
-//! segments are appended to the main file.
+//! The files are append-only, because the agent may exit at any moment and the restarted agent continues the task with
+//! the same files. The tail of a long output is written to rotating segment files, which are appended to the main file
+//! when the task finishes.
 
 use std::{
     fs::{self, File},
@@ -15,7 +15,7 @@ use baton_model::outcome::TaskAttachment;
 use baton_platform::private_files;
 use sha2::{Digest, Sha256};
 
-/// The file's name in the task's directory.
+/// The name of the output file in the task's directory.
 const FILE_NAME: &str = "output.txt";
 /// Number of leading bytes that are always stored.
 const HEAD_BYTES: u64 = 4 << 20;
@@ -164,7 +164,7 @@ fn append(path: &Path) -> io::Result<File> {
     private_files::options().append(true).create(true).open(path)
 }
 
-/// Writes all bytes or none, because a partly written line would be counted wrongly.
+/// Appends all of the bytes or none of them, because a partial write would make the recorded file size wrong.
 fn append_whole(file: &mut File, bytes: &[u8], at: u64) -> io::Result<()> {
     file.write_all(bytes).inspect_err(|_| drop(file.set_len(at)))
 }

@@ -1,9 +1,10 @@
-//! Environment variables that affect which code a program runs. Only these need a policy entry.
+//! Lists the environment variables that affect which code a program runs. Only these variables need a policy entry.
 //!
-//! Shells, the dynamic loader and most interpreters load code, or its location, from the environment before the first
-//! line of a permitted script. Other variables name a program that a tool starts, or redirect it to another server.
-//! sudo removes most of these too; the rest are newer, or belong to tools that admin scripts call. Variables that
-//! matter only to a script itself are that script's concern.
+//! Shells, the dynamic loader and most interpreters use such variables to load code before an allowed script even
+//! starts. Other variables name a program that a tool starts, or redirect the tool to another server.
+//!
+//! sudo removes most of these variables too. The rest are newer, or belong to tools that admin scripts call. Variables
+//! that only the script itself interprets are not covered.
 
 use crate::host::paths;
 

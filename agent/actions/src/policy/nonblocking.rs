@@ -1,5 +1,7 @@
-//! Non-blocking policy checks, for heartbeats, leases and the supervisor. Paths are resolved on other threads. A path
-//! on an unresponsive network share is taken as written; the action that uses it then gets the error.
+//! Non-blocking policy checks, for heartbeats, leases and the supervisor. Paths are resolved on separate threads.
+//!
+//! A path on an unresponsive network share is checked without resolving it. The action that uses the path then fails
+//! with the error.
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -19,8 +21,8 @@ impl Policy {
         needs: Vec<PolicyRequirement>,
         timeout: Duration,
     ) -> Result<(), Fault> {
-        // Without a path to resolve no thread is needed, so the supervisor can stop a service even if threads are
-        // exhausted.
+        // Check on the current thread if no path needs resolving. This lets the supervisor stop a service even when no
+        // more threads are available.
         if !needs.iter().any(|need| self.needs_disk_access(need)) {
             return self.check(&needs);
         }
@@ -92,7 +94,7 @@ mod tests {
         let (share, pipe) = (root.join("share"), root.join("pipe"));
         let mode = rustix::fs::Mode::RUSR | rustix::fs::Mode::WUSR;
         rustix::fs::mknodat(rustix::fs::CWD, &pipe, rustix::fs::FileType::Fifo, mode, 0).expect("a pipe");
-        // A FIFO without a peer simulates the share: opening it hangs.
+        // Simulate an unresponsive network share with a FIFO: opening it hangs while its other end is not open.
         let (location, opened) = (share.clone(), pipe.clone());
         let hangs =
             run_blocking_call(SHORT, move |call| call.enter(&location).map(|()| File::open(opened).is_ok())).await;
@@ -106,8 +108,8 @@ mod tests {
         assert_eq!(found.expect("allowed"), path);
         let other = root.join("other");
         let refused = policy.check_path_with_timeout(other.to_str().expect("text"), Duration::from_secs(60)).await;
-        assert_eq!(refused.expect_err("another place").code, "BTN-0402");
-        assert!(started.elapsed() < Duration::from_secs(60), "it was waited for");
+        assert_eq!(refused.expect_err("the path is outside the policy").code, "BTN-0402");
+        assert!(started.elapsed() < Duration::from_secs(60), "the check waited for the hung share");
         drop(File::options().read(true).write(true).open(&pipe).expect("opened"));
     }
 }

@@ -1,6 +1,8 @@
-//! Derives from an action's parameters what it will access. This list is checked before every observation and every
-//! change, so that no action can skip the policy. An action that learns more at run time, such as the executable behind
-//! a name, checks the policy again itself.
+//! Derives from an action's parameters which resources it will access.
+//!
+//! This list is checked against the policy before the action inspects or changes the host, so that no action can bypass
+//! the policy. If an action discovers more resources at run time, such as the executable behind a name, it checks those
+//! itself.
 
 use baton_model::{
     action::{
@@ -255,11 +257,11 @@ impl PolicyRequirementList {
             });
         }
     }
-    fn postgres(&mut self, place: &PgServer) {
-        self.0.push(PolicyRequirement::Postgres(place.name().to_owned()));
+    fn postgres(&mut self, server: &PgServer) {
+        self.0.push(PolicyRequirement::Postgres(server.name().to_owned()));
         // For a Debian cluster, the service name is derived from the cluster name. For any other installation the
         // parameters could name any service, so the policy must allow it.
-        if let PgServer::Installation(own) = place {
+        if let PgServer::Installation(own) = server {
             self.0.push(PolicyRequirement::Service(own.service.clone()));
         }
     }
@@ -281,8 +283,8 @@ impl PolicyRequirementList {
 fn variable(name: &str, text: &TextWithSecrets, user: Option<&str>) -> Option<PolicyRequirement> {
     let seen = environment::effective_name(name);
     Some(match text.plain() {
-        // Check `PATH` and `HOME` by their directories, unless the variable's name itself contains a value or the value
-        // contains a secret.
+        // `PATH` and `HOME` are allowed if the directories they list are safe. They need a policy entry instead if the
+        // value contains a secret, or the variable's name contains `=`.
         Some(value) if search_paths::DIRECTORY_VARIABLES.contains(&name) => PolicyRequirement::SearchPath {
             variable: name.to_owned(),
             value: value.to_owned(),
@@ -336,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn search_path_is_checked_by_directory_unless_it_contains_secret() {
+    fn path_and_home_are_checked_by_directory_unless_value_is_secret() {
         let secret = json!({ "pieces": [{ "secret": "folders" }] });
         let params = json!({
             "argv": ["/bin/do"], "user": "app", "environment": { "HOME": "/srv/app", "LANG": "C", "PATH": secret },
@@ -364,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn slony_action_needs_policy_for_each_database_on_both_servers() {
+    fn slony_action_requires_permission_for_each_database_on_both_servers() {
         let server = |port: u16| json!({ "name": "a", "address": "127.0.0.1", "port": port, "user": "u" });
         let params =
             json!({ "databases": ["fdb", "edb"], "origin": server(1), "subscriber": server(2), "primary": "a" });

@@ -1,9 +1,9 @@
-//! Checks a program's `PATH` and `HOME`. They need no policy entry if no untrusted user can put code into the
-//! directories they name.
+//! Checks a program's `PATH` and `HOME`. These variables need no policy entry if no untrusted user can put code into
+//! the directories they name.
 //!
-//! This depends on the directories' owners and on whether the policy lets runbooks write there. Programs in a safe
-//! directory come from the host's administrator, or from the user that the program runs as, as with Oracle and many
-//! other products.
+//! Whether a directory is safe depends on its owner and on whether the policy lets runbooks write to it. Trusted owners
+//! are the host's administrator and the user that the program runs as, which is how Oracle and many other products are
+//! installed.
 
 use std::{
     cell::{Cell, LazyCell, RefCell},
@@ -21,7 +21,7 @@ use crate::host::{
     users::{self, OsUser},
 };
 
-/// The variables that are checked by their directories.
+/// The environment variables that are allowed without a policy entry if the directories they name are safe.
 pub(super) const DIRECTORY_VARIABLES: &[&str] = &["HOME", "PATH"];
 
 impl Policy {
@@ -53,8 +53,8 @@ impl Policy {
             && (variable == "HOME" || non_default_directories(value).next().is_some())
     }
 
-    /// Returns why a directory is unsafe: a user other than root, the agent's or the program's could put a program
-    /// there, or this cannot be determined.
+    /// Returns why a directory is unsafe, or `None` if it is safe. A directory is unsafe if an untrusted user could put
+    /// a program in it, or if that cannot be ruled out. Only root, the agent's user and the program's user are trusted.
     fn unsafe_reason(&self, dir: &str, own: Option<&OsUser>, enter: PathAccessHook<'_>) -> Option<String> {
         let path = Path::new(dir);
         if !is_normal(path) {
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn search_path_variables_need_policy_entry_only_if_insecure() {
+    fn path_and_home_need_policy_entry_only_for_insecure_directories() {
         let directory = tempfile::tempdir().expect("a directory");
         let root = directory.path().canonicalize().expect("real");
         for (name, mode) in [("tools", 0o755), ("open", 0o757), ("shared", 0o1777), ("served", 0o755)] {
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn user_owned_path_directory_is_allowed_only_for_owner() {
+    fn user_owned_directory_in_path_is_allowed_only_for_its_owner() {
         // Only root can change a directory's owner.
         if !is_root() {
             return;
@@ -213,8 +213,8 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let dir = directory.path().canonicalize().expect("real").join("bin");
         fs::create_dir(&dir).expect("made");
-        let daemon = users::by_name("daemon").expect("every host has one");
-        std::os::unix::fs::chown(&dir, Some(daemon.uid), None).expect("given away");
+        let daemon = users::by_name("daemon").expect("the daemon user exists");
+        std::os::unix::fs::chown(&dir, Some(daemon.uid), None).expect("owner changed");
         let path = format!("{}:/usr/bin", dir.display());
         let check = |mode: u32, user: Option<&str>| {
             fs::set_permissions(&dir, fs::Permissions::from_mode(mode)).expect("set");
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn path_pattern_matching_below_directory_is_detected() {
+    fn detects_whether_path_pattern_can_match_files_inside_directory() {
         for (pattern, expected) in [
             ("/**", true),
             ("/opt/**", true),

@@ -56,7 +56,7 @@ fn policy_denial_error_shows_which_entry_to_add() {
 }
 
 #[test]
-fn policy_line_suggested_by_denial_grants_access() {
+fn adding_policy_line_suggested_in_error_grants_access() {
     type PolicyCheckFn = fn(&Policy) -> Result<(), Fault>;
     let checks: [PolicyCheckFn; 13] = [
         |policy| policy.check_service("POM[1]"),
@@ -77,7 +77,7 @@ fn policy_line_suggested_by_denial_grants_access() {
         let fault = check(&policy("")).expect_err("nothing is allowed");
         let from = fault.remedy.find(" = [").expect("a line");
         let key = fault.remedy[..from].rfind(' ').expect("a key") + 1;
-        let end = fault.remedy.find("\"]").expect("its end") + 2;
+        let end = fault.remedy.find("\"]").expect("the end of the suggested line") + 2;
         let line = &fault.remedy[key..end];
         assert!(check(&policy(line)).is_ok(), "{line} of: {fault}");
     }
@@ -95,7 +95,7 @@ fn database_pattern_matches_with_or_without_server() {
 fn bare_process_name_is_allowed_only_if_listed_explicitly() {
     let policy = policy("programs = ['/usr/lib/postgresql/*/bin/slon', '/opt/x/slon_*', '/opt/y/*', '/opt/z/**']");
     assert!(policy.check_process("slon").is_ok());
-    assert!(policy.check_process("slon_watchdog").is_err(), "a wildcard names nothing");
+    assert!(policy.check_process("slon_watchdog").is_err(), "a wildcard entry does not allow a bare name");
     assert!(policy.check_process("/opt/x/slon_watchdog").is_ok());
     assert!(policy.check_process("sshd").is_err());
     assert!(policy.check_process("/usr/lib/postgresql/15/bin/slon").is_ok());
@@ -130,7 +130,7 @@ fn path_cannot_escape_allowed_directory_via_dots_or_symlinks() {
     let check = |path: &str| policy.check_path(&format!("{}/{path}", root.display()));
     assert_eq!(check("open/new/file").expect("allowed"), root.join("open/new/file"));
     assert_eq!(check("alias/file").expect("a link inside"), root.join("open/file"));
-    assert_eq!(check("open/door/file").expect_err("led outside").code, "BTN-0402");
+    assert_eq!(check("open/door/file").expect_err("the symlink leads outside the allowed directory").code, "BTN-0402");
     assert_eq!(check("open/../closed/file").expect_err("dots").code, "BTN-0408");
     assert_eq!(check("open/dangling").expect_err("a link to nothing").code, "BTN-0408");
     assert_eq!(policy.check_path("open/file").expect_err("relative").code, "BTN-0408");
@@ -180,7 +180,7 @@ fn agent_user_needs_no_policy_entry() {
     let own = rustix::process::geteuid().as_raw();
     let policy = policy("");
     assert_eq!(policy.check_user("root").is_ok(), own == 0);
-    assert_eq!(policy.check_user("nobody").expect_err("another").code, "BTN-0405");
+    assert_eq!(policy.check_user("nobody").expect_err("not the agent's user").code, "BTN-0405");
     assert_eq!(policy.check_user(&own.to_string()), Ok(()), "by its number");
 }
 

@@ -1,6 +1,7 @@
-//! Probes a component by running a command: running, stopped, or unknown. An exit code can distinguish only two of
-//! these. A client that is refused, or whose TLS fails, usually exits with the same code as one whose server is down. A
-//! refusal never counts as "not running".
+//! Probes a component by running a command, and reports it as running, stopped or unknown.
+//!
+//! The exit code alone is ambiguous: a database client usually exits with the same code for a refused login, a TLS
+//! failure and a server that is down. A refused login never counts as "not running".
 
 use baton_model::{action::exec::CommandSpec, group::CommandProbe, outcome::Fault};
 
@@ -12,7 +13,7 @@ use crate::{
 
 pub(super) struct CommandProbeRunner {
     command: CommandSpec,
-    /// The expression that proves that the component does not run.
+    /// The probe's `stopped` expression. If it is true for the command's output, the component is not running.
     stopped: Option<ProgramOutputExpectation>,
 }
 
@@ -105,7 +106,7 @@ mod tests {
         ] {
             let probe = json!({ "argv": ["/bin/ask"], "stopped": stopped });
             let probe: CommandProbe = serde_json::from_value(probe).expect("a probe");
-            let program = CommandProbeRunner::new(&probe).expect("it makes sense");
+            let program = CommandProbeRunner::new(&probe).expect("a valid probe");
             let fixture = ActionTestFixture::new();
             let context = fixture.context("1", Duration::from_secs(1));
             let actual = match program.evaluate(&ProgramOutput::with(code, stdout, stderr), &context) {

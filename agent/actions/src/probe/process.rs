@@ -1,5 +1,5 @@
-//! Probes whether a process is alive, and detects its death immediately. Each process is tracked by a handle and not
-//! only its pid, so pid reuse cannot mislead. No signals are sent.
+//! Probes whether a process is alive, and detects its death immediately. Each process is tracked by a handle rather
+//! than by pid alone, so a reused pid is not mistaken for it. No signals are sent.
 
 use baton_encoding::join_truncated;
 use baton_model::{action::process::ProcessSelector, outcome::Fault};
@@ -22,11 +22,11 @@ pub(super) struct ProcessProbe {
     tracked: Vec<TrackedProcess>,
     /// Whether all tracked processes have exited since the last check.
     all_exited: bool,
-    /// Whether the last observed process has died. If so, any hung and unreadable process is a different one, because
-    /// it existed before that death.
+    /// Whether the last tracked process has died. If so, a process whose details cannot be read is not the component,
+    /// because that process already existed before the death.
     died: bool,
-    /// When a host process was last seen alive, in clock ticks since boot. A process that ran in a container at the
-    /// same time is a different one.
+    /// When a matching process was last seen alive on the host, in clock ticks since boot. A containerized process that
+    /// started before this time ran concurrently, so it is not the component.
     last_alive_ticks: u64,
     /// At the last check no process matched on the host, although matching processes run in containers.
     is_down_despite_container_match: bool,
@@ -41,7 +41,7 @@ impl ProcessProbe {
     pub(super) fn new(selector: &ProcessSelector) -> Result<Self, Fault> {
         let matcher = ProcessMatcher::new(selector).map_err(bad_selector)?;
         let selector = selector.clone();
-        let (handle, is_down_beside_containers) = (Vec::new(), false);
+        let (handle, is_down_despite_container_match) = (Vec::new(), false);
         Ok(Self {
             selector,
             matcher,
@@ -49,7 +49,7 @@ impl ProcessProbe {
             all_exited: false,
             died: false,
             last_alive_ticks: 0,
-            is_down_despite_container_match: is_down_beside_containers,
+            is_down_despite_container_match,
         })
     }
 
@@ -63,10 +63,10 @@ impl ProcessProbe {
 
     async fn scan(&mut self) -> Result<ProbeResult, Fault> {
         self.is_down_despite_container_match = false;
-        // Copied, so that the tracked processes survive if this future is dropped while it waits.
+        // Clone the list instead of taking it, so that the tracked processes are not lost if this future is cancelled.
         let before: Vec<ProcessInfo> = self.tracked.iter().map(|watched| watched.info.clone()).collect();
         if !self.all_exited && !before.is_empty() {
-            // Fast path: usually all are still alive, and the rest of /proc need not be read.
+            // Fast path: usually all tracked processes are still alive, so the rest of /proc need not be scanned.
             let pids = before.iter().map(|process| process.pid).collect();
             let now = processes::find_among(&self.matcher, Some(pids)).await.map_err(bad_selector)?;
             // A tracked process that has become unreadable still counts as alive, because it was identified earlier.
@@ -84,7 +84,8 @@ impl ProcessProbe {
         let ran_concurrently = found.in_containers.iter().any(|process| process.started_ticks <= self.last_alive_ticks);
         let container_uncertainty = found.container_uncertainty().filter(|_| !ran_concurrently);
         let mut found = found.matching;
-        // An exiting process has released the memory that identifies it. Keep tracking it until it has exited.
+        // An exiting process no longer matches the selector, because the kernel has released the memory that identifies
+        // it. Keep tracking the process until it has fully exited.
         let unmatched = before.iter().filter(|process| !found.contains(process)).cloned().collect();
         let exiting = processes::filter_exiting(unmatched).await?;
         self.tracked.clear();
@@ -95,8 +96,8 @@ impl ProcessProbe {
             if self.tracked.len() == TRACKED_MAX {
                 break;
             }
-            // If no handle can be opened, the process has just exited or descriptors are exhausted. The next check
-            // finds out.
+            // If no handle can be opened, the process has just exited or the agent is out of file descriptors. Leave
+            // that to the next check.
             if let Ok(Some(handle)) = ProcessHandle::open(process) {
                 self.tracked.push(TrackedProcess { exit: handle.exit_waiter(), info: handle.info });
             }

@@ -1,6 +1,7 @@
-//! Probes a component with a query and its expectation, like a single attempt of `sql.query`. `sql.query` fails both if
-//! the server is unreachable and if the expectation cannot be evaluated; here the first means unhealthy and the second
-//! unknown. Each check uses a new connection, because an open one would hide a server that accepts no new ones.
+//! Probes a component by running a SQL query and checking the result, like a single attempt of `sql.query`.
+//!
+//! An unreachable server is reported as unhealthy. An expectation that cannot be evaluated is reported as unknown. Each
+//! check opens a new connection, so that it detects a server that no longer accepts connections.
 
 use baton_model::{
     action::sql::SqlQueryParams,

@@ -14,11 +14,11 @@ pub(super) struct ServiceStateProbe {
     name: String,
     manager: ServiceManagerSpec,
     connection: Option<ServiceManagerConnection>,
-    /// Whether systemd itself reported the service as not down at the last check.
+    /// Whether systemd itself reported the service as running, starting or stopping at the last check.
     was_up: bool,
 }
 
-/// A connection to a manager that reports changes.
+/// An open connection to a service manager, with its stream of state changes.
 struct ServiceManagerConnection {
     manager: Box<dyn ServiceManager>,
     changes: ServiceStateChangeStream,
@@ -96,7 +96,7 @@ impl ServiceStateProbe {
         Ok((state, known))
     }
 
-    /// Resolves when systemd reports another state than before, or when the connection breaks.
+    /// Resolves when systemd reports a new state for the service, or when the connection breaks.
     pub(super) async fn changed(&mut self) {
         let Some(connection) = &mut self.connection else { return std::future::pending().await };
         loop {

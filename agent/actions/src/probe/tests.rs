@@ -37,7 +37,7 @@ struct TestDaemon {
 }
 
 impl TestDaemon {
-    /// Returns when the script is ready.
+    /// Starts the daemon script and waits until it signals readiness.
     async fn start(fixture: &ActionTestFixture, name: &str) -> Self {
         let up = fixture.path(&format!("{name}.up"));
         let _ = std::fs::remove_file(&up);
@@ -73,14 +73,14 @@ async fn process_death_is_detected_without_polling_and_reported_once() {
     let mut probe = probe(json!({ "process": { "program": fixture.path("moverd") } }));
     let context = fixture.context("1", TEST_TIMEOUT);
     assert_eq!(probe.check(&context).await, ProbeResult::Healthy(format!("moverd[{}] is running", daemon.pid())));
-    assert_eq!(probe.changed().now_or_never(), None, "it lives");
+    assert_eq!(probe.changed().now_or_never(), None, "the process is still alive");
     daemon.kill();
     with_timeout(probe.changed()).await;
     assert_eq!(probe.changed().now_or_never(), None, "reported once");
     assert_eq!(probe.check(&context).await, ProbeResult::Died(format!("moverd[{}] has exited", daemon.pid())));
     let none = format!("no process {:?} is running", fixture.path("moverd"));
     assert_eq!(probe.check(&context).await, ProbeResult::Unhealthy(none));
-    assert_eq!(probe.changed().now_or_never(), None, "there is nothing whose death could be noticed");
+    assert_eq!(probe.changed().now_or_never(), None, "no process is tracked any more");
 }
 
 #[tokio::test]
@@ -102,7 +102,7 @@ async fn process_restarted_between_checks_is_healthy() {
 }
 
 #[tokio::test]
-async fn process_probe_notifies_only_when_last_match_exits() {
+async fn process_probe_notifies_only_when_last_matching_process_exits() {
     let fixture = ActionTestFixture::new();
     let (mut one, mut other) =
         (TestDaemon::start(&fixture, "moverd").await, TestDaemon::start(&fixture, "moverd").await);
@@ -148,7 +148,7 @@ async fn exiting_process_is_reported_as_transitioning_then_dead() {
 }
 
 #[tokio::test]
-async fn containerized_match_gives_unknown_result_unless_known_to_differ() {
+async fn matching_process_in_container_makes_probe_inconclusive_unless_proven_unrelated() {
     if !is_root() {
         return;
     }
@@ -254,7 +254,7 @@ async fn command_probe_runs_as_configured_user() {
 }
 
 #[test]
-fn descriptor_exhaustion_is_distinguished_from_connection_errors() {
+fn file_descriptor_exhaustion_is_distinguished_from_connection_errors() {
     let message = |errno: Errno| format!("127.0.0.1:5432: {}", std::io::Error::from(errno));
     assert!(is_out_of_files(&message(Errno::MFILE)) && is_out_of_files(&message(Errno::NFILE)));
     assert!(!is_out_of_files(&message(Errno::CONNREFUSED)) && !is_out_of_files(&message(Errno::HOSTUNREACH)));
@@ -363,7 +363,7 @@ async fn policy_without_probes_setting_allows_every_probe() {
 }
 
 #[test]
-fn probe_policy_requirements_match_accessed_resources() {
+fn probe_requires_policy_permission_for_resources_it_accesses() {
     let build = |value: Value| policy_requirements(&HealthProbe::action(&probe_spec(value)));
     assert_eq!(build(json!({ "service": { "name": "moverd" } })), [PolicyRequirement::Service("moverd".into())]);
     let command = json!({ "command": { "argv": ["/bin/ask"], "user": "dm",

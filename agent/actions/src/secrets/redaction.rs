@@ -1,5 +1,5 @@
-//! Redacts secret values from everything that leaves a task. Output arrives in chunks, and a value may span two, so a
-//! byte is buffered until it is certain that no value starts there.
+//! Redacts secret values from all task output and results. Output arrives in chunks and a secret may span two of them,
+//! so bytes that could be the start of a secret are buffered.
 
 use std::sync::{Arc, PoisonError, RwLock};
 
@@ -20,8 +20,8 @@ struct RedactedSecret {
 }
 
 impl SecretRedactor {
-    /// Replaces this value by `[secret NAME]` from now on, also in the escaped forms of JSON and Rust. An empty value
-    /// hides nothing.
+    /// Registers a secret value, so that it is replaced by `[secret NAME]` from now on. Its JSON-escaped and
+    /// Rust-escaped forms are replaced too. An empty value is ignored.
     pub fn remember(&self, name: &str, value: &Secret) {
         let escaped = Zeroizing::new(Value::String(value.expose().to_owned()).to_string());
         let forms = [value.expose(), &escaped[1..escaped.len() - 1]];
@@ -36,7 +36,7 @@ impl SecretRedactor {
         known.sort_by_key(|k| std::cmp::Reverse(k.value.len()));
     }
 
-    /// The text with every value replaced.
+    /// Returns the text with every known secret replaced by its placeholder.
     pub fn redact(&self, text: &str) -> String {
         let (clean, _) = self.replace(text.as_bytes(), true);
         String::from_utf8_lossy(&clean).into_owned()
@@ -101,7 +101,7 @@ impl RedactingStream {
     pub fn new(redactor: Arc<SecretRedactor>) -> Self {
         Self { redactor, pending: Zeroizing::default() }
     }
-    /// Adds bytes and returns what can be passed on now.
+    /// Adds a chunk of input, and returns the redacted bytes that are already safe to output.
     pub fn push(&mut self, bytes: &[u8]) -> Vec<u8> {
         self.pending.extend_from_slice(bytes);
         let (clean, used) = self.redactor.replace(&self.pending, false);
@@ -147,7 +147,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn secret_split_across_chunks_is_redacted_losslessly(
+        fn secret_split_across_chunks_is_redacted_without_altering_other_text(
             parts in prop::collection::vec(prop_oneof![Just("hunter2".to_owned()), Just("hunt".to_owned()), "[a-z ]{0,5}"], 0..12),
             cuts in prop::collection::vec(1usize..5, 1..60),
         ) {

@@ -1,4 +1,4 @@
-//! Tests `mssql.log_shipping.apply`: the whole chain is applied, or nothing.
+//! Tests `mssql.log_shipping.apply`, which restores nothing unless the chain of log backups is complete.
 
 use std::{fs, time::Duration};
 
@@ -11,152 +11,152 @@ use super::fixture::{DATABASE, LogShippingFixture, PRIMARY, SECONDARY};
 
 /// Returns a fixture with five log backups copied to the secondary's local directory.
 async fn with_copied_backups() -> LogShippingFixture {
-    let world = LogShippingFixture::with_seeded_secondary().await;
-    world.create_five_log_backups().await;
-    world.assert_changes(&*world.copy(json!({}))).await;
-    world
+    let fixture = LogShippingFixture::with_seeded_secondary().await;
+    fixture.create_five_log_backups().await;
+    fixture.assert_changes(&*fixture.copy(json!({}))).await;
+    fixture
 }
 
 /// Returns how many times each log backup was restored.
-async fn restore_counts(world: &LogShippingFixture) -> Vec<i64> {
+async fn restore_counts(fixture: &LogShippingFixture) -> Vec<i64> {
     const SQL: &str = "SELECT b.last_lsn, COUNT(*) AS times FROM msdb.dbo.restorehistory r \
                        JOIN msdb.dbo.backupset b ON b.backup_set_id = r.backup_set_id \
                        WHERE r.restore_type = 'L' GROUP BY b.last_lsn ORDER BY b.last_lsn";
-    world.rows(SECONDARY, "master", SQL).await.iter().filter_map(|row| row.int("times")).collect()
+    fixture.rows(SECONDARY, "master", SQL).await.iter().filter_map(|row| row.int("times")).collect()
 }
 
 #[tokio::test]
 async fn log_backups_are_applied_in_lsn_order() {
-    let world = with_copied_backups().await;
-    let effect = world.assert_changes(&*world.apply()).await;
+    let fixture = with_copied_backups().await;
+    let effect = fixture.assert_changes(&*fixture.apply()).await;
     assert_eq!(effect.data["applied"]["count"], 5);
     let order: Vec<_> =
         effect.data["applied"]["first"].as_array().expect("a list").iter().map(|one| one["file"].clone()).collect();
     assert_eq!(order, ["mgc_20240105.trn", "mgc_20240101.trn", "zz.trn", "mgc (copy).trn", "a.trn"]);
-    assert_eq!(restore_counts(&world).await, [1; 5]);
-    assert_eq!(world.state(SECONDARY).await, "RESTORING");
+    assert_eq!(restore_counts(&fixture).await, [1; 5]);
+    assert_eq!(fixture.state(SECONDARY).await, "RESTORING");
 
-    world.assert_changes(&*world.recover()).await;
-    assert_eq!(world.state(SECONDARY).await, "ONLINE");
-    assert_eq!(world.ids(SECONDARY).await, [0, 1, 2, 3, 4, 5]);
+    fixture.assert_changes(&*fixture.recover()).await;
+    assert_eq!(fixture.state(SECONDARY).await, "ONLINE");
+    assert_eq!(fixture.ids(SECONDARY).await, [0, 1, 2, 3, 4, 5]);
     // Running the action again changes nothing.
-    assert_eq!(world.assert_unchanged(&*world.apply()).await["applied"]["count"], 0);
+    assert_eq!(fixture.assert_unchanged(&*fixture.apply()).await["applied"]["count"], 0);
 }
 
 #[tokio::test]
 async fn missing_log_backup_fails_before_any_restore() {
-    let world = with_copied_backups().await;
-    fs::remove_file(world.path("own/zz.trn")).expect("removed");
-    let Ok(DryRunObservation::Differs { change }) = world.observe(&*world.apply()).await else {
-        panic!("it cannot be applied")
+    let fixture = with_copied_backups().await;
+    fs::remove_file(fixture.path("own/zz.trn")).expect("removed");
+    let Ok(DryRunObservation::Differs { change }) = fixture.observe(&*fixture.apply()).await else {
+        panic!("expected the dry run to report that no backup can be applied")
     };
     assert!(change.starts_with("no log backup can be applied"), "{change}");
-    let before = world.statements(SECONDARY, "RESTORE LOG").len();
-    let fault = world.assert_fails_with(&*world.apply(), "BTN-0668").await;
+    let before = fixture.statements(SECONDARY, "RESTORE LOG").len();
+    let fault = fixture.assert_fails_with(&*fixture.apply(), "BTN-0668").await;
     for part in ["after mgc_20240101.trn (to LSN", "before mgc (copy).trn (from LSN", "nothing was restored"] {
         assert!(fault.message.contains(part), "{part:?} in {fault}");
     }
-    assert_eq!(world.statements(SECONDARY, "RESTORE LOG").len(), before);
-    assert!(restore_counts(&world).await.is_empty());
+    assert_eq!(fixture.statements(SECONDARY, "RESTORE LOG").len(), before);
+    assert!(restore_counts(&fixture).await.is_empty());
     // After the missing file is copied again, the whole chain can be applied.
-    world.assert_changes(&*world.copy(json!({}))).await;
-    world.assert_changes(&*world.apply()).await;
+    fixture.assert_changes(&*fixture.copy(json!({}))).await;
+    fixture.assert_changes(&*fixture.apply()).await;
 }
 
 #[tokio::test]
 async fn log_apply_fails_if_backups_end_before_target_lsn() {
-    let world = LogShippingFixture::with_seeded_secondary().await;
-    world.log_backup(1, "own", "1.trn").await;
+    let fixture = LogShippingFixture::with_seeded_secondary().await;
+    fixture.log_backup(1, "own", "1.trn").await;
     let apply = |until: &str| {
-        let parameters = json!({ "directory": world.path_string("own"), "until_lsn": until });
-        world.action("mssql.log_shipping.apply", SECONDARY, parameters)
+        let parameters = json!({ "directory": fixture.path_string("own"), "until_lsn": until });
+        fixture.action("mssql.log_shipping.apply", SECONDARY, parameters)
     };
-    let fault = world.assert_fails_with(&*apply("9999999999999999999999999"), "BTN-0668").await;
+    let fault = fixture.assert_fails_with(&*apply("9999999999999999999999999"), "BTN-0668").await;
     assert!(fault.message.contains("must reach LSN 9999999999999999999999999"), "{fault}");
-    assert!(restore_counts(&world).await.is_empty());
-    world.assert_changes(&*apply("1")).await;
+    assert!(restore_counts(&fixture).await.is_empty());
+    fixture.assert_changes(&*apply("1")).await;
 }
 
 #[tokio::test]
 async fn log_apply_resumes_after_crash_between_backup_files() {
     for injected in [StatementFaultKind::DieBefore, StatementFaultKind::DieAfter] {
-        let world = with_copied_backups().await;
-        world.inject_fault(SECONDARY, "zz.trn' WITH", Some(1), injected.clone());
-        let result = world.act(&*world.apply()).await;
+        let fixture = with_copied_backups().await;
+        fixture.inject_fault(SECONDARY, "zz.trn' WITH", Some(1), injected.clone());
+        let result = fixture.act(&*fixture.apply()).await;
         assert!(matches!(result, Err(ActionFailure::UnknownOutcome(_))), "{injected:?}: {result:?}");
-        world.wait_for_exit(SECONDARY).await;
-        world.start_instance(SECONDARY).await;
-        assert_eq!(world.state(SECONDARY).await, "RESTORING");
-        let effect = world.assert_changes(&*world.apply()).await;
+        fixture.wait_for_exit(SECONDARY).await;
+        fixture.start_instance(SECONDARY).await;
+        assert_eq!(fixture.state(SECONDARY).await, "RESTORING");
+        let effect = fixture.assert_changes(&*fixture.apply()).await;
         let left = if injected == StatementFaultKind::DieAfter { 2 } else { 3 };
         assert_eq!(effect.data["applied"]["count"], left, "{injected:?}");
-        assert_eq!(restore_counts(&world).await, [1; 5], "{injected:?}");
+        assert_eq!(restore_counts(&fixture).await, [1; 5], "{injected:?}");
     }
 }
 
 #[tokio::test]
 async fn log_apply_resumes_after_server_is_killed_during_restore() {
-    let world = with_copied_backups().await;
-    world.inject_fault(SECONDARY, "zz.trn' WITH", Some(1), StatementFaultKind::Delay { ms: 60_000 });
-    let apply = world.apply();
+    let fixture = with_copied_backups().await;
+    fixture.inject_fault(SECONDARY, "zz.trn' WITH", Some(1), StatementFaultKind::Delay { ms: 60_000 });
+    let apply = fixture.apply();
     let killing = async {
-        world.wait_for_restore("zz.trn").await;
-        world.kill(SECONDARY);
+        fixture.wait_for_restore("zz.trn").await;
+        fixture.kill(SECONDARY);
         // Clear the injected delay. If the instance was killed before recording that the delay had fired, it would
         // apply the delay again.
-        world.update_simulation(|state| state.faults.clear());
+        fixture.update_simulation(|state| state.faults.clear());
     };
-    let (result, ()) = tokio::join!(world.act(&*apply), killing);
+    let (result, ()) = tokio::join!(fixture.act(&*apply), killing);
     assert!(matches!(result, Err(ActionFailure::UnknownOutcome(_))), "{result:?}");
-    world.start_instance(SECONDARY).await;
-    assert_eq!(world.assert_changes(&*apply).await.data["applied"]["count"], 3);
-    assert_eq!(restore_counts(&world).await, [1; 5]);
+    fixture.start_instance(SECONDARY).await;
+    assert_eq!(fixture.assert_changes(&*apply).await.data["applied"]["count"], 3);
+    assert_eq!(restore_counts(&fixture).await, [1; 5]);
 }
 
 #[tokio::test]
 async fn log_apply_succeeds_when_restore_response_is_lost() {
-    let world = with_copied_backups().await;
-    world.inject_fault(SECONDARY, "zz.trn' WITH", Some(1), StatementFaultKind::DropAfter);
-    world.assert_changes(&*world.apply()).await;
-    assert_eq!(restore_counts(&world).await, [1; 5]);
+    let fixture = with_copied_backups().await;
+    fixture.inject_fault(SECONDARY, "zz.trn' WITH", Some(1), StatementFaultKind::DropAfter);
+    fixture.assert_changes(&*fixture.apply()).await;
+    assert_eq!(restore_counts(&fixture).await, [1; 5]);
 }
 
 #[tokio::test]
 async fn log_apply_succeeds_if_restore_works_but_returns_error() {
-    let world = with_copied_backups().await;
-    world.inject_fault(
+    let fixture = with_copied_backups().await;
+    fixture.inject_fault(
         SECONDARY,
         "zz.trn' WITH",
         Some(1),
         StatementFaultKind::FailAfterEffect { number: 3013, text: None },
     );
-    world.assert_changes(&*world.apply()).await;
-    assert_eq!(restore_counts(&world).await, [1; 5]);
+    fixture.assert_changes(&*fixture.apply()).await;
+    assert_eq!(restore_counts(&fixture).await, [1; 5]);
 }
 
 #[tokio::test]
-async fn interrupted_log_restore_is_retried_with_restart() {
-    let world = with_copied_backups().await;
-    world.inject_fault(SECONDARY, "zz.trn' WITH", Some(1), StatementFaultKind::Refuse { number: 4319, text: None });
-    world.assert_changes(&*world.apply()).await;
+async fn interrupted_log_restore_is_retried_with_restart_option() {
+    let fixture = with_copied_backups().await;
+    fixture.inject_fault(SECONDARY, "zz.trn' WITH", Some(1), StatementFaultKind::Refuse { number: 4319, text: None });
+    fixture.assert_changes(&*fixture.apply()).await;
     let tries: Vec<String> =
-        world.statements(SECONDARY, "RESTORE LOG").into_iter().filter(|sql| sql.contains("zz.trn")).collect();
+        fixture.statements(SECONDARY, "RESTORE LOG").into_iter().filter(|sql| sql.contains("zz.trn")).collect();
     assert_eq!(tries.len(), 2, "{tries:?}");
     assert!(!tries[0].contains("RESTART") && tries[1].ends_with(", RESTART"), "{tries:?}");
 }
 
 #[tokio::test]
 async fn new_data_file_is_moved_to_secondary_data_directory() {
-    let world = LogShippingFixture::with_seeded_secondary().await;
-    world.update_simulation(|state| {
+    let fixture = LogShippingFixture::with_seeded_secondary().await;
+    fixture.update_simulation(|state| {
         state.servers.get_mut(SECONDARY).expect("an instance").data_directory = "/srv/sql".to_owned();
-        state.database_mut(PRIMARY, DATABASE).expect("the shipped one").added.push("mgc_2".to_owned());
+        state.database_mut(PRIMARY, DATABASE).expect("the log-shipped database").added.push("mgc_2".to_owned());
     });
-    world.log_backup(1, "own", "1.trn").await;
-    world.log_backup(2, "own", "2.trn").await;
-    world.assert_changes(&*world.apply()).await;
-    assert_eq!(restore_counts(&world).await, [1; 2]);
-    let statements = world.statements(SECONDARY, "RESTORE LOG");
+    fixture.log_backup(1, "own", "1.trn").await;
+    fixture.log_backup(2, "own", "2.trn").await;
+    fixture.assert_changes(&*fixture.apply()).await;
+    assert_eq!(restore_counts(&fixture).await, [1; 2]);
+    let statements = fixture.statements(SECONDARY, "RESTORE LOG");
     assert!(
         statements.len() == 3 && statements[1].ends_with(", NORECOVERY, MOVE N'mgc_2' TO N'/srv/sql/mgc_2.ndf'"),
         "{statements:?}"
@@ -165,23 +165,25 @@ async fn new_data_file_is_moved_to_secondary_data_directory() {
 
 #[tokio::test]
 async fn restore_error_identifies_instance_and_error_number() {
-    let world = with_copied_backups().await;
-    world.inject_fault(SECONDARY, "zz.trn' WITH", None, StatementFaultKind::Refuse { number: 3203, text: None });
-    let fault = world.assert_fails_with(&*world.apply(), "BTN-0610").await;
+    let fixture = with_copied_backups().await;
+    fixture.inject_fault(SECONDARY, "zz.trn' WITH", None, StatementFaultKind::Refuse { number: 3203, text: None });
+    let fault = fixture.assert_fails_with(&*fixture.apply(), "BTN-0610").await;
     for part in [SECONDARY, "login baton", "3203"] {
         assert!(fault.message.contains(part), "{part:?} in {fault}");
     }
-    assert_eq!(restore_counts(&world).await, [1; 2], "earlier restores are kept");
+    assert_eq!(restore_counts(&fixture).await, [1; 2], "earlier restores are kept");
 }
 
 #[tokio::test]
 async fn log_apply_kills_sessions_reading_standby_database() {
-    let world = with_copied_backups().await;
-    let (first, undo) = (world.path_string("own/mgc_20240105.trn"), world.path_string("undo.tuf"));
-    world.sql(SECONDARY, &[&format!("RESTORE LOG [{DATABASE}] FROM DISK = N'{first}' WITH STANDBY = N'{undo}'")]).await;
-    let mut reader = world.session(SECONDARY, DATABASE).await.expect("readable");
+    let fixture = with_copied_backups().await;
+    let (first, undo) = (fixture.path_string("own/mgc_20240105.trn"), fixture.path_string("undo.tuf"));
+    fixture
+        .sql(SECONDARY, &[&format!("RESTORE LOG [{DATABASE}] FROM DISK = N'{first}' WITH STANDBY = N'{undo}'")])
+        .await;
+    let mut reader = fixture.session(SECONDARY, DATABASE).await.expect("readable");
     reader.batch("SELECT id FROM note").await.expect("read");
-    let effect = world.assert_changes(&*world.apply()).await;
+    let effect = fixture.assert_changes(&*fixture.apply()).await;
     assert!(effect.summary.contains("reader sessions killed: sa on"), "{}", effect.summary);
     assert_eq!(effect.data["applied"]["count"], 4);
     assert!(reader.batch("SELECT id FROM note").await.is_err(), "its session is gone");
@@ -189,15 +191,17 @@ async fn log_apply_kills_sessions_reading_standby_database() {
 
 #[tokio::test]
 async fn database_recovery_kills_sessions_reading_standby_database() {
-    let world = with_copied_backups().await;
-    let (first, undo) = (world.path_string("own/mgc_20240105.trn"), world.path_string("undo.tuf"));
-    world.sql(SECONDARY, &[&format!("RESTORE LOG [{DATABASE}] FROM DISK = N'{first}' WITH STANDBY = N'{undo}'")]).await;
-    let _reader = world.session(SECONDARY, DATABASE).await.expect("readable");
-    let effect = world.assert_changes(&*world.recover()).await;
+    let fixture = with_copied_backups().await;
+    let (first, undo) = (fixture.path_string("own/mgc_20240105.trn"), fixture.path_string("undo.tuf"));
+    fixture
+        .sql(SECONDARY, &[&format!("RESTORE LOG [{DATABASE}] FROM DISK = N'{first}' WITH STANDBY = N'{undo}'")])
+        .await;
+    let _reader = fixture.session(SECONDARY, DATABASE).await.expect("readable");
+    let effect = fixture.assert_changes(&*fixture.recover()).await;
     assert!(effect.summary.contains("sessions killed: sa on"), "{}", effect.summary);
-    assert_eq!(world.ids(SECONDARY).await, [0, 1]);
-    // The remaining backups can no longer be applied, and the fault says so.
-    let fault = world.assert_fails_with(&*world.apply(), "BTN-0667").await;
+    assert_eq!(fixture.ids(SECONDARY).await, [0, 1]);
+    // After recovery, the remaining log backups can no longer be applied, and the error reports how many are left.
+    let fault = fixture.assert_fails_with(&*fixture.apply(), "BTN-0667").await;
     assert!(fault.message.contains("4 log backups"), "{fault}");
 }
 
@@ -208,52 +212,52 @@ async fn database_recovery_rechecks_state_after_lost_response() {
         StatementFaultKind::FailAfterEffect { number: 3013, text: None },
         StatementFaultKind::DropBefore,
     ] {
-        let world = LogShippingFixture::with_seeded_secondary().await;
-        world.inject_fault(SECONDARY, "WITH RECOVERY", Some(1), injected.clone());
-        match world.act(&*world.recover()).await {
+        let fixture = LogShippingFixture::with_seeded_secondary().await;
+        fixture.inject_fault(SECONDARY, "WITH RECOVERY", Some(1), injected.clone());
+        match fixture.act(&*fixture.recover()).await {
             Ok(effect) => assert_eq!(effect.changed, Some(true), "{injected:?}"),
-            // The session broke before the effect. The failure says so, and a retry succeeds.
+            // The connection was lost before the statement took effect, so the action fails and a retry succeeds.
             Err(failure) => {
                 assert_eq!(injected, StatementFaultKind::DropBefore, "{failure}");
-                world.act(&*world.recover()).await.expect("done");
+                fixture.act(&*fixture.recover()).await.expect("done");
             }
         }
-        world.assert_unchanged(&*world.recover()).await;
+        fixture.assert_unchanged(&*fixture.recover()).await;
     }
 }
 
 #[tokio::test]
 async fn kill_connections_terminates_and_reports_all_sessions() {
-    let world = LogShippingFixture::with_seeded_secondary().await;
-    world.act(&*world.recover()).await.expect("online");
-    let kill = world.action("mssql.kill_connections", SECONDARY, json!({}));
-    world.assert_unchanged(&*kill).await;
+    let fixture = LogShippingFixture::with_seeded_secondary().await;
+    fixture.act(&*fixture.recover()).await.expect("online");
+    let kill = fixture.action("mssql.kill_connections", SECONDARY, json!({}));
+    fixture.assert_unchanged(&*kill).await;
     let mut sessions = Vec::new();
     for _ in 0..3 {
-        sessions.push(world.session(SECONDARY, DATABASE).await.expect("a session"));
+        sessions.push(fixture.session(SECONDARY, DATABASE).await.expect("a session"));
     }
-    let effect = world.assert_changes(&*kill).await;
+    let effect = fixture.assert_changes(&*kill).await;
     assert_eq!(effect.data["ended"][0]["times"], 3, "{}", effect.data);
     for session in &mut sessions {
         assert!(session.batch("SELECT 1").await.is_err());
     }
-    assert!(world.session(SECONDARY, DATABASE).await.is_ok(), "nobody is locked out");
-    // The session ends between the listing and the KILL.
-    let _late = world.session(SECONDARY, DATABASE).await.expect("a session");
-    world.inject_fault(SECONDARY, "KILL", Some(1), StatementFaultKind::Refuse { number: 6106, text: None });
-    world.act(&*kill).await.expect("nobody is left");
+    assert!(fixture.session(SECONDARY, DATABASE).await.is_ok(), "new connections are still accepted");
+    // Simulate a session that ends after it was listed but before it is killed: KILL returns error 6106.
+    let _late = fixture.session(SECONDARY, DATABASE).await.expect("a session");
+    fixture.inject_fault(SECONDARY, "KILL", Some(1), StatementFaultKind::Refuse { number: 6106, text: None });
+    fixture.act(&*kill).await.expect("a session that already ended is not an error");
 }
 
 #[tokio::test]
 async fn log_apply_skips_files_outside_log_chain() {
-    let world = with_copied_backups().await;
-    world.sql(PRIMARY, &["CREATE DATABASE [mgccomp]"]).await;
-    let other = world.path_string("own/mgccomp.bak");
-    world.sql(PRIMARY, &[&format!("BACKUP DATABASE [mgccomp] TO DISK = N'{other}'")]).await;
-    fs::write(world.path("own/later.trn.wrk"), "half").expect("written");
-    fs::write(world.path("own/readme.txt"), "text").expect("written");
-    fs::copy(world.path("own/zz.trn"), world.path("own/zz again.trn")).expect("copied");
-    let effect = world.assert_changes(&*world.apply()).await;
+    let fixture = with_copied_backups().await;
+    fixture.sql(PRIMARY, &["CREATE DATABASE [mgccomp]"]).await;
+    let other = fixture.path_string("own/mgccomp.bak");
+    fixture.sql(PRIMARY, &[&format!("BACKUP DATABASE [mgccomp] TO DISK = N'{other}'")]).await;
+    fs::write(fixture.path("own/later.trn.wrk"), "half").expect("written");
+    fs::write(fixture.path("own/readme.txt"), "text").expect("written");
+    fs::copy(fixture.path("own/zz.trn"), fixture.path("own/zz again.trn")).expect("copied");
+    let effect = fixture.assert_changes(&*fixture.apply()).await;
     let left_out = effect.data["left_out"]["first"].as_array().expect("a list").iter();
     let left_out: Vec<String> = left_out.map(|one| format!("{}: {}", one["file"], one["why"])).collect();
     assert_eq!(left_out.len(), 4, "{left_out:?}");
@@ -265,12 +269,16 @@ async fn log_apply_skips_files_outside_log_chain() {
 
 #[tokio::test]
 async fn long_restore_reports_per_file_and_overall_progress() {
-    let world = LogShippingFixture::with_seeded_secondary().await;
-    world.log_backup(1, "own", "1.trn").await;
-    world.log_backup(2, "own", "2.trn").await;
-    world.update_simulation(|state| state.options.restore_ms = 6_000);
+    let fixture = LogShippingFixture::with_seeded_secondary().await;
+    fixture.log_backup(1, "own", "1.trn").await;
+    fixture.log_backup(2, "own", "2.trn").await;
+    fixture.update_simulation(|state| state.options.restore_ms = 6_000);
     let (sender, mut notes) = tokio::sync::mpsc::channel(64);
-    world.apply().act(&world.context_with_notes("1", Duration::from_secs(60), Some(sender))).await.expect("applied");
+    fixture
+        .apply()
+        .act(&fixture.context_with_notes("1", Duration::from_secs(60), Some(sender)))
+        .await
+        .expect("applied");
     let mut received = Vec::new();
     while let Ok(note) = notes.try_recv() {
         received.push(note);
@@ -287,46 +295,46 @@ async fn long_restore_reports_per_file_and_overall_progress() {
 
 #[tokio::test]
 async fn cancelled_log_apply_restores_no_further_files() {
-    let world = with_copied_backups().await;
-    world.inject_fault(SECONDARY, "zz.trn' WITH", Some(1), StatementFaultKind::Delay { ms: 60_000 });
-    let context = world.context("1", Duration::from_secs(60));
+    let fixture = with_copied_backups().await;
+    fixture.inject_fault(SECONDARY, "zz.trn' WITH", Some(1), StatementFaultKind::Delay { ms: 60_000 });
+    let context = fixture.context("1", Duration::from_secs(60));
     let ending = async {
-        world.wait_for_restore("zz.trn' WITH").await;
+        fixture.wait_for_restore("zz.trn' WITH").await;
         context.cancel_token().cancel();
     };
-    let action = world.apply();
+    let action = fixture.apply();
     let (result, ()) = tokio::join!(action.act(&context), ending);
     assert!(matches!(result, Err(ActionFailure::UnknownOutcome(_))), "{result:?}");
-    assert_eq!(restore_counts(&world).await, [1; 2]);
-    world.assert_changes(&*world.apply()).await;
-    assert_eq!(restore_counts(&world).await, [1; 5]);
+    assert_eq!(restore_counts(&fixture).await, [1; 2]);
+    fixture.assert_changes(&*fixture.apply()).await;
+    assert_eq!(restore_counts(&fixture).await, [1; 5]);
 }
 
 #[tokio::test]
-async fn manually_recovered_secondary_is_rejected() {
-    let world = with_copied_backups().await;
-    world.assert_changes(&*world.apply()).await;
-    world.sql(SECONDARY, &[&format!("RESTORE DATABASE [{DATABASE}] WITH RECOVERY")]).await;
+async fn log_apply_and_copy_reject_manually_recovered_secondary() {
+    let fixture = with_copied_backups().await;
+    fixture.assert_changes(&*fixture.apply()).await;
+    fixture.sql(SECONDARY, &[&format!("RESTORE DATABASE [{DATABASE}] WITH RECOVERY")]).await;
     // The recover action finds the database already online. That must not be recorded as Baton having recovered it.
-    world.assert_unchanged(&*world.recover()).await;
-    fs::rename(world.path("share"), world.path("gone")).expect("renamed");
-    for action in [world.apply(), world.copy(json!({ "source_may_be_down": true }))] {
-        assert_eq!(world.observe(&*action).await.expect_err("it is open").code, "BTN-0689");
-        world.assert_fails_with(&*action, "BTN-0689").await;
+    fixture.assert_unchanged(&*fixture.recover()).await;
+    fs::rename(fixture.path("share"), fixture.path("gone")).expect("renamed");
+    for action in [fixture.apply(), fixture.copy(json!({ "source_may_be_down": true }))] {
+        assert_eq!(fixture.observe(&*action).await.expect_err("the database is already online").code, "BTN-0689");
+        fixture.assert_fails_with(&*action, "BTN-0689").await;
     }
 }
 
 #[tokio::test]
 async fn incomplete_log_backup_is_skipped() {
-    let world = LogShippingFixture::with_seeded_secondary().await;
-    let [.., last] = world.create_five_log_backups().await;
+    let fixture = LogShippingFixture::with_seeded_secondary().await;
+    let [.., last] = fixture.create_five_log_backups().await;
     for directory in ["share", "own"] {
-        let whole = fs::read(world.path("share").join(last)).expect("a backup");
-        fs::write(world.path(directory).join(last), &whole[..whole.len() / 2]).expect("written");
+        let whole = fs::read(fixture.path("share").join(last)).expect("a backup");
+        fs::write(fixture.path(directory).join(last), &whole[..whole.len() / 2]).expect("written");
     }
-    for action in [world.copy(json!({})), world.apply()] {
-        let effect = world.assert_changes(&*action).await;
+    for action in [fixture.copy(json!({})), fixture.apply()] {
+        let effect = fixture.assert_changes(&*action).await;
         assert!(effect.summary.contains("skipped: a.trn (its header (\"*** INCOMPLETE ***\")"), "{}", effect.summary);
     }
-    assert_eq!(restore_counts(&world).await, [1; 4]);
+    assert_eq!(restore_counts(&fixture).await, [1; 4]);
 }

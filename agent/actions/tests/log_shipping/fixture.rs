@@ -1,4 +1,5 @@
-//! Two simulated instances, a primary and a secondary, with a share and the secondary's own directory.
+//! Test fixture for log shipping: simulated primary and secondary SQL Server instances, a backup share, and the
+//! secondary's local backup directory.
 
 use std::{
     collections::BTreeMap,
@@ -18,7 +19,7 @@ use baton_agent_actions::{
     action::{ActionContext, ActionContextOptions, ActionEffect, ActionFailure, HostAction, ProgressNote, bind},
     host::{
         deadline::DatabaseOperationLimits,
-        sqlserver::{SqlServerConnectionTarget, SqlServerEncryption, SqlServerRow, SqlServerSession},
+        sqlserver::{SqlServerConnectionTarget, SqlServerEncryptionMode, SqlServerRow, SqlServerSession},
     },
     policy::Policy,
     secrets::{Secret, SecretProvider},
@@ -29,13 +30,13 @@ use baton_model::{
     outcome::{DryRunObservation, Fault},
 };
 use baton_sqlserver::{
-    control::SimulationBuilder,
+    control::SqlServerSimulationBuilder,
     directory::SimulationStateDirectory,
     instance::{SimulatedSqlServerProcess, system_clock},
     tds,
     world::{
-        SimulationState as Truth, SimulationTimings,
-        fault::{InjectedStatementFault as Mishap, StatementFaultKind},
+        SimulationState, SimulationTimings,
+        fault::{InjectedStatementFault, StatementFaultKind},
         server::{ServerPermission, SqlLoginAccount},
     },
 };
@@ -51,7 +52,7 @@ pub const PRIMARY: &str = "SQLA";
 pub const SECONDARY: &str = "SQLB";
 pub const DATABASE: &str = "mgc";
 
-/// The two instances and their directories.
+/// Simulated primary and secondary SQL Server instances, with their backup directories.
 pub struct LogShippingFixture {
     home: tempfile::TempDir,
     hosts: BTreeMap<&'static str, String>,
@@ -67,7 +68,7 @@ impl SecretProvider for FixedPasswordProvider {
     }
 }
 
-/// Entry point of the child process: serves the instance until killed.
+/// Entry point of the child process: serves one simulated SQL Server instance until the process is killed.
 pub fn serve_instance() {
     let Ok(value) = std::env::var(CHILD) else { return };
     let (directory, name) = value.split_once('|').expect("directory and name");
@@ -94,7 +95,7 @@ impl LogShippingFixture {
         static WORLDS: AtomicU32 = AtomicU32::new(0);
         let (world, process) = (WORLDS.fetch_add(1, Ordering::Relaxed), std::process::id());
         let mut hosts = BTreeMap::new();
-        let mut plan = SimulationBuilder::new().seed(7).options(SimulationTimings::quick());
+        let mut plan = SqlServerSimulationBuilder::new().seed(7).options(SimulationTimings::quick());
         for (number, name) in [PRIMARY, SECONDARY].into_iter().enumerate() {
             let host =
                 format!("127.{}.{}.{}", 20 + (world * 2 + number as u32) % 200, (process >> 8) & 255, process & 255);
@@ -137,7 +138,7 @@ impl LogShippingFixture {
             });
         }
         let child = command.spawn().expect("started");
-        if let Some(mut old) = self.processes.lock().expect("whole").insert(name, child) {
+        if let Some(mut old) = self.processes.lock().expect("not poisoned").insert(name, child) {
             let _ = old.wait();
         }
         let deadline = Instant::now() + TEST_TIMEOUT;
@@ -149,7 +150,7 @@ impl LogShippingFixture {
 
     /// Kills the process with SIGKILL and waits for its end.
     pub fn kill(&self, name: &'static str) {
-        if let Some(mut child) = self.processes.lock().expect("whole").remove(name) {
+        if let Some(mut child) = self.processes.lock().expect("not poisoned").remove(name) {
             child.kill().expect("killed");
             child.wait().expect("gone");
         }
@@ -162,9 +163,9 @@ impl LogShippingFixture {
             let gone = self
                 .processes
                 .lock()
-                .expect("whole")
+                .expect("not poisoned")
                 .get_mut(name)
-                .is_none_or(|child| child.try_wait().expect("asked").is_some());
+                .is_none_or(|child| child.try_wait().expect("the process status").is_some());
             if gone {
                 return;
             }
@@ -187,7 +188,7 @@ impl LogShippingFixture {
             database: database.to_owned(),
             user: "sa".to_owned(),
             password: Some(Secret::new("Secret-1".to_owned())),
-            encryption: SqlServerEncryption::Off,
+            encryption: SqlServerEncryptionMode::Off,
             instance: None,
             connect_timeout: Duration::from_secs(15),
         };
@@ -248,7 +249,7 @@ impl LogShippingFixture {
 
     pub fn inject_fault(&self, name: &str, statement: &str, times: Option<u32>, effect: StatementFaultKind) {
         self.update_simulation(|state| {
-            state.faults.push(Mishap {
+            state.faults.push(InjectedStatementFault {
                 instance: Some(name.to_owned()),
                 statement: statement.to_owned(),
                 times,
@@ -257,7 +258,7 @@ impl LogShippingFixture {
         });
     }
 
-    pub fn update_simulation(&self, modify: impl FnOnce(&mut Truth)) {
+    pub fn update_simulation(&self, modify: impl FnOnce(&mut SimulationState)) {
         let directory = SimulationStateDirectory::new(self.path("world"));
         let _lock = directory.lock().expect("locked");
         let (_, mut state) = directory.load().expect("a world");
@@ -385,7 +386,7 @@ impl LogShippingFixture {
         self.sql(PRIMARY, &[&format!("BACKUP LOG [{DATABASE}] TO DISK = N'{path}'")]).await;
     }
 
-    /// Makes five log backups on the share. Their names do not show their order.
+    /// Creates five log backups on the share, with file names that do not sort in backup order.
     pub async fn create_five_log_backups(&self) -> [&'static str; 5] {
         let files = ["mgc_20240105.trn", "mgc_20240101.trn", "zz.trn", "mgc (copy).trn", "a.trn"];
         for (number, file) in files.iter().enumerate() {
@@ -425,7 +426,7 @@ impl LogShippingFixture {
 
 impl Drop for LogShippingFixture {
     fn drop(&mut self) {
-        for child in self.processes.get_mut().expect("whole").values_mut() {
+        for child in self.processes.get_mut().expect("not poisoned").values_mut() {
             let _ = child.kill();
             let _ = child.wait();
         }

@@ -1,5 +1,5 @@
-//! Two real PostgreSQL servers with real slons on loopback addresses, stopped when the test ends. This is the minimum
-//! that Slony needs. Only processes started here are killed.
+//! Test fixture for Slony: two real PostgreSQL servers with slon daemons on loopback addresses. They are stopped when
+//! the test ends, and only processes that the fixture started are killed.
 
 use std::{
     fs,
@@ -93,7 +93,7 @@ impl SlonyTestServer {
         );
     }
 
-    /// Copies the data directory of the other server, because `initdb` would take a second of processor time for each.
+    /// Copies the other server's data directory, which saves the second of CPU time that `initdb` would take.
     fn copy(&self, other: &Self) {
         let mut copy = Command::new("cp");
         copy.arg("-a").arg(other.home.join("data")).arg(&self.home).uid(self.owner.0).gid(self.owner.1);
@@ -152,11 +152,12 @@ impl SlonyTestServer {
         // Send SIGSTOP first. Otherwise the postmaster would replace the killed children, and the new ones would still
         // hold its shared memory at the next start.
         signal(pid, libc::SIGSTOP);
-        wait_until("the server stands still", || stat(pid).is_none_or(|(state, _)| state == "T"));
+        wait_until("the postmaster is suspended", || stat(pid).is_none_or(|(state, _)| state == "T"));
         let all: Vec<i32> = children(pid).into_iter().chain([pid]).collect();
         all.iter().for_each(|one| signal(*one, libc::SIGKILL));
         wait_until("the server is dead", || all.iter().all(|one| is_dead(*one)));
-        // Until init has reaped the dead postmaster, a new server would consider it alive.
+        // Remove the pid file. Until init has reaped the killed postmaster, a new server would take it for a running
+        // one.
         fs::remove_file(self.home.join("data/postmaster.pid")).expect("a dead server's lock");
     }
 
@@ -212,18 +213,18 @@ impl SlonyFixture {
             .split(':')
             .collect();
         let owner = (fields[2].parse().expect("a number"), fields[3].parse().expect("a number"));
-        let world = Self {
+        let fixture = Self {
             a: SlonyTestServer::new("A", "127.0.21.1", home.path(), owner),
             b: SlonyTestServer::new("B", "127.0.21.2", home.path(), owner),
             home,
         };
-        world.a.initdb();
-        world.b.copy(&world.a);
+        fixture.a.initdb();
+        fixture.b.copy(&fixture.a);
         std::thread::scope(|scope| {
-            scope.spawn(|| world.a.configure_and_start());
-            scope.spawn(|| world.b.configure_and_start());
+            scope.spawn(|| fixture.a.configure_and_start());
+            scope.spawn(|| fixture.b.configure_and_start());
         });
-        for appliance in [&world.a, &world.b] {
+        for appliance in [&fixture.a, &fixture.b] {
             let client = appliance.client("postgres").await;
             for database in DATABASES {
                 client.batch_execute(&format!("CREATE DATABASE {database}")).await.expect("created");
@@ -235,25 +236,25 @@ impl SlonyFixture {
                 appliance.client(database).await.batch_execute(schema).await.expect("created");
             }
         }
-        world
+        fixture
     }
 
-    /// Sets up replication from A to B, with Baton's own actions.
+    /// Starts both servers and sets up Slony replication from server A to server B, using Baton's own actions.
     pub async fn replicated() -> Self {
-        let world = Self::start().await;
-        let (a, b) = (&world.a, &world.b);
-        world
+        let fixture = Self::start().await;
+        let (a, b) = (&fixture.a, &fixture.b);
+        fixture
             .assert_changes("slony.init", json!({ "origin": a.server(), "subscriber": b.server(), "primary": "A" }))
             .await;
-        world.start_slons(a).await;
-        world.start_slons(b).await;
-        world
+        fixture.start_slons(a).await;
+        fixture.start_slons(b).await;
+        fixture
             .assert_changes(
                 "slony.subscribe",
                 json!({ "origin": a.server(), "subscriber": b.server(), "primary": "A" }),
             )
             .await;
-        world
+        fixture
     }
 
     pub async fn start_slons(&self, appliance: &SlonyTestServer) {

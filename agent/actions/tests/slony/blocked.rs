@@ -9,15 +9,15 @@ use crate::appliances::{self, DATABASES, SlonyFixture, SlonyTestServer, signal};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn interrupted_slony_set_move_is_rolled_back_or_resumed() {
-    let world = SlonyFixture::replicated().await;
-    let (a, b) = (&world.a, &world.b);
+    let fixture = SlonyFixture::replicated().await;
+    let (a, b) = (&fixture.a, &fixture.b);
     let forward = json!({ "old_origin": a.server(), "new_origin": b.server() });
 
     // An open transaction blocks LOCK SET, and slonik is killed while it waits.
     let holder = a.client("postgres").await;
     holder.batch_execute("BEGIN; SELECT txid_current()").await.expect("a transaction");
     let moving = {
-        let context = world.context(CancellationToken::new(), Duration::from_secs(90));
+        let context = fixture.context(CancellationToken::new(), Duration::from_secs(90));
         let action = SlonyFixture::action(
             "slony.move_set",
             json!({ "databases": ["fdb"], "old_origin": forward["old_origin"], "new_origin": forward["new_origin"] }),
@@ -50,7 +50,7 @@ async fn interrupted_slony_set_move_is_rolled_back_or_resumed() {
     signal(pids[0], libc::SIGKILL);
     let failure = moving.await.expect("no panic").expect_err("slonik was killed");
     assert!(failure.to_string().contains("all sets that had not moved were unlocked"), "{failure}");
-    assert!(!locked().await, "compensated");
+    assert!(!locked().await, "the set was unlocked again");
     holder.batch_execute("COMMIT").await.expect("ended");
     a.client("fdb")
         .await
@@ -58,75 +58,75 @@ async fn interrupted_slony_set_move_is_rolled_back_or_resumed() {
         .await
         .expect("A takes writes again");
 
-    // Simulate an agent that died and left the replication set locked. An abort moves the set back to the origin that
-    // still has it, which only unlocks it.
+    // Simulate an agent that died and left the replication set locked. Aborting the run moves the set back to server A.
+    // Since A is still the origin, this only unlocks the set.
     let back = json!({ "old_origin": b.server(), "new_origin": a.server() });
     a.client("fdb").await.batch_execute("SELECT _slony.lockSet(1)").await.expect("locked");
-    world.assert_changes("slony.move_set", back.clone()).await;
+    fixture.assert_changes("slony.move_set", back.clone()).await;
     assert!(!locked().await, "nothing was moved, and A takes writes");
 
     // An attempt that cannot continue also unlocks the replication set, and the next attempt then proceeds.
     a.client("fdb").await.batch_execute("SELECT _slony.lockSet(1)").await.expect("locked");
-    world.stop_slons(b).await;
-    world.assert_fails_with("slony.move_set", forward.clone(), "BTN-0771").await;
+    fixture.stop_slons(b).await;
+    fixture.assert_fails_with("slony.move_set", forward.clone(), "BTN-0771").await;
     assert!(!locked().await, "nothing was moved, and A takes writes");
-    world.start_slons(b).await;
+    fixture.start_slons(b).await;
     a.client("fdb").await.batch_execute("SELECT _slony.lockSet(1)").await.expect("locked");
-    let observed = world.observe("slony.move_set", forward.clone()).await.expect("an observation");
+    let observed = fixture.observe("slony.move_set", forward.clone()).await.expect("an observation");
     assert!(format!("{observed:?}").contains("from A, where an earlier attempt left the set locked"), "{observed:?}");
-    world.assert_changes("slony.move_set", forward.clone()).await;
+    fixture.assert_changes("slony.move_set", forward.clone()).await;
 
-    // MOVE SET was sent while the new origin's slon is down, so no node is the origin and the error explains what to
-    // do. An abort waits for that slon and then moves the set back. A retry finds the set already moved.
+    // Simulate a MOVE SET that was sent while the new origin's slon daemon is down, so that no node is the origin. An
+    // abort must wait for that daemon and then move the set back. A retry must find the set already moved.
     for (is_abort, next) in [(true, &forward), (false, &back)] {
-        world.stop_slons(a).await;
+        fixture.stop_slons(a).await;
         for database in DATABASES {
             let client = b.client(database).await;
             client.batch_execute("SELECT _slony.lockSet(1)").await.expect("locked");
             client.batch_execute("SELECT _slony.moveSet(1, 1)").await.expect("sent");
         }
-        let observed = world.observe("slony.move_set", next.clone()).await.expect("an observation");
+        let observed = fixture.observe("slony.move_set", next.clone()).await.expect("an observation");
         assert!(format!("{observed:?}").contains("no node is the origin"), "{observed:?}");
         if is_abort {
-            let fault = world.assert_fails_with("slony.move_set", next.clone(), "BTN-0772").await;
+            let fault = fixture.assert_fails_with("slony.move_set", next.clone(), "BTN-0772").await;
             assert!(fault.message.contains("connected to A"), "{fault}");
         }
-        let (settled, ()) = tokio::join!(world.act("slony.move_set", next.clone()), world.start_slons(a));
-        settled.expect("it settles");
-        world.assert_unchanged("slony.move_set", next.clone()).await;
+        let (settled, ()) = tokio::join!(fixture.act("slony.move_set", next.clone()), fixture.start_slons(a));
+        settled.expect("the move completes once the slon daemons run");
+        fixture.assert_unchanged("slony.move_set", next.clone()).await;
     }
 
-    // The subscriber is lost after the replication set was locked. An abort needs only the server that still has the
-    // set.
+    // Kill the subscriber after the replication set was locked. Aborting must still work, because it needs only the
+    // origin.
     a.client("fdb").await.batch_execute("SELECT _slony.lockSet(1)").await.expect("locked");
     b.kill();
-    world.assert_changes("slony.move_set", back).await;
+    fixture.assert_changes("slony.move_set", back).await;
     assert!(!locked().await, "A takes writes");
-    world.assert_fails_with("slony.move_set", forward, "BTN-0710").await;
+    fixture.assert_fails_with("slony.move_set", forward, "BTN-0710").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn blocked_slony_schema_drop_reports_blocking_session() {
-    let world = SlonyFixture::replicated().await;
-    let b = &world.b;
-    world.stop_slons(b).await;
+    let fixture = SlonyFixture::replicated().await;
+    let b = &fixture.b;
+    fixture.stop_slons(b).await;
     let reader = b.client("fdb").await;
     reader.batch_execute("BEGIN; SELECT * FROM session").await.expect("a reader");
     let pid: i32 = reader.query_one("SELECT pg_backend_pid()", &[]).await.expect("a row").get(0);
     let blocked = json!({ "server": b.server(), "lock_timeout": "1s" });
-    let fault = world.assert_fails_with("slony.drop", blocked.clone(), "BTN-0749").await;
+    let fault = fixture.assert_fails_with("slony.drop", blocked.clone(), "BTN-0749").await;
     assert!(
         fault.message.contains(&format!("pid {pid} "))
             && fault.message.contains("application test")
             && fault.message.contains("SELECT pg_backend_pid"),
         "{fault}"
     );
-    let state = world.act("slony.state", json!({ "server": b.server() })).await.expect("a state").data;
+    let state = fixture.act("slony.state", json!({ "server": b.server() })).await.expect("a state").data;
     assert_eq!(state["fdb"]["role"], "subscriber", "nothing was dropped");
     assert_eq!(state["fdb"]["view"]["sets"][0]["tables"], 3);
     let mut ending = blocked;
     ending["end_blockers"] = json!(true);
-    world.assert_changes("slony.drop", ending).await;
+    fixture.assert_changes("slony.drop", ending).await;
     reader.query("SELECT 1", &[]).await.expect_err("the blocker was ended");
 }
 
@@ -140,7 +140,8 @@ async fn spawn_deadlocking_session(b: &SlonyTestServer) -> tokio::task::JoinHand
     let pid: i32 = user.query_one("SELECT pg_backend_pid()", &[]).await.expect("a row").get(0);
     let monitor = b.client("fdb").await;
     tokio::spawn(async move {
-        // A table that the waiting drop has already locked, because it comes before `session`.
+        // Find a table that the blocked schema drop has already locked. The drop locks other tables before it reaches
+        // `session`.
         let sql = "SELECT relation::regclass::text FROM pg_locks JOIN pg_class ON pg_class.oid = relation
                     WHERE granted AND mode = 'AccessExclusiveLock' AND relkind = 'r'
                       AND pid IN (SELECT pid FROM pg_stat_activity WHERE $1 = ANY (pg_blocking_pids(pid))) LIMIT 1";
@@ -157,14 +158,14 @@ async fn spawn_deadlocking_session(b: &SlonyTestServer) -> tokio::task::JoinHand
 
 #[tokio::test(flavor = "multi_thread")]
 async fn slony_drop_is_retried_after_deadlock() {
-    let world = SlonyFixture::replicated().await;
-    let b = &world.b;
-    world.stop_slons(b).await;
+    let fixture = SlonyFixture::replicated().await;
+    let b = &fixture.b;
+    fixture.stop_slons(b).await;
     // Make the deadlock timeout long enough for the other session to form the deadlock before the drop checks for one,
     // which it does only once.
     b.client("postgres").await.batch_execute("ALTER DATABASE fdb SET deadlock_timeout = '3s'").await.expect("set");
     let user = spawn_deadlocking_session(b).await;
-    let effect = world.assert_changes("slony.drop", json!({ "server": b.server(), "lock_timeout": "60s" })).await;
+    let effect = fixture.assert_changes("slony.drop", json!({ "server": b.server(), "lock_timeout": "60s" })).await;
     let used = user.await.expect("the user's session");
     assert!(used.ends_with("Ok(())"), "{used}");
     assert!(effect.summary.contains("dropped"), "{effect:?}");

@@ -1,8 +1,8 @@
-//! The resources that identify a component on its host, derived from its probe and stop action: units, processes and
-//! address.
+//! Identifies a component by the host resources it uses: systemd units, processes and network address. These are
+//! derived from its probe and stop action.
 //!
-//! Two groups may use the same unit or process on a host at different times. Comparing footprints prevents the agent
-//! from stopping, for one group, a service that the other may run.
+//! Two groups may use the same unit or process on a host at different times. Comparing resources prevents the agent
+//! from stopping a service on behalf of one group while another group is allowed to run it.
 
 use baton_model::{
     action::{Action, process::ProcessSelector, service::is_same_or_instance},
@@ -11,14 +11,14 @@ use baton_model::{
 };
 
 #[derive(Debug, Clone, PartialEq)]
-pub struct ComponentResourceFootprint {
+pub struct ComponentHostResources {
     probe: Option<ComponentProbe>,
     stop: Option<StopAction>,
     units: Vec<String>,
     selectors: Vec<ProcessSelector>,
 }
 
-impl ComponentResourceFootprint {
+impl ComponentHostResources {
     pub fn of(watched: &AssignedComponent) -> Self {
         let (probe, stop) = (watched.probe.as_ref().ok().cloned(), watched.stop.clone());
         let (mut units, mut selectors) = (Vec::new(), Vec::new());
@@ -69,8 +69,8 @@ mod tests {
 
     use super::*;
 
-    fn footprint(probe: Value, action: &str, params: Value) -> ComponentResourceFootprint {
-        ComponentResourceFootprint::of(&AssignedComponent {
+    fn footprint(probe: Value, action: &str, params: Value) -> ComponentHostResources {
+        ComponentHostResources::of(&AssignedComponent {
             component: "database".parse().expect("a name"),
             probe: serde_json::from_value(probe).map_err(|error| Fault::new("BTN-0175", error.to_string(), "")),
             every: TimeSpan(1_000),

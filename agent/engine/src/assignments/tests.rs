@@ -8,9 +8,9 @@ use proptest::prelude::*;
 use super::*;
 use crate::ledger::AcceptedLeader;
 
-fn ledger() -> JournalLedger {
+fn ledger() -> JournalContents {
     let leader = AcceptedLeader { term: LeaderTerm { generation: 1, term: 2 }, coordinator: "c1".into() };
-    JournalLedger { leader, ..JournalLedger::default() }
+    JournalContents { leader, ..JournalContents::default() }
 }
 
 fn assignment(group: &str, epoch: u64, index: u64) -> RoleAssignment {
@@ -30,12 +30,12 @@ fn assigning((generation, term, index): (u64, u64, u64), assignments: Vec<RoleAs
     RoleAssignmentList { request: 1, fence: FencingToken { generation, term, index }, assignments, is_complete: true }
 }
 
-fn code(ledger: &JournalLedger, from: &str, assigning: &RoleAssignmentList) -> Result<usize, String> {
+fn code(ledger: &JournalContents, from: &str, assigning: &RoleAssignmentList) -> Result<usize, String> {
     admit(ledger, from, assigning).map(|changes| changes.len()).map_err(|fault| fault.code)
 }
 
-fn apply(ledger: &mut JournalLedger, assigning: &RoleAssignmentList) {
-    admit(ledger, "c1", assigning).expect("taken").into_iter().for_each(|change| ledger.apply(change));
+fn apply(ledger: &mut JournalContents, assigning: &RoleAssignmentList) {
+    admit(ledger, "c1", assigning).expect("accepted").into_iter().for_each(|change| ledger.apply(change));
 }
 
 #[test]
@@ -43,7 +43,7 @@ fn role_assignments_are_accepted_only_from_current_leader() {
     let good = assigning((1, 2, 10), vec![assignment("g", 3, 10)]);
     assert_eq!(code(&ledger(), "c1", &good), Ok(1));
     assert_eq!(code(&ledger(), "c2", &good), Err("BTN-0432".into()), "another coordinator");
-    assert_eq!(code(&JournalLedger::default(), "c1", &good), Err("BTN-0432".into()), "no leader was acknowledged");
+    assert_eq!(code(&JournalContents::default(), "c1", &good), Err("BTN-0432".into()), "no leader was acknowledged");
     let of = |generation, term| assigning((generation, term, 10), Vec::new());
     assert_eq!(code(&ledger(), "c1", &of(1, 1)), Err("BTN-0431".into()), "a stale leader term");
     assert_eq!(code(&ledger(), "c1", &of(1, 3)), Err("BTN-0432".into()), "an unannounced leader term");
@@ -112,20 +112,21 @@ fn host_removed_from_group_stays_standby_until_reassigned() {
         assert_eq!(code(&ledger, "c1", &without), Ok(0), "a duplicate message");
         apply(&mut ledger, &assigning((1, 2, 12), vec![of(HostRole::Standby, 12)]));
         assert!(!ledger.assigned.of(&group).is_some_and(is_former), "the group is assigned again");
-        // Assigning the group without exclusive components ends the supervision.
+        // Assigning the group again without primary-only components ends the supervision of the old components.
         let shared = RoleAssignment { part: HostRole::Shared, member: None, components: Vec::new(), ..of(part, 13) };
         apply(&mut ledger, &assigning((1, 2, 13), vec![shared]));
         apply(&mut ledger, &assigning((1, 2, 14), Vec::new()));
         assert_eq!(ledger.assigned.list, []);
     }
-    // Without a lease there is no guarantee that the old primary stops.
+    // A removed primary whose group has no lease is not supervised, because it may still be in use.
     let mut ledger = ledger();
     apply(&mut ledger, &assigning((1, 2, 10), vec![RoleAssignment { lease: None, ..of(HostRole::Primary, 10) }]));
     apply(&mut ledger, &assigning((1, 2, 11), Vec::new()));
     assert_eq!(ledger.assigned.list, []);
 }
 
-/// Scenario: the leader can no longer parse one group's file, and moves the primary role of the other group.
+/// The leader sends a partial update when it cannot parse one group's file but needs to move the primary role of
+/// another group.
 #[test]
 fn partial_role_assignment_update_leaves_other_groups_unchanged() {
     let serves = |group: &str, part, index| RoleAssignment {
@@ -152,7 +153,7 @@ fn partial_role_assignment_update_leaves_other_groups_unchanged() {
 }
 
 #[test]
-fn former_group_stops_supervising_service_used_by_current_group() {
+fn former_group_no_longer_supervises_service_reused_by_current_group() {
     let of = |group: &str, part, unit: &str, index| {
         let params = serde_json::json!({ "name": unit });
         let stop = Some(baton_model::assignment::StopAction { action: "service.stop".to_owned(), params });

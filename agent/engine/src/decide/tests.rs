@@ -40,7 +40,7 @@ fn report() -> TaskReport {
     }
 }
 
-fn commit(ledger: &mut JournalLedger, changes: Vec<JournalChange>) {
+fn commit(ledger: &mut JournalContents, changes: Vec<JournalChange>) {
     changes.into_iter().for_each(|change| ledger.apply(change));
     let superfluous = ledger.prunable_entries();
     superfluous.into_iter().for_each(|change| ledger.apply(change));
@@ -48,8 +48,8 @@ fn commit(ledger: &mut JournalLedger, changes: Vec<JournalChange>) {
 
 /// Returns a journal ledger in which `c1` leads generation 1 and term 5, run `g-3` is at log index 10, and all earlier
 /// runs have finished.
-fn ledger() -> JournalLedger {
-    let mut ledger = JournalLedger::default();
+fn ledger() -> JournalContents {
+    let mut ledger = JournalContents::default();
     let leader_term = LeaderTerm { generation: 1, term: 5 };
     let (run, group) = ("g-3".parse().expect("a run"), "g".parse().expect("a group"));
     let changes =
@@ -62,7 +62,7 @@ fn presence(alive: bool) -> TaskExecutionState {
     if alive { TaskExecutionState::Running } else { TaskExecutionState::Absent }
 }
 
-fn verdict(ledger: &JournalLedger, from: &str, order: &TaskOrder, alive: bool) -> String {
+fn verdict(ledger: &JournalContents, from: &str, order: &TaskOrder, alive: bool) -> String {
     match admit(ledger, from, &host(), order, presence(alive), Moment(7)) {
         TaskOrderDecision::Run(_) => "run".into(),
         TaskOrderDecision::AlreadyRunning(_) => "already".into(),
@@ -95,7 +95,7 @@ fn stale_task_orders_are_rejected() {
     let mut other = order(task(3, 1), (1, 5, 11));
     other.task.host = HostName::new("db2").expect("a host");
     assert_eq!(verdict(&ledger(), "c1", &other, false), "BTN-0430");
-    assert_eq!(verdict(&JournalLedger::default(), "", &order(task(3, 1), (0, 0, 1)), false), "BTN-0432");
+    assert_eq!(verdict(&JournalContents::default(), "", &order(task(3, 1), (0, 0, 1)), false), "BTN-0432");
 }
 
 #[test]
@@ -188,14 +188,14 @@ fn disaster_recovery_blocks_tasks_unknown_to_new_cluster() {
         commit(&mut ledger, vec![JournalChange::Task(order.task.clone(), received)]);
     }
     let begins =
-        |ledger: &JournalLedger| orders.each_ref().map(|order| may_begin(ledger, &order.task, order.fence).is_ok());
+        |ledger: &JournalContents| orders.each_ref().map(|order| may_begin(ledger, &order.task, order.fence).is_ok());
     let group: GroupName = "g".parse().expect("a group");
     let floors = [(group, 3)];
     let next =
         accept_leader(&ledger, "c2", LeaderTerm { generation: 1, term: 6 }, &[], &floors).expect("another leader");
     commit(&mut ledger, next);
-    assert_eq!(begins(&ledger), [true; 3], "it knows all of them");
-    // For the new cluster, g-3 is still the open run.
+    assert_eq!(begins(&ledger), [true; 3], "a new leader of the same cluster blocks no task");
+    // The recovered cluster knows only run `g-3`, so the tasks of the other two runs are blocked.
     let recovered =
         accept_leader(&ledger, "c3", LeaderTerm { generation: 2, term: 1 }, &[], &floors).expect("a new cluster");
     commit(&mut ledger, recovered);
@@ -223,7 +223,7 @@ fn crash_recovery_reruns_only_idempotent_tasks() {
 }
 
 #[test]
-fn new_task_starts_only_when_needed_and_safe() {
+fn new_task_runs_unless_already_done_superseded_or_uncheckable() {
     let in_place = DryRunObservation::InPlace { note: String::new() };
     let differs = DryRunObservation::Differs { change: String::new() };
     let cannot_tell = DryRunObservation::CannotTell { why: String::new() };
@@ -239,10 +239,10 @@ fn new_task_starts_only_when_needed_and_safe() {
     }
 }
 
-/// Regression test, found by the property test: the run's recorded log index had advanced past the index stored for the
-/// task.
+/// Regression test for a bug found by the property test. A finished task must stay rejected even after the run's log
+/// index has advanced past the index stored for the task.
 #[test]
-fn committed_task_is_rejected_when_resent_with_higher_log_index() {
+fn completed_task_is_rejected_when_resent_with_higher_log_index() {
     let mut ledger = ledger();
     let first = order(task(3, 1), (1, 5, 10));
     ledger.apply(JournalChange::Task(first.task.clone(), JournaledTaskState::Forgotten { fence: first.fence }));
@@ -264,7 +264,7 @@ fn task_order_for_new_run_blocks_earlier_runs() {
 
 /// A step may run two tasks at once on one host. The task order for the second must not cancel the first.
 #[test]
-fn queued_task_survives_later_task_order_of_same_run() {
+fn later_task_order_of_same_run_does_not_cancel_queued_task() {
     let mut ledger = ledger();
     let (first, second) = (order(task(3, 1), (1, 5, 10)), order(task(3, 2), (1, 5, 12)));
     for order in [&first, &second] {
@@ -301,7 +301,7 @@ fn resent_task_order_updates_fencing_token() {
         vec![JournalChange::Mark(first.task.run.clone(), 12), JournalChange::Raised(first.task.run.clone(), 12)],
     );
     let again = order(first.task.clone(), (1, 5, 12));
-    // A task that was asked to stop is not revived.
+    // Resending the task order does not revive a task that was already asked to stop.
     let ending = admit(&ledger, "c1", &host(), &again, TaskExecutionState::Stopping, Moment(0));
     assert_eq!(ending, TaskOrderDecision::AlreadyRunning(Vec::new()));
     let TaskOrderDecision::ObserveFirst(changes) =
@@ -334,7 +334,7 @@ fn newer_task_waits_for_superseded_tasks_of_same_run() {
         good.task.clone(),
         JournaledTaskState::Received { order: good.clone(), received: Moment(0) },
     ));
-    assert!(!waits_for_superseded(&ledger, &good.task, good.fence), "nothing was raised above 10");
+    assert!(!waits_for_superseded(&ledger, &good.task, good.fence), "the run's fencing token is still at index 10");
     let changes = raise(&ledger, "c1", &run, FencingToken { index: 15, ..good.fence }).expect("raised");
     commit(&mut ledger, changes);
     assert!(waits_for_superseded(&ledger, &good.task, good.fence));
@@ -376,7 +376,7 @@ fn task_waits_only_for_earlier_runs_of_same_group() {
     assert_eq!(open_task_of_earlier_run(&ledger, &task(4, 1)), None);
 }
 
-/// A message that names a run or group twice must not crash the agent.
+/// A leader announcement that lists the same run or group twice must not crash the agent.
 #[test]
 fn leader_announcement_with_duplicate_run_uses_highest_log_index() {
     let mut ledger = ledger();

@@ -1,7 +1,7 @@
 //! Decides whether a component may start on this host, regardless of who starts it.
 //!
-//! The supervisor's permission alone is not enough: after a boot, the assignment on disk may be stale. systemd reads
-//! the result from a file (`permits.rs`), so it does not need to query the agent.
+//! A coordinator must have confirmed the host's role, because after a boot the role assignment on disk may be stale.
+//! The decision is published as a file (`start_permits.rs`), so that systemd does not need to query the agent.
 
 use std::collections::BTreeMap;
 
@@ -18,8 +18,8 @@ pub enum ComponentStartPermission {
     /// The supervisor allows the component to start, and a coordinator has confirmed the role assignment since this
     /// host booted.
     Granted,
-    /// The supervisor allows the component to start, but no coordinator has confirmed the role assignment yet. A start
-    /// permit granted by a previous agent process remains valid.
+    /// The supervisor allows the component to start, but no coordinator has confirmed the role assignment yet. If a
+    /// previous agent process already created the start permit file, that file remains valid.
     Unconfirmed,
     /// The supervisor would stop the component.
     Denied(ComponentStopReason),

@@ -35,9 +35,9 @@ fn assignment(part: HostRole, index: u64) -> RoleAssignment {
     }
 }
 
-fn assigned(list: Vec<RoleAssignment>) -> Arc<StoredAssignments> {
+fn assigned(list: Vec<RoleAssignment>) -> Arc<StoredRoleAssignments> {
     let index = list.iter().map(|assignment| assignment.index).max().unwrap_or(0);
-    Arc::new(StoredAssignments { generation: 1, index, list })
+    Arc::new(StoredRoleAssignments { generation: 1, index, list })
 }
 
 fn leader() -> AcceptedLeader {
@@ -68,7 +68,7 @@ fn is_quiet(state: &HostState, now_ms: u64) -> bool {
 }
 
 #[test]
-fn role_and_lease_determine_why_exclusive_component_must_stop() {
+fn role_and_lease_determine_stop_reason_of_primary_only_component() {
     let no_lease = |part| RoleAssignment { lease: None, ..assignment(part, 1) };
     let cases = [
         (no_lease(HostRole::Primary), None),
@@ -101,7 +101,7 @@ fn lease_is_renewed_only_by_current_leader_and_term() {
 }
 
 #[test]
-fn observed_stop_counts_only_under_current_role_assignment() {
+fn stop_observed_under_older_role_assignment_is_ignored() {
     let mut state = state(assignment(HostRole::Standby, 10), 0);
     assert!(!is_quiet(&state, 0));
     // This probe started under the previous role assignment, so it does not count for the current one.
@@ -116,8 +116,8 @@ fn observed_stop_counts_only_under_current_role_assignment() {
     assert!(is_quiet(&state, 0), "duplicate assignment");
     state.assign(assigned(vec![assignment(HostRole::Standby, 11)]), 0, NOW);
     assert!(!is_quiet(&state, 0));
-    // A host without exclusive components always reports that it has stopped serving (`quiet`). A host that is allowed
-    // to serve never does.
+    // A host without primary-only components always reports that it has stopped serving (`quiet`). A primary never
+    // reports that.
     let nothing = RoleAssignment { components: vec![watched(false)], ..assignment(HostRole::Yielding, 12) };
     state.assign(assigned(vec![nothing]), 0, NOW);
     assert!(is_quiet(&state, 0));
@@ -127,7 +127,7 @@ fn observed_stop_counts_only_under_current_role_assignment() {
 }
 
 #[test]
-fn task_in_leased_group_requires_confirmed_leader() {
+fn task_in_group_with_lease_starts_only_after_leader_heartbeat() {
     let mut state = state(assignment(HostRole::Standby, 10), 0);
     let may_start =
         |state: &HostState, received_ms, now_ms| state.may_begin(&key().0, Some(received_ms), now_ms).is_ok();
@@ -144,7 +144,7 @@ fn task_in_leased_group_requires_confirmed_leader() {
 }
 
 #[test]
-fn watchdog_stays_unfed_until_components_without_lease_stop() {
+fn watchdog_is_not_fed_after_lease_expiry_until_components_stop() {
     let mut state = state(assignment(HostRole::Primary, 10), 0);
     assert_eq!(state.watchdog_demand(500), RequiredWatchdogMode::Alive(STOP_TIMEOUT));
     state.tick(1_500);
@@ -153,7 +153,8 @@ fn watchdog_stays_unfed_until_components_without_lease_stop() {
     assert_eq!(state.watchdog_demand(1_600), RequiredWatchdogMode::Off);
     state.on_heartbeat_reply("c1", 2, 1_700, &[renewal(10)], 1_700);
     assert_eq!(state.watchdog_demand(1_700), RequiredWatchdogMode::Alive(STOP_TIMEOUT));
-    // The component was observed stopped before it was allowed to run, which no longer counts.
+    // The component was last observed stopped before the lease was renewed. It may have started since, so that
+    // observation no longer counts.
     state.tick(7_000);
     assert_eq!(state.watchdog_demand(7_000), RequiredWatchdogMode::Fencing);
     state.assign(assigned(vec![assignment(HostRole::Yielding, 11)]), 7_100, NOW);
@@ -168,7 +169,7 @@ fn watchdog_stays_unfed_until_components_without_lease_stop() {
 }
 
 #[test]
-fn watchdog_tolerates_slow_stop_while_leader_waits() {
+fn watchdog_is_fed_during_slow_stop_while_leader_is_reachable() {
     let other = RoleAssignment {
         group: "other".parse().expect("a name"),
         lease: Some(Lease { lasts: LEASE_DURATION, stop_within: TimeSpan(60_000) }),
@@ -223,7 +224,7 @@ fn stopping(state: &HostState, now_ms: u64) -> RequiredComponentStop {
 }
 
 #[test]
-fn slowly_stopping_component_is_killed_unless_leader_waits() {
+fn slow_component_is_killed_unless_leader_waits_for_its_stop() {
     // Whether to kill a component that has been required to stop since `since_ms`.
     let should_kill = |state: &HostState, since_ms: u64, now_ms: u64| {
         state.should_kill(&key().0, &stopping(state, now_ms), since_ms, now_ms)
@@ -375,7 +376,7 @@ fn host_without_self_test_cannot_become_primary_under_lease() {
     assert!(refused.code == "BTN-0566" && refused.remedy.contains("then restart the agent"), "{refused}");
     assert_eq!(standby.lease_reports(0)[0].unable.as_deref(), Some("nobody has measured it"));
     assert_eq!(code(&standby, Some(&"other".parse().expect("a name"))), None);
-    // A host that is already primary is not refused, because it must still be able to hand over its role.
+    // A host that is already primary passes the check, because it must still be able to hand over its role.
     assert_eq!(code(&of(HostRole::Primary, lease), Some(&group)), None);
     assert_eq!(code(&of(HostRole::Standby, None), Some(&group)), None, "the group has no lease");
 }

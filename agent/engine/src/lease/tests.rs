@@ -3,7 +3,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// Returns an exclusive component for tests. A host holds a lease only if it has such a component.
+/// Returns a primary-only (exclusive) component for tests. A host holds a lease only if it has such a component.
 pub(crate) fn exclusive() -> baton_model::assignment::AssignedComponent {
     baton_model::assignment::AssignedComponent {
         component: "worker".parse().expect("a name"),
@@ -65,7 +65,7 @@ fn repeated_agent_restarts_do_not_extend_renewal_grace_period() {
     let first = first_renewal_wait(None, "this", false, 1_000);
     assert_eq!(first.since_ms, 1_000);
     assert_eq!(first_renewal_wait(Some(&first), "this", false, 5_000), first);
-    // The machine has rebooted, which reset its clock.
+    // Simulate a different boot id: the machine's clock was reset, so the recorded wait no longer applies.
     assert_eq!(first_renewal_wait(Some(&first), "next", false, 5_000).since_ms, 5_000);
     assert_eq!(
         first_renewal_wait(None, "next", true, 5_000).since_ms + FIRST_MESSAGE_TIMEOUT.0,
@@ -83,13 +83,13 @@ fn lease_starts_when_heartbeat_is_sent() {
     assert!(leases.allows_serving(&group(), 6_199) && !leases.allows_serving(&group(), 6_200));
     assert!(leases.renew(&assignment, &renewal(3, 10), 1_100), "a late response to an earlier heartbeat");
     assert_eq!(leases.remaining(&group(), 3_000), TimeSpan(3_200));
-    // The shorter of the assignment's and the renewal's durations applies.
+    // If the role assignment and the renewal give different lease durations, the shorter one applies.
     assert!(leases.renew(&assignment, &LeaseRenewalMessage { lasts: TimeSpan(60_000), ..renewal(3, 10) }, 2_000));
     assert_eq!(leases.next_expiry(3_000), Some(7_000));
 }
 
 #[test]
-fn short_first_renewal_replaces_grace_period() {
+fn first_lease_renewal_ends_grace_period_even_if_shorter() {
     let (mut leases, assignment) = primary();
     assert!(leases.renew(&assignment, &LeaseRenewalMessage { lasts: TimeSpan(100), ..renewal(3, 10) }, 1_000));
     assert!(!leases.allows_serving(&group(), 1_100), "the first renewal ends the grace period");

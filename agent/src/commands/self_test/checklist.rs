@@ -77,15 +77,15 @@ impl SelfTestChecklist {
     /// As [`SelfTestChecklist::for_product`], for a host with another operating system.
     pub fn for_system(product: &str, system: &str) -> Option<Self> {
         let (_, text) = PRODUCTS.iter().find(|(name, _)| *name == product)?;
-        let mut sheet = Self::parse(text);
+        let mut checklist = Self::parse(text);
         let common = COMMON.iter().flat_map(|text| Self::parse(text).questions);
-        let is_for_it = |question: &SelfTestCheck| question.system.as_deref().is_none_or(|only| only == system);
-        sheet.questions = common.chain(sheet.questions).filter(is_for_it).collect();
-        Some(sheet)
+        let applies_to_system = |question: &SelfTestCheck| question.system.as_deref().is_none_or(|only| only == system);
+        checklist.questions = common.chain(checklist.questions).filter(applies_to_system).collect();
+        Some(checklist)
     }
 
     fn parse(text: &str) -> Self {
-        let tree = yaml::parse("sheet", text).expect("a test reads every sheet").to_json();
-        serde_json::from_value(tree).expect("a test reads every sheet")
+        let tree = yaml::parse("sheet", text).expect("built-in checklists are validated by a test").to_json();
+        serde_json::from_value(tree).expect("built-in checklists are validated by a test")
     }
 }

@@ -1,7 +1,8 @@
-//! The self-test report file. `docs/self-test.md` describes the format. Other programs read it, so fields may be added
-//! but never renamed.
+//! The self-test report file, whose format is described in `docs/self-test.md`. Other programs read it, so fields may
+//! be added but never renamed.
 //!
-//! Passwords and keys are redacted here, because the file leaves the host. Ambiguous values are redacted too.
+//! Passwords and keys are redacted here, because the file leaves the host. Values that merely look like credentials are
+//! redacted too.
 
 use std::{
     fmt,
@@ -72,7 +73,7 @@ impl fmt::Display for SelfTestWarning {
 /// Matches long base64-like strings, which may be keys or encrypted passwords.
 static KEY_PATTERN: LazyLock<Regex> =
     LazyLock::new(|| Regex::new("[A-Za-z0-9+/]{32,}={0,2}").expect("the pattern is fixed and a test uses it"));
-/// A string with more than one slash per this many characters is treated as a path.
+/// A base64-like string is treated as a path, and not redacted, if it has more than one slash per this many characters.
 const CHARS_PER_SLASH: usize = 16;
 
 /// Redacts passwords and keys, including those that are not among the agent's secrets.

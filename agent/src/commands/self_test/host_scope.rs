@@ -1,4 +1,5 @@
-//! One host's view of a group file: its roles, services and databases. Used to render action parameters.
+//! Extracts one host's roles, services and databases from a group file, for rendering the parameters of self-test
+//! checks.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -7,7 +7,7 @@ use super::*;
 /// The group files of a product.
 fn groups(product: &str) -> Vec<Group> {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/runbooks").join(product);
-    let files = fs::read_dir(&directory).expect("the product's folder").map(|entry| entry.expect("an entry").path());
+    let files = fs::read_dir(&directory).expect("the product's directory").map(|entry| entry.expect("an entry").path());
     let is_group = |path: &PathBuf| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("group"));
     files.filter(is_group).map(|path| read_group(&path, product).unwrap_or_else(|error| panic!("{error:#}"))).collect()
 }
@@ -15,19 +15,20 @@ fn groups(product: &str) -> Vec<Group> {
 #[test]
 fn shipped_self_test_checklists_contain_only_read_only_actions() {
     for product in checklist::products() {
-        let checklist = SelfTestChecklist::for_product(product).expect("it has one");
+        let checklist = SelfTestChecklist::for_product(product).expect("a checklist for the product");
         for rule in checklist.questions.iter().flat_map(|check| &check.good) {
             Expression::parse(&rule.that).unwrap_or_else(|error| panic!("{product}: {error}"));
         }
-        let mut asked = 0;
+        let mut checked_actions = 0;
         for (group, host) in groups(product).iter().flat_map(|group| group.all_hosts().map(move |host| (group, host))) {
             let site = SelfTestHostContext::new(group, host, &checklist);
             for check in checklist.questions.iter().filter(|check| site.is_applicable(check)) {
                 let about = format!("{product}, {host}: {}", check.name);
-                let turns = site.item_scopes(check).unwrap_or_else(|error| panic!("{about}: {error}"));
-                for (turn, (name, params)) in turns.iter().flat_map(|turn| check.ask.iter().map(move |ask| (turn, ask)))
+                let scopes = site.item_scopes(check).unwrap_or_else(|error| panic!("{about}: {error}"));
+                for (scope, (name, params)) in
+                    scopes.iter().flat_map(|scope| check.ask.iter().map(move |ask| (scope, ask)))
                 {
-                    let params = site.params(params, turn).unwrap_or_else(|error| panic!("{about}: {error}"));
+                    let params = site.params(params, scope).unwrap_or_else(|error| panic!("{about}: {error}"));
                     let action = site.action(name, params).unwrap_or_else(|fault| panic!("{about}: {fault}"));
                     match action::bind(&action) {
                         Ok(perform) => assert!(is_read_only(&action, perform.as_ref()), "{about}"),
@@ -35,17 +36,18 @@ fn shipped_self_test_checklists_contain_only_read_only_actions() {
                         // Windows path.
                         Err(fault) => assert_eq!((name.as_str(), fault.code.as_str()), ("exec.powershell", "BTN-0531")),
                     }
-                    asked += 1;
+                    checked_actions += 1;
                 }
             }
         }
-        assert!(asked > 20, "{product}: {asked}");
+        assert!(checked_actions > 20, "{product}: {checked_actions}");
     }
 }
 
 #[test]
 fn windows_checklist_has_no_linux_paths() {
-    let questions = SelfTestChecklist::for_system("persistent-chat", "windows").expect("it has one").questions;
+    let questions =
+        SelfTestChecklist::for_system("persistent-chat", "windows").expect("a checklist for the product").questions;
     assert!(["system", "room", "service"].iter().all(|name| questions.iter().any(|check| check.name == *name)));
     for check in &questions {
         for params in check.ask.values() {
@@ -56,11 +58,15 @@ fn windows_checklist_has_no_linux_paths() {
 }
 
 #[test]
-fn self_test_rejects_mutating_cmdlets() {
+fn self_test_allows_only_read_only_powershell_cmdlets() {
     for (verb, read_only) in [("Get-CsPool", true), ("Test-CsPool", true), ("Set-CsPool", false)] {
         let params = serde_json::json!({ "shell": "/opt/pwsh", "run": { "cmdlet": verb } });
         let action = Action::parse("exec.powershell", &params).expect("parameters");
-        assert_eq!(is_read_only(&action, action::bind(&action).expect("it makes sense").as_ref()), read_only, "{verb}");
+        assert_eq!(
+            is_read_only(&action, action::bind(&action).expect("valid parameters").as_ref()),
+            read_only,
+            "{verb}"
+        );
     }
 }
 
@@ -83,6 +89,7 @@ fn self_test_rejects_unknown_host_and_wrong_product() {
     let unknown = local_host_name(group, Some("dm9")).expect_err("the host is unknown").to_string();
     assert!(unknown.contains("\"dm9\"") && unknown.contains("dm1, dm2"), "{unknown}");
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/runbooks/avaya-pom/group.yaml");
-    let other = read_group(&file, "teradata-data-mover").expect_err("it is another's").to_string();
+    let other =
+        read_group(&file, "teradata-data-mover").expect_err("the group file is for another product").to_string();
     assert!(other.starts_with("BTN-0482") && other.contains("avaya-pom"), "{other}");
 }

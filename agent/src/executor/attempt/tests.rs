@@ -13,7 +13,7 @@ use serde_json::json;
 
 use super::*;
 use crate::{
-    executor::failpoints::NoFailpoints, host::HostEnvironment, ledger::JournalLedger, policy::Policy,
+    executor::failpoints::NoFailpoints, host::HostEnvironment, ledger::JournalContents, policy::Policy,
     runner::ActionRunner, secrets::SecretStore, state::shared_state::SharedHostState,
 };
 
@@ -42,8 +42,9 @@ impl HostAction for StoppingService {
     }
 }
 
-/// Runs an attempt and returns its outcome. `verdict` is the executor's reply to the start request.
-async fn attempt_outcome(interrupted: bool, verdict: Result<(), Fault>) -> TaskOutcome {
+/// Runs one task attempt and returns its outcome. The mock executor accepts or refuses the attempt's request to start,
+/// as the second argument specifies.
+async fn attempt_outcome(interrupted: bool, begin_reply: Result<(), Fault>) -> TaskOutcome {
     let directory = tempfile::tempdir().expect("a directory");
     let clock = Arc::new(SystemClock::new());
     let policy = Policy::parse(Path::new("policy"), "services = ['*']").expect("a policy");
@@ -60,7 +61,7 @@ async fn attempt_outcome(interrupted: bool, verdict: Result<(), Fault>) -> TaskO
         tasks_max: 1,
         observations_max: 1,
         crash: Arc::new(NoFailpoints),
-        host_state: SharedHostState::new(clock, &JournalLedger::default()),
+        host_state: SharedHostState::new(clock, &JournalContents::default()),
     };
     let run = "g-1".parse().expect("a run");
     let order = TaskOrder {
@@ -74,7 +75,7 @@ async fn attempt_outcome(interrupted: bool, verdict: Result<(), Fault>) -> TaskO
     tokio::spawn(async move {
         while let Some(request) = receiver.recv().await {
             if let TaskAttemptRequest::Begin { reply: answer, .. } = request {
-                let _ = answer.send(verdict.clone());
+                let _ = answer.send(begin_reply.clone());
             }
         }
     });
@@ -95,9 +96,9 @@ async fn attempt_outcome(interrupted: bool, verdict: Result<(), Fault>) -> TaskO
 /// "refused". Aborting the run then left the database stopped.
 #[tokio::test]
 async fn task_resumed_after_restart_never_reports_unchanged_or_refused() {
-    let raised = || Err(Fault::new("BTN-0435", "the run has gone on", ""));
+    let stale_fence = || Err(Fault::new("BTN-0435", "the run has gone on", ""));
     assert_eq!(attempt_outcome(false, Ok(())).await, TaskOutcome::Unchanged);
     assert_eq!(attempt_outcome(true, Ok(())).await, TaskOutcome::Changed);
-    assert_eq!(attempt_outcome(false, raised()).await, TaskOutcome::Refused);
-    assert_eq!(attempt_outcome(true, raised()).await, TaskOutcome::Failed);
+    assert_eq!(attempt_outcome(false, stale_fence()).await, TaskOutcome::Refused);
+    assert_eq!(attempt_outcome(true, stale_fence()).await, TaskOutcome::Failed);
 }

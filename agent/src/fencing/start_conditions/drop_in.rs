@@ -21,7 +21,8 @@ pub fn text(unit: &str, components: &[ComponentKey], mark: Option<&str>) -> Stri
     let names: Vec<String> = components.iter().map(|(group, component)| format!("{component} of {group}")).collect();
     let files: Vec<String> = components.iter().map(start_condition::path).collect();
     let allow: Vec<String> = files.iter().map(|file| format!("install -D -m 644 /dev/null {file}")).collect();
-    // With the `|` prefix, systemd requires only one of the files.
+    // The `|` prefix makes the systemd assertions alternatives: either the permit file or the standby signal file must
+    // exist.
     let sign = if mark.is_some() { "|" } else { "" };
     let asserts = files.iter().map(String::as_str).chain(mark).map(|file| format!("AssertPathExists={sign}{file}\n"));
     let (names, allow, asserts) = (names.join(", "), allow.join(" && "), asserts.collect::<String>());

@@ -1,7 +1,7 @@
 //! Supervises one component: probes it while it may run, and stops it when it must not.
 //!
-//! Each component has its own supervisor, so an unresponsive one does not delay the others. A new duty takes effect
-//! immediately, but a stop in progress is completed.
+//! Each component has its own supervisor, so an unresponsive component does not delay the others. A new instruction
+//! from the fencing supervisor takes effect immediately, but a stop that is in progress is completed first.
 
 use std::{sync::Arc, time::Duration};
 
@@ -36,7 +36,8 @@ use stop_timeout::wait_for_stop_timeout;
 
 /// Maximum probe interval for a component that must stay stopped. It overrides a longer configured interval.
 const RETRY_MAX: Duration = Duration::from_secs(5);
-/// Timeout for checking a component after its lease has expired. After that, it is stopped regardless.
+/// Timeout for checking whether a component is running after the host's lease has expired. If the check takes longer,
+/// the component is stopped anyway.
 const EXPIRED_LEASE_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time allowed for a component to exit after it was stopped or killed. After that, the stop counts as failed.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -58,19 +59,19 @@ pub(super) struct ComponentSupervisor {
     unverified_stop: Option<UnverifiedComponentStop>,
     /// When the pending stop became required. Cleared once the component is seen stopped.
     stop_required_since_ms: Option<u64>,
-    /// Whether the health probe saw the component running while the stop action's check reported it stopped. If so,
-    /// neither a successful stop nor a probe timeout proves that the component has exited.
+    /// Whether the health probe saw the component running although the stop action reported it as stopped. While this
+    /// is set, neither a successful stop action nor a probe timeout proves that the component has exited.
     probe_disagrees: bool,
-    /// The last seen `allowed_count`: how many times the component has become allowed to run.
+    /// The last value seen of `allowed_count`, which increases each time the component is allowed to run again.
     allowed: u64,
-    /// Why the health probe was inconclusive while the component was allowed to run. It is kept because a server that
+    /// The reason why the last health probe was inconclusive. The preflight check uses it, because a server that
     /// rejects the probe may also reject the stop command.
     probe_error: Option<String>,
     preflight: StopPreflightCache,
     /// The policy that the probe was last checked against.
     checked_policy: Option<Arc<Policy>>,
-    /// The cluster generation and Raft log index of the role assignments from which other groups' systemd units were
-    /// last read.
+    /// The version (cluster generation and Raft log index) of the role assignments that was last used to list other
+    /// groups' systemd units.
     shared_units_version: Option<(u64, u64)>,
 }
 
@@ -78,8 +79,8 @@ pub(super) struct ComponentSupervisor {
 #[derive(Clone, Copy)]
 struct UnverifiedComponentStop {
     index: u64,
-    /// Whether the probe has seen the component running since the stop. If so, a probe timeout is inconclusive, and
-    /// only a process exit proves that it has stopped.
+    /// Whether the health probe has seen the component running since the stop action succeeded. If so, a probe timeout
+    /// does not prove that the component has stopped.
     seen_running_since: bool,
 }
 
@@ -89,8 +90,8 @@ enum ComponentRunningState {
     Running(String),
     /// It is unknown whether the component is running. The stop action is idempotent, so it can be run anyway.
     Unknown(String),
-    /// The health probe now gets no response. Earlier it saw the component running although the stop action's check did
-    /// not.
+    /// The health probe gets no response, so the component may be hung. Earlier, the probe saw the component running
+    /// although the stop action reported it as stopped.
     Unresponsive(String),
 }
 
@@ -126,10 +127,10 @@ impl ComponentSupervisor {
         }
     }
 
-    /// Supervises the component until the `duties` channel is closed.
-    pub async fn run(mut self, mut duties: watch::Receiver<ComponentSupervisorInput>) {
+    /// Supervises the component until the fencing supervisor closes the input channel.
+    pub async fn run(mut self, mut inputs: watch::Receiver<ComponentSupervisorInput>) {
         loop {
-            let input = *duties.borrow_and_update();
+            let input = *inputs.borrow_and_update();
             if input.allowed_count != self.allowed {
                 // The component was allowed to run in the meantime and may have been started unnoticed, so discard the
                 // earlier stop state.
@@ -143,19 +144,19 @@ impl ComponentSupervisor {
                 SupervisorAction::Probe(_) => {
                     let pause = tokio::select! {
                         biased;
-                        changed = duties.changed() => if changed.is_ok() { continue } else { return },
+                        changed = inputs.changed() => if changed.is_ok() { continue } else { return },
                         probe_result = self.probe_as_primary() => self.record_probe_result(probe_result),
                     };
                     tokio::select! {
                         biased;
-                        changed = duties.changed() => if changed.is_ok() { continue } else { return },
+                        changed = inputs.changed() => if changed.is_ok() { continue } else { return },
                         () = self.run_preflight() => pause,
                     }
                 }
-                SupervisorAction::Stop(stopping) => self.enforce_stop(&stopping, &duties).await,
+                SupervisorAction::Stop(stopping) => self.enforce_stop(&stopping, &inputs).await,
             };
             tokio::select! {
-                changed = duties.changed() => if changed.is_err() { return },
+                changed = inputs.changed() => if changed.is_err() { return },
                 () = tokio::time::sleep(pause) => {}
                 () = probe_triggered(&mut self.probe, started) => {}
             }
@@ -167,17 +168,18 @@ impl ComponentSupervisor {
         probe_result.unwrap_or_else(|| ProbeResult::Unhealthy(format!("no answer within {}", self.watched.timeout)))
     }
 
-    /// A PostgreSQL standby also passes the probe. On the primary's host, a server that is not writable is reported as
-    /// unhealthy.
+    /// Probes the component on the primary's host. A read-only PostgreSQL server passes the ordinary probe, so this
+    /// also checks that the server is writable.
     async fn probe_as_primary(&mut self) -> ProbeResult {
         let probe_result = self.run_probe().await;
         let is_server = self.watched.exclusive && server_of(&self.watched).is_some();
         if !is_server || !matches!(probe_result, ProbeResult::Healthy(_)) {
             return probe_result;
         }
-        let Ok((_, perform)) = self.prepare_stop_action().await else { return probe_result };
-        match self.performer.observe(perform.as_ref(), self.watched.timeout.to_std()).await {
-            // The stop action has nothing to do, which means that the server is not writable.
+        let Ok((_, host_action)) = self.prepare_stop_action().await else { return probe_result };
+        match self.performer.observe(host_action.as_ref(), self.watched.timeout.to_std()).await {
+            // The stop action reports nothing to stop only if the PostgreSQL server is not writable, which is unhealthy
+            // on a primary.
             Ok(DryRunObservation::InPlace { note }) => ProbeResult::Unhealthy(note),
             Ok(DryRunObservation::Differs { .. } | DryRunObservation::CannotTell { .. }) | Err(_) => probe_result,
         }
@@ -221,7 +223,7 @@ impl ComponentSupervisor {
     async fn enforce_stop(
         &mut self,
         stopping: &RequiredComponentStop,
-        duties: &watch::Receiver<ComponentSupervisorInput>,
+        inputs: &watch::Receiver<ComponentSupervisorInput>,
     ) -> Duration {
         (self.health_counter, self.preflight) =
             (ProbeFailureCounter::new(self.watched.checks), StopPreflightCache::default());
@@ -229,10 +231,10 @@ impl ComponentSupervisor {
         let since_ms = *self.stop_required_since_ms.get_or_insert(now_ms);
         let action = self.prepare_stop_action().await;
         let state = match &action {
-            Ok((action, perform)) => tokio::select! {
+            Ok((action, host_action)) => tokio::select! {
                 biased;
-                () = duty_changed(duties) => return self.abandon_stop(),
-                state = self.check_running_state(stopping, action, perform.as_ref()) => state,
+                () = duty_changed(inputs) => return self.abandon_stop(),
+                state = self.check_running_state(stopping, action, host_action.as_ref()) => state,
             },
             Err(fault) => Err(fault.clone()),
         };
@@ -260,53 +262,54 @@ impl ComponentSupervisor {
                 self.report_health(ComponentHealth::Unknown, &reason, None);
                 return self.probe_interval().min(RETRY_MAX);
             }
-            // The stop action is unusable. The probe may show whether the component is running at all.
-            Err(fault) => return self.handle_unusable_stop(stopping, fault, duties).await,
+            // The configured stop action is missing or cannot be used. Fall back on the health probe to find out
+            // whether the component is running.
+            Err(fault) => return self.handle_unusable_stop(stopping, fault, inputs).await,
         };
-        let (action, perform) = action.expect("the check above used this action");
-        if is_changed(duties) {
+        let (action, host_action) = action.expect("the check above used this action");
+        if is_changed(inputs) {
             return self.abandon_stop();
         }
-        let force = self.kill_target();
-        let is_late = self.is_stop_overdue(stopping);
+        let kill_target = self.kill_target();
+        let is_overdue = self.is_stop_overdue(stopping);
         // If the kill fails too, retry the graceful stop.
-        if let Some(force) = force.as_ref().filter(|_| is_running && is_late)
-            && let Ok(summary) = self.kill(stopping, force, Some(perform.as_ref())).await
+        if let Some(kill_target) = kill_target.as_ref().filter(|_| is_running && is_overdue)
+            && let Ok(summary) = self.kill(stopping, kill_target, Some(host_action.as_ref())).await
         {
             return self.mark_stopped(stopping, &summary).min(EXIT_TIMEOUT);
         }
         let (host_state, key) = (self.host_state.clone(), self.recorder.key.clone());
         let stop_timed_out = async {
-            match force.as_ref().filter(|_| !is_late) {
-                Some(force) => {
-                    wait_for_stop_timeout(&host_state, &key, stopping, since_ms, duties).await;
-                    force
+            match kill_target.as_ref().filter(|_| !is_overdue) {
+                Some(kill_target) => {
+                    wait_for_stop_timeout(&host_state, &key, stopping, since_ms, inputs).await;
+                    kill_target
                 }
                 None => std::future::pending().await,
             }
         };
         let stopped = tokio::select! {
             biased;
-            stopped = self.stop_gracefully(stopping, &action, perform.as_ref(), duties) => stopped,
-            force = stop_timed_out => self.kill(stopping, force, Some(perform.as_ref())).await,
+            stopped = self.stop_gracefully(stopping, &action, host_action.as_ref(), inputs) => stopped,
+            kill_target = stop_timed_out => self.kill(stopping, kill_target, Some(host_action.as_ref())).await,
         };
         match stopped {
             // The component was stopped. Probe it again soon, because something may restart it automatically.
             Ok(summary) if is_running => self.mark_stopped(stopping, &summary).min(EXIT_TIMEOUT),
             Ok(summary) => self.mark_stopped(stopping, &summary),
-            Err(_) if is_changed(duties) => self.abandon_stop(),
+            Err(_) if is_changed(inputs) => self.abandon_stop(),
             // The stop failed, but the component was never seen running. It may not be installed.
-            Err(fault) if !is_running => self.handle_unusable_stop(stopping, fault, duties).await,
+            Err(fault) if !is_running => self.handle_unusable_stop(stopping, fault, inputs).await,
             Err(fault) => {
                 self.report_health(ComponentHealth::Intruding, &fault.to_string(), None);
                 self.recorder.record_stop_started(stopping).await;
-                self.record_stop_failure(stopping, &fault, is_late)
+                self.record_stop_failure(stopping, &fault, is_overdue)
             }
         }
     }
 
-    /// Abandons the stop because the component was allowed to run again, even briefly. A runbook step may have started
-    /// the component since.
+    /// Abandons the stop because the component has been allowed to run again in the meantime. A runbook step may
+    /// already have restarted it.
     fn abandon_stop(&mut self) -> Duration {
         self.unverified_stop = None;
         Duration::ZERO
@@ -320,15 +323,15 @@ impl ComponentSupervisor {
         let action = Action::parse(&stop.action, &stop.params).map_err(|error| {
             Fault::new("BTN-0497", error.to_string(), "Install the same version on agents and coordinators.")
         })?;
-        let perform = self.performer.prepare(&action, EXPIRED_LEASE_CHECK_TIMEOUT).await?;
-        Ok((action, perform))
+        let host_action = self.performer.prepare(&action, EXPIRED_LEASE_CHECK_TIMEOUT).await?;
+        Ok((action, host_action))
     }
 
     async fn check_running_state(
         &mut self,
         stopping: &RequiredComponentStop,
         action: &Action,
-        perform: &dyn HostAction,
+        host_action: &dyn HostAction,
     ) -> Result<ComponentRunningState, Fault> {
         let timeout = match stopping.reason {
             ComponentStopReason::LeaseExpired => self.watched.timeout.to_std().min(EXPIRED_LEASE_CHECK_TIMEOUT),
@@ -336,7 +339,7 @@ impl ComponentSupervisor {
                 self.watched.timeout.to_std()
             }
         };
-        let reason = match self.observe(perform, timeout).await {
+        let reason = match self.observe(host_action, timeout).await {
             Ok(DryRunObservation::InPlace { note }) => return Ok(ComponentRunningState::Stopped(note)),
             Ok(DryRunObservation::Differs { change }) => {
                 self.mark_seen_running();
@@ -348,17 +351,18 @@ impl ComponentSupervisor {
         };
         // After lease expiry, the stop does not wait for a slow probe unless the stop action has already run once.
         let unverified_stop = self.unverified_stop.filter(|unverified_stop| unverified_stop.index == stopping.index);
-        let hurry = stopping.reason == ComponentStopReason::LeaseExpired
+        let use_short_timeout = stopping.reason == ComponentStopReason::LeaseExpired
             && unverified_stop.is_none_or(|unverified_stop| unverified_stop.seen_running_since);
-        let probe_result = if hurry {
+        let probe_result = if use_short_timeout {
             let none = || ProbeResult::Unknown(format!("no answer within {timeout:?}"));
             self.probe_with_timeout(timeout).await.unwrap_or_else(none)
         } else {
             self.run_probe().await
         };
         match probe_result {
-            ProbeResult::Transitioning(detail) if unverified_stop.is_some() && !perform.repeatable() => {
-                let message = format!("{} was stopped but has not exited yet: {detail}", self.watched.component);
+            ProbeResult::Transitioning(detail) if unverified_stop.is_some() && !host_action.repeatable() => {
+                let message =
+                    format!("component {} was stopped but has not exited yet: {detail}", self.watched.component);
                 Err(Fault::new("BTN-0448", message, "Check on the host what keeps it from stopping."))
             }
             ProbeResult::Healthy(detail) | ProbeResult::Transitioning(detail) => {
@@ -379,12 +383,12 @@ impl ComponentSupervisor {
             {
                 Ok(ComponentRunningState::Stopped(format!("it was stopped, and {detail}")))
             }
-            ProbeResult::Unhealthy(_) | ProbeResult::Died(_) | ProbeResult::Unknown(_) if perform.repeatable() => {
+            ProbeResult::Unhealthy(_) | ProbeResult::Died(_) | ProbeResult::Unknown(_) if host_action.repeatable() => {
                 Ok(ComponentRunningState::Unknown(reason))
             }
             ProbeResult::Unhealthy(_) | ProbeResult::Died(_) | ProbeResult::Unknown(_) => {
                 let message = format!(
-                    "cannot determine from {1} whether {0} is running: {reason}",
+                    "cannot determine from stop action {1} whether component {0} is running: {reason}",
                     self.watched.component,
                     action.name()
                 );
@@ -397,14 +401,16 @@ impl ComponentSupervisor {
         }
     }
 
-    /// Returns whether the only matching processes left run in containers. The stop action cannot tell those from the
-    /// component's own processes, but the probe can, because it has seen both running together.
+    /// Returns whether the component is down although processes in containers still match its selector.
+    ///
+    /// The stop action cannot tell container processes from the component's own. The health probe can, because it saw
+    /// both kinds while the component was running.
     fn only_container_processes_remain(&self, action: &Action) -> bool {
         let (Action::ProcessStop(stop), Ok(ComponentProbe::Process(selector))) = (action, &self.watched.probe) else {
             return false;
         };
-        let means_the_same = stop.watchdogs.is_empty() && stop.selector() == *selector;
-        means_the_same && self.probe.as_ref().is_ok_and(HealthProbe::is_down_despite_container_match)
+        let has_same_selector = stop.watchdogs.is_empty() && stop.selector() == *selector;
+        has_same_selector && self.probe.as_ref().is_ok_and(HealthProbe::is_down_despite_container_match)
     }
 
     fn mark_seen_running(&mut self) {
@@ -429,11 +435,11 @@ impl ComponentSupervisor {
         &mut self,
         stopping: &RequiredComponentStop,
         fault: Fault,
-        duties: &watch::Receiver<ComponentSupervisorInput>,
+        inputs: &watch::Receiver<ComponentSupervisorInput>,
     ) -> Duration {
         let probe_result = tokio::select! {
             biased;
-            () = duty_changed(duties) => return self.abandon_stop(),
+            () = duty_changed(inputs) => return self.abandon_stop(),
             probe_result = self.run_probe() => probe_result,
         };
         let detail = match probe_result {
@@ -450,13 +456,13 @@ impl ComponentSupervisor {
         };
         self.report_health(ComponentHealth::Intruding, &format!("{detail}; {fault}"), None);
         self.recorder.record_stop_started(stopping).await;
-        let is_late = self.is_stop_overdue(stopping);
-        if let Some(force) = self.kill_target().filter(|_| is_late && !is_changed(duties))
-            && let Ok(summary) = self.kill(stopping, &force, None).await
+        let is_overdue = self.is_stop_overdue(stopping);
+        if let Some(kill_target) = self.kill_target().filter(|_| is_overdue && !is_changed(inputs))
+            && let Ok(summary) = self.kill(stopping, &kill_target, None).await
         {
             return self.mark_stopped(stopping, &summary).min(EXIT_TIMEOUT);
         }
-        self.record_stop_failure(stopping, &fault, is_late)
+        self.record_stop_failure(stopping, &fault, is_overdue)
     }
 
     fn report_health(&self, health: ComponentHealth, detail: &str, stopped_under: Option<u64>) {
@@ -473,13 +479,13 @@ impl ComponentSupervisor {
 }
 
 /// Completes when the fencing supervisor sends a new action for this component.
-async fn duty_changed(duties: &watch::Receiver<ComponentSupervisorInput>) {
-    // If the sender is gone, that counts as a change too.
-    let _ = duties.clone().changed().await;
+async fn duty_changed(inputs: &watch::Receiver<ComponentSupervisorInput>) {
+    // A closed channel also counts as a change, so ignore the error.
+    let _ = inputs.clone().changed().await;
 }
 
-fn is_changed(duties: &watch::Receiver<ComponentSupervisorInput>) -> bool {
-    duties.has_changed().unwrap_or(true)
+fn is_changed(inputs: &watch::Receiver<ComponentSupervisorInput>) -> bool {
+    inputs.has_changed().unwrap_or(true)
 }
 
 /// Completes when the probe requests an early check, but no sooner than `MIN_PROBE_INTERVAL` after `started`.

@@ -1,10 +1,10 @@
-//! Kills a component that missed its stop timeout: either a whole service or individual processes.
+//! Kills a component that did not stop within its stop timeout: either a whole service or individual processes.
 //!
-//! Kills only what the host policy allows, and nothing that another group may run here. `HostState::is_out_of_time`
-//! decides when.
+//! This module kills only what the host policy allows, and nothing that another group may run on this host.
+//! `HostState::is_stop_overdue` decides when to kill.
 //!
-//! The target comes from the component's stop action. The probe may also match other instances of the same program, so
-//! it is used only if the stop action names no unit or processes.
+//! The target comes from the component's stop action. The health probe may also match other instances of the same
+//! program, so it is used only if the stop action names no systemd unit or processes.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ use crate::{
         self, ActionContext, pg,
         process::{StoppedProcesses, find_matching},
     },
-    assignments::ComponentResourceFootprint,
+    assignments::ComponentHostResources,
     host::{
         processes::{self, ProcessInfo},
         services,
@@ -46,7 +46,7 @@ pub(super) struct ComponentKillTarget {
     /// The probe's process selector, used if the stop action names no processes.
     probed: Option<ProcessSelector>,
     /// The components that other groups may run on this host.
-    others: Vec<(ComponentKey, ComponentResourceFootprint)>,
+    others: Vec<(ComponentKey, ComponentHostResources)>,
 }
 
 impl ComponentKillTarget {
@@ -54,7 +54,7 @@ impl ComponentKillTarget {
     pub fn for_component(
         stop: Option<&Action>,
         probe: Option<&ComponentProbe>,
-        others: Vec<(ComponentKey, ComponentResourceFootprint)>,
+        others: Vec<(ComponentKey, ComponentHostResources)>,
     ) -> Option<Self> {
         let (service, processes, postgres) = match stop {
             Some(Action::ServiceStop(stop)) => (Some(stop.clone()), None, None),
@@ -140,8 +140,8 @@ fn without_grace(stop: process::ProcessStopParams) -> process::ProcessStopParams
 }
 
 async fn kill_service(service: &service::ServiceStopParams, context: &ActionContext) -> Result<(), Fault> {
-    if let Some(respondent) = &context.host().simulator {
-        return respondent.kill(&service.name).await;
+    if let Some(simulator) = &context.host().simulator {
+        return simulator.kill(&service.name).await;
     }
     context.policy().check_service(&service.name)?;
     services::manager(&service.manager, context).await?.kill(&service.name, context).await

@@ -1,7 +1,8 @@
-//! Records the supervisor's interventions: each pending stop and its result.
+//! Records each component stop that the fencing supervisor initiates (an "intervention"), first as pending and then
+//! with its result.
 //!
-//! The executor writes the journal. The supervisor waits for that only briefly, so that a slow disk does not delay a
-//! stop.
+//! The executor writes these records to the journal. The supervisor waits for that only briefly, so that a slow disk
+//! does not delay a stop.
 
 use std::{sync::Arc, time::Duration};
 
@@ -20,7 +21,7 @@ use crate::{
     executor::ExecutorRequest,
     host_state::{ComponentKey, ComponentStopReason, RequiredComponentStop},
     interventions::NewAgentIntervention,
-    ledger::PendingIntervention,
+    ledger::PendingComponentStop,
 };
 
 /// How long to wait for the journal write before stopping a component. There is no wait after lease expiry.
@@ -54,8 +55,8 @@ impl ComponentStopRecorder {
         }
     }
 
-    /// Records that the agent stopped a component that it never saw running, and that is now allowed to run again.
-    /// Nothing is recorded if the host was a standby.
+    /// Records a stop that turned out to be unnecessary: the component was never seen running, and is now allowed to
+    /// run again. Such stops are not recorded on a standby host.
     pub fn record_precautionary_stop(&mut self, stopping: &RequiredComponentStop, summary: &str) {
         if stopping.reason != ComponentStopReason::Standby {
             let _ = self.begin(stopping);
@@ -79,7 +80,7 @@ impl ComponentStopRecorder {
             ComponentStopReason::LeaseExpired => format!("the lease of {group} expired in epoch {}", stopping.epoch),
         };
         tracing::warn!(%group, %component, reason, "stopping component");
-        let pending_intervention = PendingIntervention { at: self.now(), what: format!("stop {component}: {reason}") };
+        let pending_intervention = PendingComponentStop { at: self.now(), what: format!("stop {component}: {reason}") };
         self.open = Some(ComponentStopInProgress { reason, failed_ms: None });
         let (done, written) = oneshot::channel();
         let request = ExecutorRequest::PendingIntervention { group, component, pending_intervention, done };

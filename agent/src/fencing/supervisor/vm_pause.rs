@@ -16,14 +16,15 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// The directory through which the hardware clock is read.
 const RTC_DIRECTORY: &str = "/sys/class/rtc";
-/// Shorter pauses are ignored: every lease has this much margin, and the hardware clock has one-second resolution.
+/// Shorter VM pauses are ignored, because every lease has this much safety margin and the hardware clock has only
+/// one-second resolution.
 const MIN_PAUSE_MS: i64 = 3_000;
 /// A reading is discarded if sampling all clocks takes longer than this.
 const MAX_READ_DURATION_MS: u64 = 500;
 /// If the hardware clock is within this tolerance of the wall clock, a jump is assumed to be a clock adjustment.
 const SYNC_TOLERANCE_MS: i64 = 2_000;
-/// The hardware clock may use another time zone. Zone offsets are multiples of 15 minutes, so a pause of exactly such a
-/// length goes undetected.
+/// Time zone offsets are multiples of 15 minutes. The hardware clock may run on local time, so such offsets are
+/// ignored. As a result, a VM pause of exactly such a length can go undetected.
 const ZONE_MS: i64 = 15 * 60 * 1_000;
 
 /// All clocks, read at the same moment.
@@ -39,7 +40,7 @@ struct ClockReading {
 enum VmPauseCheckResult {
     Normal,
     Paused(TimeSpan),
-    /// The hardware clock jumped backwards without being set, and is no longer used.
+    /// The hardware clock jumped backwards for no known reason, so it cannot be used to detect pauses.
     Broken,
 }
 
@@ -97,20 +98,24 @@ fn read_clocks(clock: &dyn Clock) -> ClockReadResult {
 
 fn compare_readings(last: ClockReading, now: ClockReading) -> VmPauseCheckResult {
     let passed = |now: u64, last: u64| now as i64 - last as i64;
-    let counted = passed(now.boot_ms, last.boot_ms);
-    let ahead = passed(now.hardware_ms, last.hardware_ms) - counted;
-    if ahead.abs() < MIN_PAUSE_MS {
+    let boot_elapsed_ms = passed(now.boot_ms, last.boot_ms);
+    let hardware_jump_ms = passed(now.hardware_ms, last.hardware_ms) - boot_elapsed_ms;
+    if hardware_jump_ms.abs() < MIN_PAUSE_MS {
         return VmPauseCheckResult::Normal;
     }
-    let off = passed(now.hardware_ms, now.wall_ms).rem_euclid(ZONE_MS);
-    let is_right = off.min(ZONE_MS - off) <= SYNC_TOLERANCE_MS;
-    let wall_jumped = (passed(now.wall_ms, last.wall_ms) - counted).abs() >= MIN_PAUSE_MS;
-    // Not a VM pause: the hardware clock was only synced to the wall clock. If both clocks jumped forward, however, the
-    // hypervisor may have corrected them after a pause.
-    if is_right && (ahead < 0 || !wall_jumped) {
+    let zone_offset_ms = passed(now.hardware_ms, now.wall_ms).rem_euclid(ZONE_MS);
+    let is_in_sync = zone_offset_ms.min(ZONE_MS - zone_offset_ms) <= SYNC_TOLERANCE_MS;
+    let wall_jumped = (passed(now.wall_ms, last.wall_ms) - boot_elapsed_ms).abs() >= MIN_PAUSE_MS;
+    // The hardware clock now matches the wall clock, so its jump was a clock adjustment and not a VM pause. The
+    // exception is when both clocks jumped forward, because a hypervisor may correct both after a pause.
+    if is_in_sync && (hardware_jump_ms < 0 || !wall_jumped) {
         return VmPauseCheckResult::Normal;
     }
-    if ahead > 0 { VmPauseCheckResult::Paused(TimeSpan(ahead.unsigned_abs())) } else { VmPauseCheckResult::Broken }
+    if hardware_jump_ms > 0 {
+        VmPauseCheckResult::Paused(TimeSpan(hardware_jump_ms.unsigned_abs()))
+    } else {
+        VmPauseCheckResult::Broken
+    }
 }
 
 #[cfg(test)]
@@ -141,11 +146,12 @@ mod tests {
         }
         // A pause is detected even if the hypervisor corrects the wall clock immediately.
         assert_eq!(jumped(0, 40_000, 40_000), VmPauseCheckResult::Paused(TimeSpan::from_secs(40)));
-        // The system corrects the hardware clock in either direction, or an operator sets all clocks back.
+        // These clock adjustments are not pauses: the hardware clock is corrected in either direction, or an operator
+        // sets all clocks back.
         assert_eq!(jumped(-7_000, 7_000, 0), VmPauseCheckResult::Normal);
         assert_eq!(jumped(7_000, -7_000, 0), VmPauseCheckResult::Normal);
         assert_eq!(jumped(0, -HOUR, -HOUR), VmPauseCheckResult::Normal);
-        // Daylight saving time starts while the hardware clock uses local time.
+        // A daylight saving time change is not a pause, even if the hardware clock runs on local time.
         assert_eq!(jumped(HOUR, HOUR, 0), VmPauseCheckResult::Normal);
         assert_eq!(jumped(0, -40_000, 0), VmPauseCheckResult::Broken);
     }

@@ -142,8 +142,8 @@ impl WatchdogDevice for KernelWatchdog {
     }
 }
 
-/// Explains why a driver with these flags would not reset the host after the agent dies. Per the kernel's watchdog API,
-/// a driver without magic close is disarmed when the process that holds it exits.
+/// Explains why a driver with these flags would not reset the host after the agent dies. The kernel disarms a driver
+/// without "magic close" support as soon as the process that holds the device exits.
 pub(super) fn driver_limitation(flags: u32, nowayout: bool) -> Option<&'static str> {
     if flags & WDIOF_ALARMONLY != 0 {
         Some("its driver only raises an alarm, and never resets the host")
@@ -160,8 +160,8 @@ pub(super) fn is_nowayout_device(path: &Path) -> bool {
     is_device && has_nowayout(path, Path::new("/sys"))
 }
 
-/// Whether the driver was built or loaded with `nowayout`. Assumes so if unknown, because closing such a device would
-/// reset the host. `sys` is the sysfs root.
+/// Whether the driver was built or loaded with `nowayout`, which means that it cannot be disarmed. Returns true if this
+/// is unknown, because closing such a device would reset the host. `sys` is the sysfs root.
 pub(super) fn has_nowayout(device: &Path, sys: &Path) -> bool {
     let real = device.canonicalize().unwrap_or_else(|_| device.to_owned());
     let name = real.file_name().and_then(|name| name.to_str()).unwrap_or("watchdog");

@@ -31,7 +31,7 @@ struct MockWatchdogState {
 
 impl MockWatchdog {
     fn hardware(&self) -> MutexGuard<'_, MockWatchdogState> {
-        self.0.lock().expect("nothing panics while it holds it")
+        self.0.lock().expect("the lock is not poisoned")
     }
 
     fn take_writes(&self) -> String {
@@ -49,8 +49,8 @@ impl MockWatchdog {
         Watchdog::with_opener(WatchdogOptions { mode, ..WatchdogOptions::default() }, Box::new(open))
     }
 
-    /// Runs the preflight check of a required watchdog on a leased standby. Returns the watchdog and its problem, if
-    /// any.
+    /// Creates a watchdog in required mode and runs its preflight check. Returns the watchdog and the reported problem,
+    /// which is empty if there is none.
     fn after_preflight(&self) -> (Watchdog, String) {
         let mut watchdog = self.watchdog(WatchdogMode::Required);
         watchdog.preflight(Some(STOP_TIMEOUT), 0);
@@ -123,7 +123,7 @@ fn missing_watchdog_is_reported_only_in_required_mode() {
         assert_eq!(watchdog.status(), WatchdogStatus::default());
         let mut watchdog = Watchdog::new(options(WatchdogMode::Required));
         watchdog.preflight(Some(STOP_TIMEOUT), 0);
-        let problem = watchdog.status().unavailable_reason.expect("nothing would reset this host");
+        let problem = watchdog.status().unavailable_reason.expect("the missing watchdog is reported");
         assert!(problem.contains("BTN-0449"), "{problem}");
     }
     assert_eq!(std::fs::read(&file).expect("read"), b"", "an ordinary file is left as it is");
@@ -133,7 +133,8 @@ fn missing_watchdog_is_reported_only_in_required_mode() {
     assert_eq!(mock.take_writes(), "");
 }
 
-/// A `nowayout` device would reset the host after its agent was stopped permanently.
+/// The watchdog must not be armed needlessly. A `nowayout` device cannot be disarmed, so it would reset the host once
+/// the agent is stopped.
 #[test]
 fn watchdog_is_not_opened_without_lease() {
     let mock = MockWatchdog::default();
@@ -167,15 +168,20 @@ fn required_watchdog_held_by_another_program_is_reported() {
     assert_eq!(watchdog.status(), WatchdogStatus::default());
 }
 
-/// Intel's `mei_wdt` is often the first device of a machine. It can be fed like any other.
+/// Intel's `mei_wdt` is often a machine's first watchdog device. It accepts keepalives like any other, but only raises
+/// an alarm and never resets the host.
 #[test]
 fn alarm_only_watchdog_is_reported_as_unusable() {
     // The option flags of softdog, mei_wdt, and a driver without magic close.
-    let flaws = [0x8180, 0x8480, 0x8080].map(|abilities| device::driver_limitation(abilities, false));
-    assert!(flaws[0].is_none() && flaws[1].is_some_and(|flaw| flaw.contains("alarm")) && flaws[2].is_some());
+    let limitations = [0x8180, 0x8480, 0x8080].map(|flags| device::driver_limitation(flags, false));
+    assert!(
+        limitations[0].is_none()
+            && limitations[1].is_some_and(|flaw| flaw.contains("alarm"))
+            && limitations[2].is_some()
+    );
     assert_eq!(device::driver_limitation(0x8080, true), None, "it stays armed without the agent");
     let mock = MockWatchdog::default();
-    mock.hardware().flaw = flaws[1];
+    mock.hardware().flaw = limitations[1];
     let (_, problem) = mock.after_preflight();
     assert!(problem.contains("BTN-0449") && problem.contains("only raises an alarm"), "{problem}");
 }
@@ -194,7 +200,7 @@ fn watchdog_timeout_longer_than_lease_allows_is_reported() {
 }
 
 #[test]
-fn required_watchdog_that_expires_twice_gets_half_the_timeout() {
+fn timeout_is_halved_for_required_watchdog_that_must_expire_twice() {
     let mock = MockWatchdog::default();
     mock.hardware().expires_twice = true;
     let (_, problem) = mock.after_preflight();
@@ -209,11 +215,11 @@ fn required_watchdog_that_expires_twice_gets_half_the_timeout() {
 }
 
 #[test]
-fn nowayout_watchdog_is_fed_while_agent_runs() {
+fn watchdog_that_cannot_be_disarmed_is_fed_while_agent_runs() {
     let mock = MockWatchdog::default();
     mock.hardware().nowayout = true;
     let (mut watchdog, _) = mock.after_preflight();
-    assert!(!mock.take_writes().contains('V'), "closed it would reset the host");
+    assert!(!mock.take_writes().contains('V'), "closing the device would reset the host");
     for now_ms in 0..3 {
         watchdog.update(RequiredWatchdogMode::Off, now_ms);
     }
@@ -221,11 +227,11 @@ fn nowayout_watchdog_is_fed_while_agent_runs() {
     watchdog.update(RequiredWatchdogMode::Fencing, 4);
     assert_eq!(mock.take_writes(), "");
     watchdog.shut_down(RequiredWatchdogMode::Off);
-    assert_eq!(mock.take_writes(), ".V", "perhaps it can be ended after all");
+    assert_eq!(mock.take_writes(), ".V", "the agent still tries to disarm the device on exit");
 }
 
 #[test]
-fn unusable_nowayout_watchdog_is_still_fed() {
+fn watchdog_that_cannot_be_disarmed_is_fed_even_if_unusable() {
     let mock = MockWatchdog::default();
     mock.hardware().nowayout = true;
     mock.hardware().rejects_timeout = true;
@@ -237,22 +243,22 @@ fn unusable_nowayout_watchdog_is_still_fed() {
 }
 
 #[test]
-fn watchdog_without_sysfs_entry_is_assumed_nowayout() {
+fn watchdog_without_sysfs_entry_is_assumed_impossible_to_disarm() {
     let sys = tempfile::tempdir().expect("a directory");
-    let is_endless = |name: &str| device::has_nowayout(&sys.path().join(name), sys.path());
+    let is_nowayout = |name: &str| device::has_nowayout(&sys.path().join(name), sys.path());
     let write_file = |path: &str, value: &str| {
         let path = sys.path().join(path);
-        std::fs::create_dir_all(path.parent().expect("a folder")).expect("made");
+        std::fs::create_dir_all(path.parent().expect("a directory")).expect("made");
         std::fs::write(path, value).expect("written");
     };
-    assert!(is_endless("watchdog") && is_endless("watchdog1"));
+    assert!(is_nowayout("watchdog") && is_nowayout("watchdog1"));
     write_file("module/ipmi_watchdog/parameters/nowayout", "Y\n");
-    assert!(is_endless("watchdog"));
+    assert!(is_nowayout("watchdog"));
     write_file("module/ipmi_watchdog/parameters/nowayout", "N\n");
-    assert!(!is_endless("watchdog") && is_endless("watchdog1"));
+    assert!(!is_nowayout("watchdog") && is_nowayout("watchdog1"));
     write_file("class/watchdog/watchdog0/nowayout", "1\n");
     write_file("class/watchdog/watchdog1/nowayout", "0\n");
-    assert!(is_endless("watchdog") && !is_endless("watchdog1"));
+    assert!(is_nowayout("watchdog") && !is_nowayout("watchdog1"));
 }
 
 #[test]

@@ -11,7 +11,7 @@ use baton_platform::clock::ManualClock;
 
 use super::*;
 use crate::{
-    ledger::{AcceptedLeader, JournalLedger, StoredAssignments},
+    ledger::{AcceptedLeader, JournalContents, StoredRoleAssignments},
     test_support::exclusive_component,
 };
 
@@ -36,20 +36,22 @@ fn render_metrics() -> String {
     };
     let list = vec![assignment("here", HostRole::Primary), assignment("there", HostRole::Standby)];
     let leader = AcceptedLeader { term: LeaderTerm { generation: 1, term: 2 }, coordinator: "c1".into() };
-    let assigned = Arc::new(StoredAssignments { generation: 1, index: 10, list });
-    let host_state =
-        SharedHostState::new(Arc::new(clock.clone()), &JournalLedger { leader, assigned, ..JournalLedger::default() });
+    let assigned = Arc::new(StoredRoleAssignments { generation: 1, index: 10, list });
+    let host_state = SharedHostState::new(
+        Arc::new(clock.clone()),
+        &JournalContents { leader, assigned, ..JournalContents::default() },
+    );
     let here: GroupName = "here".parse().expect("a name");
     host_state.tick();
     let renewal = LeaseRenewalMessage { group: here.clone(), epoch: Epoch(3), index: 10, lasts: TimeSpan(5_000) };
     host_state.apply_leader_response("c1", 2, host_state.now_ms(), &[renewal]);
     clock.advance_ms(500);
-    host_state.update_counters(|tally| {
-        tally.coordinators = 3;
+    host_state.update_counters(|counters| {
+        counters.coordinators = 3;
         for outcome in [TaskOutcome::Changed, TaskOutcome::Changed, TaskOutcome::Failed] {
-            tally.record_task("service.stop", outcome);
+            counters.record_task("service.stop", outcome);
         }
-        tally.record_stop(&here, true);
+        counters.record_stop(&here, true);
     });
     let mut page = MetricsWriter::default();
     write_host_metrics(&mut page, &host_state);

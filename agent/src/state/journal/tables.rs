@@ -1,5 +1,5 @@
-//! Maps ledger changes to the journal's tables, and reads the tables back. A row that cannot be parsed is an error, and
-//! is never skipped.
+//! Writes changes to the journal's database tables, and reads the tables back into memory. A row that cannot be parsed
+//! is an error, and is never skipped.
 
 use std::sync::Arc;
 
@@ -8,10 +8,10 @@ use redb::{Database, ReadableDatabase, ReadableTable, WriteTransaction};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
-    ASSIGNED, FLOORS, INTERVENTION_LAST, INTERVENTIONS, JournalError, LEADER, MARKS, META, PENDING_INTERVENTIONS,
-    RAISED, TASKS, WAITING,
+    ASSIGNED, FLOORS, INTERVENTION_LAST, INTERVENTIONS, JournalError, LEADER, META, PENDING_INTERVENTIONS, RAISED,
+    RUN_FENCE_MARKS, TASKS, WAITING,
 };
-use crate::ledger::{JournalChange, JournalLedger};
+use crate::ledger::{JournalChange, JournalContents};
 
 pub(super) fn write(write: &WriteTransaction, change: &JournalChange) -> Result<(), JournalError> {
     match change {
@@ -19,14 +19,16 @@ pub(super) fn write(write: &WriteTransaction, change: &JournalChange) -> Result<
         JournalChange::Cluster(cluster) => {
             drop(write.open_table(LEADER)?.insert("cluster", bytes(cluster).as_slice())?)
         }
-        JournalChange::Mark(run, index) => drop(write.open_table(MARKS)?.insert(run.to_string().as_str(), index)?),
+        JournalChange::Mark(run, index) => {
+            drop(write.open_table(RUN_FENCE_MARKS)?.insert(run.to_string().as_str(), index)?)
+        }
         JournalChange::Raised(run, index) => drop(write.open_table(RAISED)?.insert(run.to_string().as_str(), index)?),
         JournalChange::Floor(group, number) => drop(write.open_table(FLOORS)?.insert(group.as_str(), number)?),
         JournalChange::Task(task, entry) => {
             drop(write.open_table(TASKS)?.insert(key(task).as_str(), bytes(entry).as_slice())?)
         }
         JournalChange::DropMark(run) => {
-            drop(write.open_table(MARKS)?.remove(run.to_string().as_str())?);
+            drop(write.open_table(RUN_FENCE_MARKS)?.remove(run.to_string().as_str())?);
             drop(write.open_table(RAISED)?.remove(run.to_string().as_str())?);
         }
         JournalChange::DropTask(task) => drop(write.open_table(TASKS)?.remove(key(task).as_str())?),
@@ -57,16 +59,16 @@ pub(super) fn write(write: &WriteTransaction, change: &JournalChange) -> Result<
     Ok(())
 }
 
-pub(super) fn read(database: &Database) -> Result<JournalLedger, JournalError> {
+pub(super) fn read(database: &Database) -> Result<JournalContents, JournalError> {
     let transaction = database.begin_read()?;
-    let mut ledger = JournalLedger::default();
+    let mut ledger = JournalContents::default();
     if let Some(value) = transaction.open_table(LEADER)?.get("ruler")? {
         ledger.leader = parse("ruler", value.value())?;
     }
     if let Some(value) = transaction.open_table(LEADER)?.get("cluster")? {
         ledger.cluster = Some(parse("cluster", value.value())?);
     }
-    for row in transaction.open_table(MARKS)?.iter()? {
+    for row in transaction.open_table(RUN_FENCE_MARKS)?.iter()? {
         let (run, index) = row?;
         let name = run.value();
         ledger.marks.insert(name.parse().map_err(|error| invalid_entry(name, error))?, index.value());

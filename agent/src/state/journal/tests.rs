@@ -11,7 +11,9 @@ use baton_model::{
 };
 
 use super::*;
-use crate::ledger::{AcceptedLeader, FirstRenewalWait, JournaledTaskState, PendingIntervention, StoredAssignments};
+use crate::ledger::{
+    AcceptedLeader, FirstLeaseRenewalWait, JournaledTaskState, PendingComponentStop, StoredRoleAssignments,
+};
 
 fn order(step: &str) -> TaskOrder {
     TaskOrder {
@@ -43,12 +45,12 @@ fn changes() -> Vec<JournalChange> {
         JournalChange::PendingIntervention(
             name("g"),
             name("worker"),
-            PendingIntervention { at: Moment(3), what: "stop worker".into() },
+            PendingComponentStop { at: Moment(3), what: "stop worker".into() },
         ),
         JournalChange::Intervention(intervention(41)),
         JournalChange::Intervention(intervention(42)),
         JournalChange::DropIntervention(42),
-        JournalChange::Waiting(Some(FirstRenewalWait { machine: "this".into(), since_ms: 5 })),
+        JournalChange::Waiting(Some(FirstLeaseRenewalWait { machine: "this".into(), since_ms: 5 })),
     ]
 }
 
@@ -57,7 +59,7 @@ fn name<T: std::str::FromStr<Err: std::fmt::Debug>>(text: &str) -> T {
 }
 
 /// Builds role assignments with every field set.
-fn assigned(index: u64) -> StoredAssignments {
+fn assigned(index: u64) -> StoredRoleAssignments {
     let watched = |name: &str, probe| AssignedComponent {
         component: name.parse().expect("a name"),
         probe,
@@ -84,7 +86,7 @@ fn assigned(index: u64) -> StoredAssignments {
         components,
         forced: false,
     };
-    StoredAssignments { generation: 1, index, list: vec![of] }
+    StoredRoleAssignments { generation: 1, index, list: vec![of] }
 }
 
 fn intervention(number: u64) -> AgentIntervention {
@@ -110,7 +112,7 @@ fn schema_1_journal_is_upgraded_on_open() {
     for table in [LEADER, TASKS] {
         write.open_table(table).expect("a table");
     }
-    for table in [MARKS, RAISED] {
+    for table in [RUN_FENCE_MARKS, RAISED] {
         write.open_table(table).expect("a table");
     }
     write.commit().expect("committed");
@@ -128,9 +130,10 @@ fn committed_role_assignment_survives_power_loss() {
     let mut journal = Journal::open_backend(disk.clone()).expect("a journal");
     for index in 1..=20 {
         journal.commit(vec![JournalChange::Assignments(Arc::new(assigned(index)))]).expect("committed");
-        let survived = disk.0.lock().expect("no panic holds it").1.clone();
+        let survived = disk.0.lock().expect("the lock is not poisoned").1.clone();
         let after = SimulatedDisk(Arc::new(std::sync::Mutex::new((survived.clone(), survived))));
-        let found = Journal::open_backend(after).expect("opened after the cut").ledger().assigned.clone();
+        let found =
+            Journal::open_backend(after).expect("the journal opens after the power loss").ledger().assigned.clone();
         assert_eq!(*found, assigned(index));
     }
 }
@@ -152,9 +155,9 @@ fn committed_changes_survive_journal_reopen() {
 fn buffered_changes_apply_immediately_and_persist_on_next_commit() {
     let disk = SimulatedDisk::default();
     let survived = || {
-        let survived = disk.0.lock().expect("no panic holds it").1.clone();
+        let survived = disk.0.lock().expect("the lock is not poisoned").1.clone();
         let after = SimulatedDisk(Arc::new(std::sync::Mutex::new((survived.clone(), survived))));
-        Journal::open_backend(after).expect("opened after the cut").ledger().clone()
+        Journal::open_backend(after).expect("the journal opens after the power loss").ledger().clone()
     };
     let mut journal = Journal::open_backend(disk.clone()).expect("a journal");
     journal.commit(changes()).expect("committed");
@@ -163,7 +166,7 @@ fn buffered_changes_apply_immediately_and_persist_on_next_commit() {
     let note = || vec![JournalChange::Task(order.task.clone(), JournaledTaskState::Forgotten { fence: order.fence })];
     journal.buffer(note());
     assert_eq!(journal.ledger().unacknowledged().count(), 0);
-    assert_eq!(survived(), before, "nothing was written for it");
+    assert_eq!(survived(), before, "a buffered change is not on disk yet");
     journal.commit(vec![JournalChange::DropIntervention(42)]).expect("committed");
     assert_eq!(survived(), *journal.ledger());
     journal.buffer(note());
@@ -172,7 +175,7 @@ fn buffered_changes_apply_immediately_and_persist_on_next_commit() {
 }
 
 #[test]
-fn journal_prunes_tasks_and_fences_of_finished_runs() {
+fn journal_prunes_tasks_and_fencing_tokens_of_finished_runs() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("journal.redb");
     let mut journal = Journal::open(&path).expect("a journal");
@@ -180,7 +183,7 @@ fn journal_prunes_tasks_and_fences_of_finished_runs() {
     let order = order("4/undo");
     let forgotten = JournalChange::Task(order.task.clone(), JournaledTaskState::Forgotten { fence: order.fence });
     journal.commit(vec![forgotten]).expect("committed");
-    assert_eq!(journal.ledger().tasks.len(), 1, "still needed against a late duplicate");
+    assert_eq!(journal.ledger().tasks.len(), 1, "the task is retained to detect a late duplicate");
     journal.commit(vec![JournalChange::Floor(order.task.run.group, 4)]).expect("committed");
     assert!(journal.ledger().tasks.is_empty() && journal.ledger().marks.is_empty());
     assert!(journal.ledger().raised.is_empty());
@@ -236,7 +239,7 @@ fn dump_rows(path: &std::path::Path) -> String {
     let read = database.begin_read().expect("a transaction");
     let mut lines = Vec::new();
     let shown = |table: &str, key: &str, value: &str| format!("{table}\t{key}\t{value}\n");
-    for table in [META, MARKS, RAISED, FLOORS] {
+    for table in [META, RUN_FENCE_MARKS, RAISED, FLOORS] {
         for row in read.open_table(table).expect("a table").iter().expect("rows") {
             let (key, value) = row.expect("a row");
             lines.push(shown(&table.to_string(), key.value(), &value.value().to_string()));
@@ -263,7 +266,7 @@ fn write_rows(path: &std::path::Path, rows: &str) {
     for line in rows.lines() {
         let [table, key, value] = line.split('\t').collect::<Vec<_>>().try_into().expect("three columns");
         let number = || value.parse::<u64>().expect("a number");
-        let numbers = [META, MARKS, RAISED, FLOORS].into_iter().find(|known| known.to_string() == table);
+        let numbers = [META, RUN_FENCE_MARKS, RAISED, FLOORS].into_iter().find(|known| known.to_string() == table);
         let texts =
             [LEADER, TASKS, ASSIGNED, PENDING_INTERVENTIONS].into_iter().find(|known| known.to_string() == table);
         if let Some(table) = numbers {
@@ -306,24 +309,24 @@ struct SimulatedDisk(std::sync::Arc<std::sync::Mutex<(Vec<u8>, Vec<u8>)>>);
 
 impl StorageBackend for SimulatedDisk {
     fn len(&self) -> Result<u64, std::io::Error> {
-        Ok(self.0.lock().expect("no panic holds it").0.len() as u64)
+        Ok(self.0.lock().expect("the lock is not poisoned").0.len() as u64)
     }
     fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), std::io::Error> {
-        let disk = self.0.lock().expect("no panic holds it");
+        let disk = self.0.lock().expect("the lock is not poisoned");
         out.copy_from_slice(&disk.0[offset as usize..offset as usize + out.len()]);
         Ok(())
     }
     fn set_len(&self, length: u64) -> Result<(), std::io::Error> {
-        self.0.lock().expect("no panic holds it").0.resize(length as usize, 0);
+        self.0.lock().expect("the lock is not poisoned").0.resize(length as usize, 0);
         Ok(())
     }
     fn sync_data(&self) -> Result<(), std::io::Error> {
-        let mut disk = self.0.lock().expect("no panic holds it");
+        let mut disk = self.0.lock().expect("the lock is not poisoned");
         disk.1 = disk.0.clone();
         Ok(())
     }
     fn write(&self, offset: u64, data: &[u8]) -> Result<(), std::io::Error> {
-        let mut disk = self.0.lock().expect("no panic holds it");
+        let mut disk = self.0.lock().expect("the lock is not poisoned");
         disk.0[offset as usize..offset as usize + data.len()].copy_from_slice(data);
         Ok(())
     }
@@ -335,7 +338,7 @@ fn power_loss_after_journal_commit_loses_nothing() {
     let mut journal = Journal::open_backend(disk.clone()).expect("a journal");
     journal.commit(changes()).expect("committed");
     let before = journal.ledger().clone();
-    let survived = disk.0.lock().expect("no panic holds it").1.clone();
+    let survived = disk.0.lock().expect("the lock is not poisoned").1.clone();
     let after = SimulatedDisk(std::sync::Arc::new(std::sync::Mutex::new((survived.clone(), survived))));
-    assert_eq!(*Journal::open_backend(after).expect("opened after the cut").ledger(), before);
+    assert_eq!(*Journal::open_backend(after).expect("the journal opens after the power loss").ledger(), before);
 }

@@ -46,7 +46,7 @@ pub(super) async fn back_to_run(
     Path((_, run)): Path<(String, String)>,
 ) -> Response {
     match run.parse::<RunId>() {
-        Ok(run) => Redirect::to(&console.reader.url(format_args!("run/{run}"))).into_response(),
+        Ok(run) => Redirect::to(&console.render_context.url(format_args!("run/{run}"))).into_response(),
         Err(_) => console.not_found_page(),
     }
 }
@@ -87,7 +87,7 @@ pub(super) async fn help_for_code(
         Some(sheet) => Html(page::render_document(&sheet, None, &reader)).into_response(),
         // The error code may be unknown to this binary because it comes from a newer coordinator or agent.
         None => {
-            let message = format!("{code:?} is not in this version's manual.");
+            let message = format!("error code {code:?} is not in this version's manual.");
             let remedy = "Look it up in the manual of the coordinators' version.";
             console.error_page(&Fault::new(code::NOT_FOUND, message, remedy), "help", None)
         }
@@ -120,7 +120,7 @@ pub(super) async fn report(State(console): State<Arc<WebConsole>>, Path((_, run)
     match both.await {
         Ok((view, group)) => {
             let name = format!("attachment; filename=\"{run}.html\"");
-            let file = page::report::render_document(&view, &group, &console.reader.zone);
+            let file = page::report::render_document(&view, &group, &console.render_context.zone);
             ([(header::CONTENT_DISPOSITION, name)], Html(file)).into_response()
         }
         Err(fault) => console.error_page(&fault, &format!("run/{run}"), None),
@@ -135,7 +135,7 @@ pub(super) async fn live(
     let Ok(route) = route.parse::<LivePageRoute>() else { return console.not_found_page() };
     let mut query = parse_form(query.unwrap_or_default().as_bytes());
     let page = query.remove("page").unwrap_or_default();
-    let reader = PageRenderContext { page_id: page, client_side_timers: true, ..console.reader.clone() };
+    let reader = PageRenderContext { page_id: page, client_side_timers: true, ..console.render_context.clone() };
     // Refresh a run page more often than other pages, because runs change faster than groups.
     let interval = if matches!(route, LivePageRoute::Run(_)) { Duration::from_secs(1) } else { Duration::from_secs(2) };
     let zone = reader.zone.clone();

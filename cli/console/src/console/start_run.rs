@@ -1,4 +1,5 @@
-//! Starts runs from the console: shows the plan and its possible data loss, then starts exactly what was shown.
+//! Starts runs from the web console. The operator first sees the plan and its possible data loss, and the run then
+//! executes exactly that plan.
 
 use std::{collections::HashMap, sync::Arc, time::Instant};
 
@@ -20,7 +21,7 @@ use super::{WebConsole, code, field, is_unavailable, local_time, lock};
 use crate::{
     page::{
         self,
-        plan::{RunPlanPageParams, StartablePlan},
+        plan::{CachedRunPlan, RunPlanPageParams},
     },
     plan_requests::{self, DisplayedPlan},
     run_commands::parse_form,
@@ -50,10 +51,11 @@ pub(super) async fn start(State(console): State<Arc<WebConsole>>, RawForm(form):
     let plan_request =
         PlanRequest { reason: field(&fields, "reason").trim().to_owned(), observe: true, ..shown.request.clone() };
     match console.start_shown_plan(shown, &fields).await {
-        Ok(run) => Redirect::to(&console.reader.url(format_args!("run/{run}"))).into_response(),
-        // The run may have started, so no new plan is offered.
+        Ok(run) => Redirect::to(&console.render_context.url(format_args!("run/{run}"))).into_response(),
+        // The coordinators did not answer, so the run may have started. Offer to retry the same request instead of
+        // showing a new plan.
         Err(fault) if is_unavailable(&fault) => console.form_error_page(&fault, ("start", &fields), ""),
-        // Plan again; the operator must retype the confirmation.
+        // The run was refused. Show the error with a new plan, which the operator must confirm again.
         Err(fault) => console.show_plan(&group, &runbook, plan_request, Some(fault)).await,
     }
 }
@@ -123,7 +125,7 @@ impl WebConsole {
     ) -> Response {
         let reader = self.new_page_context();
         let wanted = RunPlanPageParams { group, runbook, request: &request, now: local_time() };
-        let offer = planned.as_ref().map(|view| StartablePlan { id: &reader.page_id, view });
+        let offer = planned.as_ref().map(|view| CachedRunPlan { id: &reader.page_id, view });
         let sheet = page::plan::render(&wanted, offer.as_ref(), refused, &reader);
         let html = page::render_document(&sheet, None, &reader);
         if let Some(view) = planned {
@@ -132,8 +134,8 @@ impl WebConsole {
         (status, Html(html)).into_response()
     }
 
-    /// Requests a plan. The flag that accepts data loss is set only if the runbook can lose data, because steps may
-    /// depend on that flag.
+    /// Requests a plan from the coordinators. `accept_data_loss` is set only if the plan can lose data, because the
+    /// flag can affect the plan's steps.
     async fn request_plan(&self, plan_request: &mut PlanRequest, runbook: &RunbookView) -> Result<PlanView, Fault> {
         plan_request.accept_data_loss = runbook.kind == RunbookKind::Forced;
         let view = self.backend.plan(plan_request.clone()).await?;

@@ -7,7 +7,7 @@ use baton_model::{
 use maud::html;
 
 use super::{PageBody, PageFragment, PageRenderContext, run::title, run_buttons::label};
-use crate::run_commands::RunCommand;
+use crate::run_commands::RunControlCommand;
 
 /// Returns a digest of what the operator confirms: the command, the run's phase, and whether the primary role has
 /// moved. The last two decide the command's effect.
@@ -20,7 +20,7 @@ pub fn confirmation_token(view: &RunView, offered: &RunCommandView) -> String {
 pub fn render(
     view: &RunView,
     offered: &RunCommandView,
-    command: &RunCommand,
+    command: &RunControlCommand,
     reason: &str,
     context: &PageRenderContext,
 ) -> PageBody {

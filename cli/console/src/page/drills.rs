@@ -1,7 +1,8 @@
-//! The drills page: every runbook that moves the primary role, with its last successful run. Runbooks that have never
-//! succeeded come first, then the oldest.
+//! The drills page lists every runbook that moves the primary role, with its last successful run. Runbooks that have
+//! never succeeded come first, followed by those whose last success is oldest.
 //!
-//! A real failover counts too. For a run that the coordinators no longer retain, only a one-line summary remains.
+//! A real failover counts as a drill too. If the coordinators no longer retain a run, the page shows only a one-line
+//! summary of it.
 
 use std::collections::HashMap;
 
@@ -15,7 +16,7 @@ use maud::{Markup, html};
 
 use super::{PageBody, PageFragment, PageRenderContext, StatusIcon};
 
-/// `runs` must be sorted newest first.
+/// Renders the drills page. `runs` must be sorted newest first.
 pub fn render(groups: &[GroupView], runs: &[RunSummary], now: Moment, context: &PageRenderContext) -> PageBody {
     let mut last: HashMap<(&GroupName, &RunbookName), &RunSummary> = HashMap::new();
     for run in runs.iter().filter(|run| run.phase == "succeeded") {

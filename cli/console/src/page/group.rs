@@ -16,7 +16,7 @@ use super::{PageBody, PageFragment, PageRenderContext, StatusIcon, groups::alert
 const RUNS_MAX: usize = 12;
 const RECORD_MAX: usize = 12;
 
-/// `runs` holds all runs of this group, newest first.
+/// Renders the page of one group. `runs` holds all runs of the group, newest first.
 pub fn render(view: &GroupView, runs: &[RunSummary], context: &PageRenderContext) -> PageBody {
     let below = html! {
         div.cols {
@@ -73,7 +73,7 @@ fn render_header(view: &GroupView, context: &PageRenderContext) -> Markup {
     }
 }
 
-/// Renders the members side by side, followed by the hosts that belong to no member, grouped by role.
+/// Renders a card for each member of the group, side by side. Hosts that belong to no member follow, grouped by role.
 fn render_members(view: &GroupView) -> Markup {
     html! {
         div.sites {

@@ -15,18 +15,20 @@ use super::{
 };
 use crate::plan_requests::plan_page_for_command;
 
-/// Maximum number of site columns. With more sites, all members share one column.
+/// Maximum number of per-site columns in the groups table. With more sites than this, the table shows all group members
+/// in one column.
 const SITES_MAX: usize = 4;
-/// Maximum number of alerts listed below the top alert. The rest are counted and shown with their groups.
+/// Maximum number of alerts listed below the most severe alert. Further alerts are only counted, in the table row of
+/// their group.
 const ALERTS_MAX: usize = 12;
 
-/// Returns the run that the top alert refers to. The page shows its task output, which usually explains the failure
-/// best.
+/// Returns the run that the most severe alert refers to. The overview page shows that run's task output, which usually
+/// explains the failure best.
 pub fn top_alert_run(view: &SystemStatusView) -> Option<&RunId> {
     run_for_alert(view.matters.first()?, &view.groups).map(|run| &run.id)
 }
 
-/// `run` is the run that the top alert refers to, if it could be fetched.
+/// Renders the overview page. `run` is the run that the most severe alert refers to, if it could be fetched.
 pub fn render(view: &SystemStatusView, run: Option<&RunView>, context: &PageRenderContext) -> PageBody {
     let now = view.cluster.now;
     let title = match view.matters.len() {
@@ -87,7 +89,8 @@ pub(super) fn alert_link(alert: &Alert, groups: &[GroupView], context: &PageRend
     Some((context.url(page), format!("Plan {runbook}…")))
 }
 
-/// Compares the full alert key, because a component may also be named `run`.
+/// Returns whether the alert is about the group's run. The whole alert key is compared, not just its last part, because
+/// a component may also be named `run`.
 fn is_run_alert(alert: &Alert) -> bool {
     alert.group.as_ref().is_some_and(|group| alert.key.strip_prefix(group.as_str()) == Some("/run"))
 }
@@ -246,7 +249,8 @@ fn render_readiness(group: &GroupView, alerts: &[&Alert], now: Moment, context: 
     }
 }
 
-/// Renders the status of a group without alerts. It is "ready" only if its runbooks were checked.
+/// Renders the status of a group that has no alerts: "ready" if its runbooks have had a readiness check, otherwise
+/// "healthy".
 pub(super) fn render_healthy(group: &GroupView) -> Markup {
     let is_known = group.runbooks.iter().any(|runbook| runbook.ready.is_some());
     let moves = group.automatic.as_ref().is_some_and(|automatic| automatic.mode == "on");

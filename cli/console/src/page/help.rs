@@ -1,4 +1,5 @@
-//! The error reference. It is generated from the manual's error table, so the two cannot diverge.
+//! The help pages, which explain each error code. They are generated from the error table in the manual, so they always
+//! match it.
 
 use baton_model::time::Moment;
 use maud::{Markup, html};

@@ -9,7 +9,7 @@ use maud::{Markup, html};
 
 use super::{PageBody, PageFragment, PageRenderContext, StatusIcon};
 
-/// Maximum number of groups named per host; the rest are counted.
+/// Maximum number of group names shown for a host. Any further groups appear as "and N more".
 const GROUPS_MAX: usize = 5;
 const GIB: f64 = (1u64 << 30) as f64;
 

@@ -33,8 +33,9 @@ pub struct RunPlanPageParams<'a> {
     pub now: Moment,
 }
 
-/// A plan that can be started as displayed. It is cached under `id`.
-pub struct StartablePlan<'a> {
+/// A plan shown on the plan page, and the ID under which the console caches it. The start form sends this ID, so that
+/// the run executes exactly this plan.
+pub struct CachedRunPlan<'a> {
     pub id: &'a str,
     pub view: &'a PlanView,
 }
@@ -42,7 +43,7 @@ pub struct StartablePlan<'a> {
 /// Renders the plan page, including any error that prevented planning or starting the run.
 pub fn render(
     params: &RunPlanPageParams,
-    offer: Option<&StartablePlan>,
+    offer: Option<&CachedRunPlan>,
     refused: Option<&Fault>,
     context: &PageRenderContext,
 ) -> PageBody {
@@ -65,7 +66,7 @@ pub fn render(
     PageBody { title, now: *now, has_form: true, parts: vec![PageFragment { id: "plan", markup }] }
 }
 
-/// Warns that an open run would block the start, and links to that run.
+/// Warns that the group has an unfinished run, which prevents a new run from starting, and links to that run.
 fn render_open_run_warning(run: &RunSummary, context: &PageRenderContext) -> Markup {
     html! {
         section.sheet.first.mild.noprint {
@@ -95,8 +96,8 @@ fn render_heading(view: &PlanView, now: Moment, context: &PageRenderContext) -> 
     }
 }
 
-/// Renders the form for the target, inputs and overrides. It is expanded if there is no plan yet, because it must then
-/// be filled in.
+/// Renders the form in which the operator chooses the target member, runbook inputs and safety-check overrides. If
+/// there is no plan yet, the form is expanded, because the operator must fill it in first.
 fn render_options_form(
     params: &RunPlanPageParams,
     plan: Option<&ExecutionPlan>,
@@ -141,8 +142,8 @@ fn render_options_form(
     }
 }
 
-/// Returns each runbook input with the value given and the value that the plan resolved. Without a plan, only required
-/// inputs are known.
+/// Returns, for each runbook input, its name, the value that the operator entered and the value that the plan uses. If
+/// there is no plan yet, only the required inputs are known.
 fn inputs<'a>(
     runbook: &'a RunbookView,
     request: &'a PlanRequest,
@@ -168,7 +169,7 @@ fn format_input_value(value: &Value) -> String {
     }
 }
 
-/// Warns about steps that would halt the run after the role has moved, when rollback is no longer possible.
+/// Warns about steps that would halt the run after the primary role has moved, when rollback is no longer possible.
 fn render_post_transfer_failures(view: &PlanView) -> Markup {
     if view.fails_after_move.is_empty() {
         return Markup::default();
@@ -267,9 +268,14 @@ fn render_condition(step: &PlanStep) -> Markup {
     }
 }
 
-type ObservationsByTask<'a> = HashMap<(&'a StepId, &'a HostName), &'a TaskDryRunResult>;
+type DryRunResultsByTask<'a> = HashMap<(&'a StepId, &'a HostName), &'a TaskDryRunResult>;
 
-fn render_step_work(step: &PlanStep, is_precheck: bool, observed: &ObservationsByTask, plan: &ExecutionPlan) -> Markup {
+fn render_step_work(
+    step: &PlanStep,
+    is_precheck: bool,
+    observed: &DryRunResultsByTask,
+    plan: &ExecutionPlan,
+) -> Markup {
     match &step.work {
         StepOperation::Act { tasks } => html! {
             @for task in tasks { (render_task(step, task, observed.get(&(&step.id, &task.host)).copied(), is_precheck)) }
@@ -352,8 +358,8 @@ fn render_task(
 }
 
 /// Renders the start form: the reason, the data-loss confirmation and the button.
-fn render_start_form(params: &RunPlanPageParams, offer: &StartablePlan, context: &PageRenderContext) -> Markup {
-    let StartablePlan { id, view } = offer;
+fn render_start_form(params: &RunPlanPageParams, offer: &CachedRunPlan, context: &PageRenderContext) -> Markup {
+    let CachedRunPlan { id, view } = offer;
     let (plan, accepts) = (&view.plan, params.request.accept_data_loss || view.needs_acceptance());
     let disabled_reason = match context.role {
         _ if context.read_only => Some("This console is read-only".to_owned()),

@@ -19,7 +19,8 @@ use maud::{DOCTYPE, Markup, PreEscaped, html};
 
 use super::{ICONS_SVG, StatusIcon, is_hidden, render_html, run::is_transfer_step};
 
-/// `group` is the group's current state, used for the remaining alerts.
+/// Renders the report of `run` as a complete HTML document. `group` is the group's current state, which supplies the
+/// alerts that are still active.
 pub fn render_document(run: &RunView, group: &GroupView, zone: &TimeZone) -> String {
     let summary = &run.summary;
     let ChangeAuthor { who, when, .. } = &summary.started;
@@ -236,7 +237,7 @@ fn render_active_alerts(run: &RunView, group: &GroupView, zone: &TimeZone) -> Ma
 
 /// Serializes the run as JSON that is safe to embed in HTML: `<` and hidden characters become `\u` escapes.
 fn embedded_json(run: &RunView) -> String {
-    let json = serde_json::to_string(run).expect("a view has string keys");
+    let json = serde_json::to_string(run).expect("a run view serializes to JSON");
     let mut text = String::with_capacity(json.len());
     for c in json.chars() {
         if c == '<' || is_hidden(c) {

@@ -13,21 +13,22 @@ use maud::{Markup, html};
 
 use super::{PageBody, PageFragment, PageRenderContext, StatusIcon, run_buttons::render_buttons};
 
-/// Waits shorter than this are not shown, because a normal transfer of the primary role finishes before the message
-/// could be read.
+/// The run page does not show a wait shorter than this. A normal transfer of the primary role finishes before the
+/// operator could read the message.
 const MIN_SHOWN_WAIT: TimeSpan = TimeSpan::from_secs(3);
 /// Maximum number of failed tasks shown, each with its last lines of output.
 const FAULTS_MAX: usize = 4;
 const LINES_MAX: usize = 6;
-/// Maximum number of tasks listed under a step; the rest are counted.
+/// Maximum number of tasks listed under a step. Any further tasks appear as "and N more hosts".
 const TASKS_MAX: usize = 12;
 const HOSTS_MAX: usize = 4;
 const HISTORY_MAX: usize = 40;
-/// The timeline of an active run grows in increments of this length, so that the page rarely changes.
+/// While a run is active, its timeline axis grows in increments of this length, so that the page needs few live
+/// updates.
 const AXIS_STEP: TimeSpan = TimeSpan::from_secs(10);
 
 pub fn render(view: &RunView, context: &PageRenderContext) -> PageBody {
-    let course = html! {
+    let steps_and_history = html! {
         div.cols {
             section.sheet { h2 { "Steps" } (render_steps(view, context)) }
             aside { section.sheet { (render_details(view, context)) } section.sheet { h2 { "History" } (render_history(view, context)) } }
@@ -35,7 +36,7 @@ pub fn render(view: &RunView, context: &PageRenderContext) -> PageBody {
     };
     let parts = vec![
         PageFragment { id: "state", markup: render_status(view, context) },
-        PageFragment { id: "course", markup: course },
+        PageFragment { id: "course", markup: steps_and_history },
     ];
     PageBody { title: title(view), now: view.now, has_form: needs_operator(view), parts }
 }
@@ -134,9 +135,9 @@ pub(super) fn render_first_failure(view: &RunView) -> Markup {
 
 /// Renders the failed tasks, each with its last lines of output.
 fn render_failures(view: &RunView, context: &PageRenderContext) -> Markup {
-    let wrong: Vec<(&StepView, &TaskView)> = failed_tasks(view).collect();
+    let failed: Vec<(&StepView, &TaskView)> = failed_tasks(view).collect();
     html! {
-        @for (step, task) in wrong.iter().take(FAULTS_MAX) {
+        @for (step, task) in failed.iter().take(FAULTS_MAX) {
             p {
                 b { "Step " (step.id) " on " (task.host) ": " } (step.format_task_status(task, view.now))
                 @if let Some(fault) = &task.fault { ". " (fault.message) " " (fault.remedy) " " (context.error_code_link(&fault.code)) }
@@ -145,7 +146,7 @@ fn render_failures(view: &RunView, context: &PageRenderContext) -> Markup {
             @if !tail.is_empty() { pre { (tail) } }
             p { a href=(context.url(output_path(view, step, task))) { "Full output from " (task.host) } }
         }
-        @if wrong.len() > FAULTS_MAX { p { "and " (wrong.len() - FAULTS_MAX) " more tasks" } }
+        @if failed.len() > FAULTS_MAX { p { "and " (failed.len() - FAULTS_MAX) " more tasks" } }
         @if !view.summary.over && view.steps.iter().any(|step| step.state == StepDisplayState::Unknown) {
             p { "The outcome of the step is unknown. Check the host; a retry checks the current state before it acts." }
         }
@@ -246,7 +247,8 @@ fn render_steps(view: &RunView, context: &PageRenderContext) -> Markup {
     }
 }
 
-/// Whether this step moved the primary role, according to the coordinators' note on it.
+/// Returns whether `step` moved the primary role. This is read from the note that the coordinators attached to the
+/// step.
 pub(super) fn is_transfer_step(step: &StepView, view: &RunView) -> bool {
     view.transferred
         && step.state == StepDisplayState::Done

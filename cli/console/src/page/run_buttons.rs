@@ -8,7 +8,7 @@ use baton_platform::identity::OperatorRole;
 use maud::{Markup, html};
 
 use super::{PageRenderContext, run::needs_operator};
-use crate::run_commands::RunCommand;
+use crate::run_commands::RunControlCommand;
 
 /// Renders each button with its CLI equivalent. Buttons that the user may not use are disabled and show the reason.
 pub fn render_buttons(view: &RunView, context: &PageRenderContext) -> Markup {
@@ -37,9 +37,9 @@ pub fn render_buttons(view: &RunView, context: &PageRenderContext) -> Markup {
 }
 
 fn render_button(offered: &RunCommandView, is_first: bool, view: &RunView, context: &PageRenderContext) -> Markup {
-    let command = RunCommand::from_offered(offered, &view.summary.id);
+    let command = RunControlCommand::from_offered(offered, &view.summary.id);
     let denial = disabled_reason(offered, command.as_ref(), view, context);
-    let encoded = command.as_ref().map(RunCommand::encode).unwrap_or_default();
+    let encoded = command.as_ref().map(RunControlCommand::encode).unwrap_or_default();
     html! {
         div.word {
             button.main[is_first] name="word" value=(encoded) disabled[denial.is_some()] { (label(offered)) }
@@ -55,7 +55,7 @@ fn render_button(offered: &RunCommandView, is_first: bool, view: &RunView, conte
 /// Returns why the button is disabled for this user, if it is.
 fn disabled_reason(
     offered: &RunCommandView,
-    command: Option<&RunCommand>,
+    command: Option<&RunControlCommand>,
     view: &RunView,
     context: &PageRenderContext,
 ) -> Option<String> {

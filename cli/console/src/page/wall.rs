@@ -1,5 +1,5 @@
-//! The wall display: all groups, readable from across a room. It is public, so it shows no user names and no text from
-//! hosts or operators.
+//! The wall display: a status page of all groups for a large shared screen. The page needs no login, so it shows no
+//! user names and no text from hosts or operators.
 
 use baton_model::{
     alert::{Alert, AlertSeverity},

@@ -23,7 +23,7 @@ async fn reused_login_url_is_rejected_with_warning() {
     assert!(browser.backend.0.lock().unwrap().messages.is_empty());
     let gone = browser.get(&browser.login_path).await.expect(StatusCode::GONE).body;
     let messages = browser.backend.0.lock().unwrap().messages.join("\n");
-    // The second visitor may be the operator, so the response must carry the warning too.
+    // The second visitor may be the real operator, so the HTTP response must also warn that someone else has access.
     assert!(gone.starts_with("BTN-0280 ") && gone.contains("someone else has"), "{gone}");
     assert!(
         messages.contains("a second time") && messages.contains("someone else has access to the console"),
@@ -53,7 +53,7 @@ async fn request_without_secret_key_or_with_foreign_host_is_rejected() {
 }
 
 #[tokio::test]
-async fn get_on_form_url_redirects_to_page() {
+async fn http_get_on_form_submission_url_redirects_to_related_page() {
     let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
     for (address, page) in [("", "/"), ("/start", "/"), ("/run/pom-17/say", "/run/pom-17")] {
         let redirect = browser.get(&format!("{base}{address}")).await.expect(StatusCode::SEE_OTHER);

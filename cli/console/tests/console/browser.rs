@@ -24,10 +24,10 @@ use crate::{clusters, documents};
 pub const HOST: &str = "127.0.0.1:41873";
 
 /// The mock backend's canned responses and the requests it has received.
-pub struct MockBackendState {
+pub struct MockConsoleBackendState {
     pub status: SystemStatusView,
     pub run: RunView,
-    /// Returned for each plan request, with that request's reason.
+    /// The plan that the mock returns for every plan request, after copying the request's reason into it.
     pub plan: PlanView,
     /// The number of upcoming status requests that will fail.
     pub status_failures: usize,
@@ -39,10 +39,10 @@ pub struct MockBackendState {
     pub messages: Vec<String>,
 }
 
-pub struct MockBackend(pub Mutex<MockBackendState>);
+pub struct MockConsoleBackend(pub Mutex<MockConsoleBackendState>);
 
 #[async_trait]
-impl ConsoleBackend for MockBackend {
+impl ConsoleBackend for MockConsoleBackend {
     async fn status(&self) -> Result<SystemStatusView, Fault> {
         let mut state = self.0.lock().unwrap();
         if state.status_failures == 0 {
@@ -117,13 +117,13 @@ pub fn page_context(role: OperatorRole) -> PageRenderContext {
     }
 }
 
-pub struct TestResponse {
+pub struct TestHttpResponse {
     pub status: StatusCode,
     pub headers: axum::http::HeaderMap,
     pub body: String,
 }
 
-impl TestResponse {
+impl TestHttpResponse {
     pub fn header(&self, name: header::HeaderName) -> &str {
         self.headers.get(name).map(|value| value.to_str().unwrap()).unwrap_or_default()
     }
@@ -142,7 +142,7 @@ impl TestResponse {
 }
 
 pub struct TestBrowser {
-    pub backend: Arc<MockBackend>,
+    pub backend: Arc<MockConsoleBackend>,
     pub login_path: String,
     router: Router,
 }
@@ -150,7 +150,7 @@ pub struct TestBrowser {
 impl TestBrowser {
     pub fn new(context: PageRenderContext) -> Self {
         let status = SystemStatusView::new(clusters::cluster_view(), vec![clusters::group_view()]);
-        let state = MockBackendState {
+        let state = MockConsoleBackendState {
             status,
             run: documents::halted(),
             plan: documents::plan(RunbookKind::Planned),
@@ -161,7 +161,7 @@ impl TestBrowser {
             acts: Vec::new(),
             messages: Vec::new(),
         };
-        let backend = Arc::new(MockBackend(Mutex::new(state)));
+        let backend = Arc::new(MockConsoleBackend(Mutex::new(state)));
         let console = WebConsole::new(backend.clone(), RandomSource::from_seed(7), context);
         Self { backend, login_path: console.login_path(), router: console.router() }
     }
@@ -174,16 +174,16 @@ impl TestBrowser {
         (browser, base)
     }
 
-    pub async fn get(&self, path: &str) -> TestResponse {
+    pub async fn get(&self, path: &str) -> TestHttpResponse {
         self.request(Request::get(path).header(header::HOST, HOST).body(Body::empty()).unwrap()).await
     }
 
     /// Submits a same-origin form.
-    pub async fn post(&self, path: &str, fields: &[(&str, &str)]) -> TestResponse {
+    pub async fn post(&self, path: &str, fields: &[(&str, &str)]) -> TestHttpResponse {
         self.post_from_origin(path, fields, &format!("http://{HOST}")).await
     }
 
-    pub async fn post_from_origin(&self, path: &str, fields: &[(&str, &str)], origin: &str) -> TestResponse {
+    pub async fn post_from_origin(&self, path: &str, fields: &[(&str, &str)], origin: &str) -> TestHttpResponse {
         let mut form = form_urlencoded::Serializer::new(String::new());
         form.extend_pairs(fields);
         let request = Request::post(path).header(header::HOST, HOST).header(header::ORIGIN, origin);
@@ -191,10 +191,14 @@ impl TestBrowser {
         self.request(request.body(Body::from(form.finish())).unwrap()).await
     }
 
-    pub async fn request(&self, request: Request<Body>) -> TestResponse {
+    pub async fn request(&self, request: Request<Body>) -> TestHttpResponse {
         let response = self.router.clone().call(request).await.unwrap();
         let (parts, body) = response.into_parts();
         let body = to_bytes(body, usize::MAX).await.unwrap();
-        TestResponse { status: parts.status, headers: parts.headers, body: String::from_utf8(body.to_vec()).unwrap() }
+        TestHttpResponse {
+            status: parts.status,
+            headers: parts.headers,
+            body: String::from_utf8(body.to_vec()).unwrap(),
+        }
     }
 }

@@ -96,7 +96,7 @@ fn alert_unrelated_to_a_run_links_to_plan_or_group_page() {
 }
 
 #[test]
-fn report_marks_forced_failover_as_forced() {
+fn run_report_title_labels_forced_failover() {
     let mut view = documents::finished(documents::transferred(), "succeeded", "");
     view.summary.kind = RunbookKind::Forced;
     let file = report::render_document(&view, &clusters::group_view(), &jiff::tz::TimeZone::UTC);
@@ -172,7 +172,7 @@ fn healthy_group_shows_time_when_it_became_ready() {
 }
 
 #[test]
-fn report_lists_decisions_and_embeds_run_json() {
+fn run_report_lists_operator_decisions_and_embeds_json() {
     let mut view = documents::halted();
     view.reason = "</script><b>\u{202e}patching \u{e0041}".into();
     let file = report::render_document(&view, &clusters::group_view(), &jiff::tz::TimeZone::UTC);
@@ -219,7 +219,7 @@ fn public_status_page_hides_user_names_and_free_text() {
 }
 
 #[test]
-fn members_share_one_column_when_too_many_sites() {
+fn overview_shows_members_in_one_column_with_too_many_sites() {
     let mut group = clusters::group_view();
     let member = group.members[0].clone();
     group.members.extend(["a", "b", "c", "d"].map(|site| {
@@ -270,7 +270,7 @@ fn group_page_lists_all_retained_runs() {
 }
 
 #[test]
-fn lease_renewal_does_not_change_group_page() {
+fn group_page_shows_remaining_lease_time_only_when_low() {
     let render = |left: u64| {
         let lease = LeaseView {
             lasts: TimeSpan(10_000),
@@ -311,7 +311,7 @@ fn forbidden_command_button_is_disabled_with_reason() {
 }
 
 #[test]
-fn command_denied_by_access_file_is_disabled() {
+fn button_is_disabled_when_access_file_denies_its_command() {
     let mut view = documents::waiting();
     let mut approve = documents::offered_command("approve", " 5", "approve it");
     approve.refused = Some("the access file makes eva viewer, and this takes approver.".to_owned());
@@ -334,13 +334,13 @@ fn run_page_shows_current_primary_and_downtime() {
 }
 
 #[test]
-fn run_timeline_marks_primary_role_transfer() {
+fn run_timeline_shows_when_primary_role_moved() {
     let page = render_text(&run::render(&documents::transferred(), &page_context(OperatorRole::Operator)));
     assert!(page.contains("\n3 the role moved at 03:00:14: db2 is primary, in epoch 5\n"), "{page}");
 }
 
 #[test]
-fn run_page_explains_when_run_is_aborting_or_outcome_unknown() {
+fn run_page_explains_aborting_run_and_unknown_step_outcome() {
     let mut view = documents::view("aborting", vec![]);
     view.words.clear();
     let page = render_text(&run::render(&view, &page_context(OperatorRole::Operator)));
@@ -350,7 +350,7 @@ fn run_page_explains_when_run_is_aborting_or_outcome_unknown() {
 }
 
 #[test]
-fn waiting_run_shows_blocker_and_remaining_time() {
+fn waiting_run_page_shows_reason_and_remaining_time() {
     for (view, expected) in [
         (documents::waiting(), "Step p1 asks: Log off all agents from the system. Is nobody working any more?"),
         (

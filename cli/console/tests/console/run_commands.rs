@@ -44,7 +44,7 @@ async fn irreversible_command_requires_confirmation() {
     let fields = [("page", page.as_str()), ("word", command.as_str()), ("reason", "over"), ("sure", token.as_str())];
     browser.post(&command_url, &fields).await.expect(StatusCode::SEE_OTHER);
     assert_eq!(browser.backend.0.lock().unwrap().acts[0].verb, "abort");
-    // A command that the run no longer accepts redirects to the run page.
+    // If the run no longer accepts the command, the console sends nothing and redirects to the run page.
     let gone = browser.post(&command_url, &[("word", "verb=skip&step=9")]).await.expect(StatusCode::SEE_OTHER);
     assert_eq!(gone.header(header::LOCATION), format!("{base}/run/pom-17"));
     assert_eq!(browser.backend.0.lock().unwrap().acts.len(), 1);
@@ -87,7 +87,8 @@ async fn cross_origin_and_read_only_commands_are_rejected() {
 async fn unanswered_command_is_resent_with_same_request_id() {
     let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
     let command_url = format!("{base}/run/pom-17/say");
-    // BTN-0805: outcome unknown. BTN-0803: no coordinator reachable.
+    // Both errors can be retried: BTN-0805 means that the outcome is unknown, and BTN-0803 that no coordinator is
+    // reachable.
     for code in ["BTN-0805", "BTN-0803"] {
         browser.backend.0.lock().unwrap().rejection = Some(Fault::new(code, "no answer came.", "Look."));
         let unknown = browser.post(&command_url, &[("page", "P"), ("word", "verb=retry")]).await;

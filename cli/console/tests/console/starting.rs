@@ -10,7 +10,7 @@ use crate::{
 };
 
 #[tokio::test]
-async fn plan_page_forwards_options_and_shows_full_plan() {
+async fn plan_page_passes_form_options_to_planner_and_shows_plan() {
     let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
     let query = "to=db1&input.mode=fast&input.other=&reason=patching&guard=window&because=tonight";
     let page = browser.get(&format!("{base}/group/pom/plan/switchover?{query}")).await.expect(StatusCode::OK);
@@ -46,7 +46,7 @@ async fn plan_page_forwards_options_and_shows_full_plan() {
 }
 
 #[tokio::test]
-async fn start_submits_displayed_plan_with_stable_request_id() {
+async fn starting_displayed_plan_twice_sends_same_request_id() {
     let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
     let page = browser.get(&format!("{base}/group/pom/plan/switchover")).await.expect(StatusCode::OK);
     let id = page.field("plan");
@@ -78,7 +78,7 @@ async fn resent_start_request_redirects_to_original_run() {
     let [plan, reason] = ["plan", "reason"].map(|name| unknown.field(name));
     assert_eq!([plan, reason], fields.map(|(_, value)| value.to_owned()), "the button resends the same fields");
     browser.backend.0.lock().unwrap().rejection = None;
-    // The first request did start the run, which has since moved the role.
+    // Simulate that the first request did start the run, and that the run has since changed the primary and the epoch.
     browser.backend.0.lock().unwrap().plan.plan.epoch = Epoch(9);
     let redirect = browser.post(&start, &fields).await.expect(StatusCode::SEE_OTHER);
     assert_eq!(redirect.header(header::LOCATION), format!("{base}/run/pom-17"));
@@ -105,7 +105,7 @@ async fn outdated_plan_is_redisplayed_instead_of_started() {
 }
 
 #[tokio::test]
-async fn plan_for_adopt_runbook_is_available_for_every_group() {
+async fn adopt_runbook_can_be_planned_without_being_defined_in_group() {
     let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
     let page = browser.get(&format!("{base}/group/pom/plan/adopt")).await.expect(StatusCode::OK);
     assert!(page.body.contains("<code class=\"soft\">baton adopt pom --reason …</code>"), "{}", page.body);

@@ -8,7 +8,7 @@ const BLOCKS: [&str; 19] = [
 
 /// Returns the text content of the `<main>` element.
 pub fn extract_text(page: &str) -> String {
-    let (_, main) = page.split_once("<main>").expect("a page has a main part");
+    let (_, main) = page.split_once("<main>").expect("the page has a main element");
     let (main, _) = main.split_once("</main>").expect("the main element is closed");
     let mut text = String::new();
     for piece in main.split('<') {
@@ -22,13 +22,13 @@ pub fn extract_text(page: &str) -> String {
             text.push(' ');
         }
         if name == "use" && !tag.starts_with('/') {
-            let sign = tag.split('"').nth(1).unwrap_or_default();
-            text.push_str(&format!("[{}]", sign.trim_start_matches('#')));
+            let icon = tag.split('"').nth(1).unwrap_or_default();
+            text.push_str(&format!("[{}]", icon.trim_start_matches('#')));
         }
         text.push_str(content);
     }
-    for (code, sign) in [("&lt;", "<"), ("&gt;", ">"), ("&quot;", "\""), ("&amp;", "&")] {
-        text = text.replace(code, sign);
+    for (code, icon) in [("&lt;", "<"), ("&gt;", ">"), ("&quot;", "\""), ("&amp;", "&")] {
+        text = text.replace(code, icon);
     }
     let lines = text.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" "));
     lines.filter(|line| !line.is_empty()).collect::<Vec<_>>().join("\n")

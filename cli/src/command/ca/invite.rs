@@ -12,7 +12,7 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 
 use super::revocations::{AfterRevocationArgs, alternative_names};
-use crate::{command::CliSession, failure::CliError, settings::ConnectionSettings, values::parse_duration};
+use crate::{command::CliSession, failure::CliError, settings::CoordinatorConnectionSettings, values::parse_duration};
 
 /// Print a one-time join token for a host or coordinator
 ///
@@ -70,7 +70,7 @@ impl CaInviteArgs {
 
 impl CaInviteOptions {
     async fn invite(&self, session: &CliSession, identity: &Identity, addresses: &[String]) -> Result<(), CliError> {
-        let coordinators = ConnectionSettings::coordinators(&session.global)?;
+        let coordinators = CoordinatorConnectionSettings::coordinators(&session.global)?;
         let ca = CertificateAuthority::open(&self.ca)?;
         let names = alternative_names(addresses, self.revocation.resolve(session, identity, None).await?);
         let mut ledger = CaLedger::open(&self.ca)?;

@@ -24,14 +24,14 @@ use tokio::time::timeout;
 
 use super::{revocations::alternative_names, sign::sign_pending};
 use crate::{
-    client::{CoordinatorClient, RetryDecision, classify_status},
+    client::{CoordinatorClient, CoordinatorRetryDecision, classify_status},
     command::CliSession,
-    exit::ExitStatus,
+    exit::CliExitStatus,
     failure::{CliError, code},
 };
 
-/// A certificate that expires within this period is renewed immediately. For a short-lived certificate, the period is
-/// the last quarter of its validity.
+/// During a CA rotation, a certificate that expires within this period is renewed without waiting for the rotation. For
+/// a short-lived certificate, the last quarter of its validity applies instead.
 const URGENT_RENEWAL_WINDOW: Duration = Duration::from_secs(21 * 86_400);
 
 /// Rotate to a new CA
@@ -51,7 +51,7 @@ pub struct RotateCaArgs {
     anyway: bool,
 }
 
-/// Which identities may currently get a certificate from the new CA.
+/// The phase of a CA rotation. It determines which identities may get a certificate from the new CA.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CaRotationPhase {
     /// At least one coordinator does not trust the new CA yet.
@@ -81,17 +81,18 @@ impl CaRotationPhase {
     }
 }
 
-/// Returns whether the identity needs a certificate urgently, because it has none or its certificate expires soon.
-/// Having no certificate is worse than having one that some peers reject.
+/// Returns whether the identity urgently needs a certificate, because it has none or its certificate expires soon. An
+/// urgent request is signed even if some peers do not trust the new CA yet, because having no certificate is worse.
 ///
-/// Invited identities are urgent too, because the CA rotation may be waiting for a lost coordinator's replacement.
+/// A newly invited host or coordinator is always urgent. It may replace a lost coordinator that the CA rotation is
+/// waiting for.
 fn is_urgent(identity: &Identity, validity: CertificateValidity) -> bool {
     let lifetime = validity.ends_unix_s.saturating_sub(validity.begins_unix_s);
     let window = URGENT_RENEWAL_WINDOW.min(Duration::from_secs(lifetime.unsigned_abs() / 4));
     matches!(identity, Identity::Invited { .. }) || !validity.is_valid_at(SystemTime::now() + window)
 }
 
-/// The rotation state of every coordinator and host.
+/// How far each coordinator and host has progressed in a CA rotation.
 #[derive(Debug, Serialize)]
 struct CaRotationProgress {
     /// The CA trust state of each identity, such as `agent/db1`. The value is `None` if no coordinator has a report
@@ -114,8 +115,8 @@ impl CaRotationProgress {
             let reply = match timeout(client.timeout(), CertificatesClient::new(channel).sign(request)).await {
                 Ok(Ok(reply)) => reply.into_inner(),
                 Ok(Err(status)) => match classify_status(&status) {
-                    RetryDecision::Final(failure) => return Err(failure),
-                    RetryDecision::Redirect(_) | RetryDecision::TryAnother { .. } => continue,
+                    CoordinatorRetryDecision::Final(failure) => return Err(failure),
+                    CoordinatorRetryDecision::Redirect(_) | CoordinatorRetryDecision::TryAnother { .. } => continue,
                 },
                 Err(_) => continue,
             };
@@ -175,7 +176,7 @@ fn is_coordinator(name: &str) -> bool {
 }
 
 impl RotateCaArgs {
-    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+    pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         let identity = session.settings()?.identity;
         let options = CaOptions::named("baton".parse().expect("the CA name is valid"));
         let mut rotation = CaRotation::begin(&self.old, &self.new, &options, &SystemClock::new())?;
@@ -202,52 +203,55 @@ impl RotateCaArgs {
     }
 
     fn check_can_finish(&self, progress: &CaRotationProgress) -> Result<(), CliError> {
-        let late = progress.lagging();
-        if late.is_empty() {
+        let lagging = progress.lagging();
+        if lagging.is_empty() {
             return Ok(());
         }
         if self.anyway {
             return if progress.has_majority() { Ok(()) } else { Err(no_majority_error()) };
         }
         Err(CliError::new(
-            ExitStatus::Refused,
+            CliExitStatus::Refused,
             code::OLD_CA_STILL_NEEDED,
-            format!("cannot finish the CA rotation, because these would be disconnected: {}.", late.join(", ")),
+            format!(
+                "cannot finish the CA rotation, because these hosts or coordinators would be disconnected: {}.",
+                lagging.join(", ")
+            ),
             "Check that they are running this version, and repeat the command without --finish until they \
              have switched. With --anyway they are disconnected and must be invited again.",
         ))
     }
 
     /// Returns the exit code and the operator's next step.
-    fn next_step(&self, progress: &CaRotationProgress) -> (ExitStatus, String) {
+    fn next_step(&self, progress: &CaRotationProgress) -> (CliExitStatus, String) {
         let new = self.new.display();
         if progress.finished {
             let done = "The old CA is no longer trusted; this takes effect everywhere within minutes. You can delete \
              its directory.";
-            return (ExitStatus::Done, done.to_owned());
+            return (CliExitStatus::Done, done.to_owned());
         }
         if self.finish {
             return (
-                ExitStatus::Waiting,
+                CliExitStatus::Waiting,
                 "Coordinators are now getting their certificates. Repeat this command in a minute.".to_owned(),
             );
         }
         if !progress.lagging().is_empty() {
             let next = "Repeat this command: coordinators and hosts learn of the new CA within five minutes, and then \
              request certificates.";
-            return (ExitStatus::Waiting, next.to_owned());
+            return (CliExitStatus::Waiting, next.to_owned());
         }
         let next = format!(
             "All hosts are ready. Issue a new certificate for each operator: \"baton ca operator NAME \
              --role ROLE --ca {new} --replace\". Then repeat this command with --finish."
         );
-        (ExitStatus::Done, next)
+        (CliExitStatus::Done, next)
     }
 }
 
 fn no_majority_error() -> CliError {
     CliError::new(
-        ExitStatus::Refused,
+        CliExitStatus::Refused,
         code::OLD_CA_STILL_NEEDED,
         "cannot finish the CA rotation: a majority of coordinators must trust the new CA first, or all \
          clients would be disconnected.",
@@ -255,7 +259,8 @@ fn no_majority_error() -> CliError {
     )
 }
 
-/// Moves the CLI's own certificate to the new CA. Unlike an agent, the CLI has no daemon to do this.
+/// Replaces the CLI's own client certificate with one from the new CA. Agents do this in the background, but the CLI
+/// has no background process.
 pub fn rotate_own_identity(
     identity: &Path,
     ca: &Path,

@@ -30,8 +30,8 @@ pub(super) struct AfterRevocationArgs {
 }
 
 impl AfterRevocationArgs {
-    /// Returns the revocation ID to put in a new certificate for this identity. `previous` is the ID in the certificate
-    /// being replaced; it is used unless the coordinators report another.
+    /// Returns the revocation ID that a new certificate for `identity` must carry. `previous` is the ID in the
+    /// certificate being replaced. It is used unless the coordinators report a different ID.
     pub(super) async fn resolve(
         &self,
         session: &CliSession,
@@ -62,8 +62,8 @@ pub(super) fn alternative_names(addresses: &[String], revocation: Option<Revocat
     addresses.iter().cloned().chain(revocation.map(RevocationId::dns_name)).collect()
 }
 
-/// Fetches the latest revocation of each identity from all reachable coordinators, because one that was partitioned or
-/// lost its disk may be out of date. Returns `None` if none responds.
+/// Fetches the latest revocation of each identity. All reachable coordinators are asked, because one that was
+/// partitioned or lost its disk may be out of date. Returns `None` if no coordinator responds.
 pub(super) async fn fetch(coordinators: &[(HostPort, Channel)], request_timeout: Duration) -> Option<RevocationList> {
     let mut requests = JoinSet::new();
     for (_, channel) in coordinators {

@@ -26,13 +26,13 @@ use super::{
     validity,
 };
 use crate::{
-    client::{CoordinatorClient, RetryDecision, classify_status},
+    client::{CoordinatorClient, CoordinatorRetryDecision, classify_status},
     command::CliSession,
-    exit::ExitStatus,
+    exit::CliExitStatus,
     failure::{CliError, code},
 };
 
-/// The poll interval of `serve`.
+/// How often `baton ca serve` polls the coordinators for certificate requests.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Sign pending certificate requests from hosts and coordinators
@@ -121,8 +121,8 @@ impl CaServeArgs {
         let rotation = CaRotation::read(&self.ca)?;
         // Also renew the client certificate that this command uses, because no other process renews it.
         let material = TlsMaterial::load(&settings.identity)?;
-        let is_under_way = rotation.as_ref().is_some_and(|rotation| !rotation.is_finished());
-        if !is_under_way && material.is_renewal_due(SystemTime::now()) {
+        let is_rotating = rotation.as_ref().is_some_and(|rotation| !rotation.is_finished());
+        if !is_rotating && material.is_renewal_due(SystemTime::now()) {
             let (authority, clock) = (CertificateAuthority::open(&self.ca)?, SystemClock::new());
             let options = authority.options_within(validity(self.days), &clock);
             let names = alternative_names(&[], material.validity().after_revocation);
@@ -173,13 +173,13 @@ pub(super) async fn sign_pending(
         return Ok(signer.signed);
     }
     let message = format!("no coordinator can be reached ({}).", unreachable.join("; "));
-    let unreached = CliError::new(
-        ExitStatus::Unreachable,
+    let unreachable_error = CliError::new(
+        CliExitStatus::Unreachable,
         code::UNREACHABLE,
         message,
         "Check the addresses, and that the client certificate was issued by the cluster's CA.",
     );
-    Err(refused.unwrap_or(unreached))
+    Err(refused.unwrap_or(unreachable_error))
 }
 
 /// The result of polling one coordinator for certificate requests. A failure on one coordinator does not block the
@@ -202,15 +202,16 @@ struct CertificateSigner<'a> {
     authority: CertificateAuthority,
     ca: &'a Path,
     validity: Duration,
-    /// The CA rotation as JSON, which the coordinators pass on to their clients.
+    /// The CA rotation state as JSON. It is sent to the coordinators, which pass it on to their clients.
     rotation: String,
     phase: CaRotationPhase,
     coordinators: &'a [(HostPort, Channel)],
-    /// The timeout for each coordinator.
+    /// The timeout for a request to one coordinator.
     request_timeout: Duration,
-    /// Fetched lazily, once there is a request to sign.
+    /// The list of revoked identities. It is fetched only once there is a certificate request to sign.
     revoked: Option<RevocationList>,
-    /// Cached responses by request, because several coordinators may hold the same request.
+    /// The answers already given, keyed by certificate request. Several coordinators may hold the same request, and it
+    /// is signed only once.
     answers: BTreeMap<Vec<u8>, CertificateAnswer>,
     signed: Vec<CertificateSigningOutcome>,
 }
@@ -228,11 +229,13 @@ impl CertificateSigner<'_> {
                     return Ok(CertificateRequestPollResult::Unreachable("its version is too old".to_owned()));
                 }
                 Ok(Err(status)) => match classify_status(&status) {
-                    RetryDecision::Final(failure) => return Ok(CertificateRequestPollResult::Refused(failure)),
-                    RetryDecision::TryAnother { reason, .. } => {
+                    CoordinatorRetryDecision::Final(failure) => {
+                        return Ok(CertificateRequestPollResult::Refused(failure));
+                    }
+                    CoordinatorRetryDecision::TryAnother { reason, .. } => {
                         return Ok(CertificateRequestPollResult::Unreachable(reason));
                     }
-                    RetryDecision::Redirect(_) => {
+                    CoordinatorRetryDecision::Redirect(_) => {
                         return Ok(CertificateRequestPollResult::Unreachable(status.message().to_owned()));
                     }
                 },

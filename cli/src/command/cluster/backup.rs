@@ -9,26 +9,31 @@ use baton_platform::atomic_file::{self, AtomicWriteOptions};
 
 use super::CliSession;
 use crate::{
-    exit::ExitStatus,
+    exit::CliExitStatus,
     failure::{CliError, code},
     output::text,
 };
 
 /// Writes a backup. An existing file is replaced only once the new one is complete.
-pub async fn write(session: &CliSession, path: &Path) -> Result<ExitStatus, CliError> {
+pub async fn write(session: &CliSession, path: &Path) -> Result<CliExitStatus, CliError> {
     let content = session.client()?.backup().await?;
     backup::read(&content).map_err(|cause| unusable("the data from the coordinators", &cause, "Retry the command."))?;
     let options = AtomicWriteOptions { mode: Some(0o600), ..AtomicWriteOptions::default() };
     atomic_file::write(path, &content, &options).map_err(|error| {
-        CliError::new(ExitStatus::Usage, code::FILE, format!("{error}."), "Specify a writable path.")
+        CliError::new(
+            CliExitStatus::Usage,
+            code::FILE,
+            format!("cannot save the backup: {error}."),
+            "Specify a writable path.",
+        )
     })?;
     check(session, path)
 }
 
-pub fn check(session: &CliSession, path: &Path) -> Result<ExitStatus, CliError> {
+pub fn check(session: &CliSession, path: &Path) -> Result<CliExitStatus, CliError> {
     let content = fs::read(path).map_err(|error| {
-        let message = format!("cannot read {}: {error}.", path.display());
-        CliError::new(ExitStatus::Usage, code::FILE, message, "Specify a file written by \"baton cluster backup\".")
+        let message = format!("cannot read the backup file {}: {error}.", path.display());
+        CliError::new(CliExitStatus::Usage, code::FILE, message, "Specify a file written by \"baton cluster backup\".")
     })?;
     let remedy =
         "Use another backup. Each coordinator keeps seven days of backups under \"backups\" in its data directory.";
@@ -44,7 +49,7 @@ pub fn check(session: &CliSession, path: &Path) -> Result<ExitStatus, CliError> 
             head.lines
         ))?;
     }
-    Ok(ExitStatus::Done)
+    Ok(CliExitStatus::Done)
 }
 
 fn format_summary(path: &Path, metadata: &BackupManifest) -> String {
@@ -53,5 +58,10 @@ fn format_summary(path: &Path, metadata: &BackupManifest) -> String {
 }
 
 fn unusable(source: &str, error: &BackupError, remedy: &str) -> CliError {
-    CliError::new(ExitStatus::Failed, code::INVALID_BACKUP, format!("{source} is not a valid backup: {error}."), remedy)
+    CliError::new(
+        CliExitStatus::Failed,
+        code::INVALID_BACKUP,
+        format!("{source} is not a valid backup: {error}."),
+        remedy,
+    )
 }

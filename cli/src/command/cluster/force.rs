@@ -9,7 +9,7 @@ use clap::Args;
 
 use super::{CliSession, members};
 use crate::{
-    exit::ExitStatus,
+    exit::CliExitStatus,
     failure::{CliError, code},
     output::cluster,
     terminal,
@@ -36,7 +36,7 @@ pub struct ForceQuorumArgs {
 }
 
 impl ForceQuorumArgs {
-    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+    pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         let mut client = session.client()?;
         let request = ClusterRequest {
             verb: "force-quorum".to_owned(),
@@ -55,11 +55,11 @@ impl ForceQuorumArgs {
         let view = members(&mut client).await.map_err(|failure| self.explain_slow_restart(failure))?;
         session.print_result(&view, || cluster::members(&view, &session.style))?;
         session.print_message("\"baton status\" lists the groups whose primary you must confirm.")?;
-        Ok(ExitStatus::Done)
+        Ok(CliExitStatus::Done)
     }
 
-    /// Replaces the error's advice when the coordinator's restart takes longer than the timeout. The default advice
-    /// wrongly assumes that force-quorum was not applied.
+    /// Replaces the error's advice when the surviving coordinator takes longer than the timeout to restart. The default
+    /// advice would wrongly suggest that force-quorum was not applied.
     fn explain_slow_restart(&self, failure: CliError) -> CliError {
         let name = &self.name;
         let remedy = format!(
@@ -78,7 +78,7 @@ pub(super) fn confirm_with_name(given: Option<&str>) -> Result<String, CliError>
     if !terminal::is_interactive() {
         let remedy = "Nothing was changed. Pass --cluster NAME in non-interactive use.";
         let message = "cannot prompt for the cluster name: there is no terminal.";
-        return Err(CliError::new(ExitStatus::Refused, code::NOT_CONFIRMED, message, remedy));
+        return Err(CliError::new(CliExitStatus::Refused, code::NOT_CONFIRMED, message, remedy));
     }
     terminal::prompt("Type the cluster name to continue, or anything else to cancel: ")
 }

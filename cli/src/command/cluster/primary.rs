@@ -6,7 +6,7 @@ use clap::Args;
 use serde_json::Value;
 
 use super::CliSession;
-use crate::{exit::ExitStatus, failure::CliError};
+use crate::{exit::CliExitStatus, failure::CliError};
 
 #[derive(Debug, Args)]
 pub struct ConfirmPrimaryArgs {
@@ -22,7 +22,7 @@ pub struct ConfirmPrimaryArgs {
 }
 
 impl ConfirmPrimaryArgs {
-    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+    pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         let mut client = session.client()?;
         let request = ActRequest {
             request_id: client.request_id(),
@@ -35,6 +35,6 @@ impl ConfirmPrimaryArgs {
         };
         let done: Value = client.act(request).await?;
         session.print_result(&done, || format!("{} is primary of {}\n", self.member, self.group))?;
-        Ok(ExitStatus::Done)
+        Ok(CliExitStatus::Done)
     }
 }

@@ -1,11 +1,12 @@
-//! `baton cluster recover`: advances the generation, epochs and run numbers past those that the agents report.
+//! `baton cluster recover`: resumes operation after the coordinators were restored or rolled back. It raises the
+//! cluster generation, group epochs and run numbers above the values that the agents report.
 
 use baton_model::view::MembershipChangeView;
 use baton_proto::v1::ClusterRequest;
 use clap::Args;
 
 use super::{CliSession, force::confirm_with_name};
-use crate::{exit::ExitStatus, failure::CliError, output::cluster, values::parse_reason};
+use crate::{exit::CliExitStatus, failure::CliError, output::cluster, values::parse_reason};
 
 #[derive(Debug, Args)]
 pub struct ClusterRecoverArgs {
@@ -21,7 +22,7 @@ pub struct ClusterRecoverArgs {
 }
 
 impl ClusterRecoverArgs {
-    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+    pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         let mut client = session.client()?;
         let request = ClusterRequest {
             verb: "recover".to_owned(),
@@ -39,6 +40,6 @@ impl ClusterRecoverArgs {
             session.print_message("Recovered. \"baton status\" lists the groups whose primary you must confirm.")?;
         }
         session.print_result(&view.cluster, || cluster::members(&view.cluster, &session.style))?;
-        Ok(ExitStatus::Done)
+        Ok(CliExitStatus::Done)
     }
 }

@@ -13,10 +13,10 @@ use crate::output::{
     tree::phase_paint,
 };
 
-/// Waits shorter than this are not shown, because a normal role transfer or agent reconnect finishes before the message
-/// could be read.
+/// The footer does not show a wait shorter than this. A normal transfer of the primary role or an agent reconnect
+/// finishes before the operator could read the message.
 const MIN_SHOWN_WAIT: TimeSpan = TimeSpan::from_secs(3);
-/// Maximum number of hosts named in a message; the rest are counted.
+/// Maximum number of host names shown in a message. Any further hosts appear only as a count.
 const HOSTS_MAX: usize = 4;
 
 pub(in crate::output) fn lines(view: &RunView, now: Moment, style: &OutputStyle) -> Vec<StyledLine> {
@@ -92,7 +92,8 @@ fn window_wait_lines(view: &RunView, style: &OutputStyle) -> Vec<StyledLine> {
         .collect()
 }
 
-/// Renders a transfer that is waiting for the old primary to stop: each host, the reason and the remaining time.
+/// Renders the message for a step that cannot move the primary role until the old primary has stopped. It lists each
+/// host that is awaited, the reason and the remaining time.
 fn transfer_wait_lines(view: &RunView, now: Moment, style: &OutputStyle) -> Vec<StyledLine> {
     let long = |step: &&StepView| step.began.is_none_or(|began| now.since(began) >= MIN_SHOWN_WAIT);
     let Some(step) = view.steps.iter().filter(|step| !step.holders.is_empty()).find(long) else { return Vec::new() };

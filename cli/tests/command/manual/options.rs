@@ -1,8 +1,9 @@
-//! Collects every option that needs a test, from the product's own definitions.
+//! Collects every CLI flag, action parameter and configuration key that needs a test, from Baton's clap definitions,
+//! JSON Schemas and sample files.
 
 use std::{collections::BTreeSet, path::Path};
 
-use baton_cli::{arguments::BatonCliArgs, settings::ConnectionSettings, values::GlobalOptions};
+use baton_cli::{arguments::BatonCliArgs, settings::CoordinatorConnectionSettings, values::GlobalOptions};
 use baton_model::{action, schema};
 use baton_platform::config;
 use clap::{Command, CommandFactory as _};
@@ -10,7 +11,8 @@ use serde_json::Value;
 
 use super::read;
 
-/// Definitions that appear twice in the schemas: under their type name and at their point of use.
+/// Schema definitions that appear under two names. Each pair maps one name to the other, so that their keys are
+/// collected only once.
 const SCHEMA_ALIASES: [(&str, &str); 2] = [("Connection", "group.connections"), ("Component.probe", "ComponentProbe")];
 
 /// Returns every command, flag, parameter and key.
@@ -54,13 +56,14 @@ fn collect_binary_flags(part: &str, found: &mut BTreeSet<String>) {
     let text = read(&format!("{part}/src/main.rs"));
     let mut lines = text.lines().map(str::trim);
     while lines.any(|line| line.starts_with("#[arg(long")) {
-        let (field, _) = lines.next().and_then(|line| line.split_once(':')).expect("a field");
+        let (field, _) =
+            lines.next().and_then(|line| line.split_once(':')).expect("a field follows the #[arg] attribute");
         found.insert(format!("baton-{part} --{}", field.replace('_', "-")));
     }
 }
 
-/// Collects group and runbook keys and action parameters as `OWNER.KEY`, where the owner is a file, type, parent key or
-/// action.
+/// Collects the keys of the configuration file schemas and the parameters of each action. Each is named `OWNER.KEY`,
+/// where the owner is the file, type, parent key or action that contains the key.
 fn collect_schemas(found: &mut BTreeSet<String>) {
     let catalogue = action::catalogue();
     let actions: BTreeSet<&str> = catalogue.iter().map(|action| action.name).collect();
@@ -103,12 +106,13 @@ fn collect_schema(owner: &str, schema: &Value, actions: &BTreeSet<&str>, found: 
 fn collect_sample(file: &str, found: &mut BTreeSet<String>) {
     let text = read(&format!("deploy/samples/{file}"));
     // A commented-out setting looks like "# key = " or "# [table]".
-    let is_offered = |line: &str| {
+    let is_commented_setting = |line: &str| {
         let words: Vec<&str> = line.split_whitespace().collect();
         matches!(words.as_slice(), ["#", _, "=", _, ..])
             || matches!(words.as_slice(), ["#", table] if table.starts_with('['))
     };
-    let lines: Vec<&str> = text.lines().map(|line| if is_offered(line) { &line[2..] } else { line }).collect();
+    let lines: Vec<&str> =
+        text.lines().map(|line| if is_commented_setting(line) { &line[2..] } else { line }).collect();
     let whole: Value = config::parse(&lines.join("\n"), Path::new(file)).expect("the sample parses");
     collect_table(&format!("{file} "), &whole, found);
 }
@@ -127,15 +131,17 @@ fn collect_table(prefix: &str, table: &Value, found: &mut BTreeSet<String>) {
     }
 }
 
-/// The CLI config file has no sample, so take its keys from the unknown-key error message.
+/// Collects the keys of the CLI's config file. That file has no sample, so the keys are read from the error message for
+/// an unknown key, which lists the valid ones.
 fn collect_cli_settings(found: &mut BTreeSet<String>) {
-    let directory = tempfile::tempdir().expect("a directory");
+    let directory = tempfile::tempdir().expect("a temporary directory is created");
     let path = directory.path().join("config.toml");
-    std::fs::write(&path, "colour = 1\n").expect("written");
-    let refused = ConnectionSettings::read(&GlobalOptions { config: Some(path), ..GlobalOptions::default() })
-        .expect_err("no such key");
+    std::fs::write(&path, "colour = 1\n").expect("the config file is written");
+    let refused =
+        CoordinatorConnectionSettings::read(&GlobalOptions { config: Some(path), ..GlobalOptions::default() })
+            .expect_err("the unknown key is rejected");
     let refused = refused.fault.to_string();
-    let (_, known) = refused.split_once("expected one of ").expect("the keys");
+    let (_, known) = refused.split_once("expected one of ").expect("the error lists the valid keys");
     let known = known.lines().next().unwrap_or_default();
     found.extend(known.split(", ").map(|key| format!("config.toml {key}")));
 }

@@ -2,10 +2,10 @@
 
 use super::{contains_word, read, search_term};
 
-/// The code spans of one section of the manual.
+/// The inline code and code blocks in one section of the user manual. They are searched for option names.
 pub struct UserManualSection {
-    /// The title and text of each subsection, starting with the section's own text. `None` for command help, which clap
-    /// generates.
+    /// The title and text of each subsection, starting with the section's own text. The value is `None` if the option
+    /// is documented by `--help`, which clap generates.
     parts: Option<Vec<(String, String)>>,
 }
 
@@ -42,8 +42,8 @@ impl UserManualSection {
         Self { parts: Some(parts) }
     }
 
-    /// Whether the page mentions an option. An action parameter may appear in the action's subsection or in the
-    /// introduction.
+    /// Returns whether this section of the manual mentions `option`. An action's parameter counts only in that action's
+    /// subsection or in the section's introduction.
     pub fn mentions(&self, option: &str) -> bool {
         let Some(parts) = &self.parts else { return true };
         let (owner, _) = option.rsplit_once('.').unwrap_or_default();

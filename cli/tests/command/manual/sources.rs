@@ -20,7 +20,7 @@ impl TestSourceCache {
     pub fn check_coverage(&mut self, word: &str, tests: &[String], with: &[String]) -> Option<String> {
         let mut is_mentioned = false;
         for test in tests {
-            let (file, name) = test.rsplit_once("::").expect("a file and a test");
+            let (file, name) = test.rsplit_once("::").expect("the test is given as FILE::TEST");
             let source = self.source(file);
             let Some(body) = source.tests.get(name) else { return Some(format!("has no test: {test} does not exist")) };
             is_mentioned |= contains_word(body, word) || contains_word(&source.rest, word);
@@ -41,7 +41,9 @@ impl TestSourceFile {
     /// Parses rustfmt-formatted source, in which a function ends at the first brace with the same indentation.
     fn parse(text: &str) -> Self {
         let (mut tests, mut rest) = (BTreeMap::new(), String::new());
-        // Replace newline escapes in strings, so that their `n` does not join the following word.
+        // Replace each `
+        // ` escape with a space. Otherwise its `n` would join the next word, and the whole-word search would miss that
+        // word.
         let text = text.replace("\\n", " ");
         let mut lines = text.lines();
         let mut is_test = false;

@@ -1,24 +1,25 @@
 //! Parses `option-coverage.txt`, whose header describes the format.
 
-/// The entries for one heading of the manual.
+/// The entries of `option-coverage.txt` for the options that one section of the user manual documents.
 pub struct OptionCoverageSection {
     pub page: String,
     /// Empty if the section covers the whole page.
     pub heading: String,
-    pub rows: Vec<CliOptionTestCoverage>,
+    pub rows: Vec<OptionCoverageEntry>,
 }
 
-/// One option and its test coverage.
-pub struct CliOptionTestCoverage {
+/// An entry of `option-coverage.txt`: a documented flag or configuration key, and the tests that exercise it.
+pub struct OptionCoverageEntry {
     pub line: usize,
     pub option: String,
-    pub coverage: TestCoverage,
-    /// The component that the test mocks; empty if it uses the real one.
+    pub coverage: OptionTestCoverage,
+    /// The name of the system that the tests replace with a mock. It is empty if the tests use the real system.
     pub stand_in: String,
 }
 
-pub enum TestCoverage {
-    /// The tests as FILE::TEST, and their shared helper files.
+pub enum OptionTestCoverage {
+    /// The option is tested. `tests` names each test as `FILE::TEST`, and `with` names the helper files that the tests
+    /// use.
     Tests { tests: Vec<String>, with: Vec<String> },
     /// The option has no test. The string gives the reason.
     None(String),
@@ -42,13 +43,13 @@ pub fn sections(text: &str) -> Vec<OptionCoverageSection> {
         } else if let Some(named) = line.strip_prefix("in ") {
             (file, shared) = named.split_once(" with ").unwrap_or((named, ""));
         } else {
-            let (options, trial) =
+            let (options, coverage_text) =
                 line.split_once("  ").unwrap_or_else(|| panic!("option-coverage.txt:{}: {line}", number + 1));
             let section = sections.last_mut().expect("a heading comes first");
-            section.rows.extend(expand_braces(options).into_iter().map(|option| CliOptionTestCoverage {
+            section.rows.extend(expand_braces(options).into_iter().map(|option| OptionCoverageEntry {
                 line: number + 1,
                 option,
-                coverage: read(trial.trim(), file, shared),
+                coverage: read(coverage_text.trim(), file, shared),
                 stand_in: stand_in.to_owned(),
             }));
         }
@@ -56,14 +57,14 @@ pub fn sections(text: &str) -> Vec<OptionCoverageSection> {
     sections
 }
 
-fn read(trial: &str, file: &str, shared: &str) -> TestCoverage {
-    if let Some(why) = trial.strip_prefix("! ") {
-        return TestCoverage::None(why.to_owned());
+fn read(coverage_text: &str, file: &str, shared: &str) -> OptionTestCoverage {
+    if let Some(why) = coverage_text.strip_prefix("! ") {
+        return OptionTestCoverage::None(why.to_owned());
     }
-    let (tests, with) = trial.split_once(" with ").unwrap_or((trial, ""));
-    let whole = |test: &str| if test.contains("::") { test.to_owned() } else { format!("{file}::{test}") };
-    TestCoverage::Tests {
-        tests: tests.split(' ').map(whole).collect(),
+    let (tests, with) = coverage_text.split_once(" with ").unwrap_or((coverage_text, ""));
+    let qualify = |test: &str| if test.contains("::") { test.to_owned() } else { format!("{file}::{test}") };
+    OptionTestCoverage::Tests {
+        tests: tests.split(' ').map(qualify).collect(),
         with: with.split_whitespace().chain(shared.split_whitespace()).map(str::to_owned).collect(),
     }
 }

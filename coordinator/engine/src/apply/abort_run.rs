@@ -1,5 +1,5 @@
-//! Aborts a run. Before the role transfer, the undo actions run in reverse order. After it, only another switchover
-//! moves the role back.
+//! Aborts a run. If the primary role has not moved yet, the undo actions run in reverse order. If it has moved, only
+//! another switchover can move it back.
 
 use baton_model::{ids::RunId, outcome::Fault};
 

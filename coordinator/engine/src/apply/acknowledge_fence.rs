@@ -1,5 +1,5 @@
-//! Handles a host's acknowledgement that it has persisted the new fence and runs no task from before that fence. The
-//! pending retry, skip or abort then takes effect.
+//! Handles a host's acknowledgement of a new fencing token. The host confirms that it has stored the token and is
+//! running no older task. The retry, skip or abort that was waiting for this confirmation then takes effect.
 
 use baton_model::{
     ids::{HostName, RunId, StepId},

@@ -1,4 +1,5 @@
-//! Rechecks the cause of an automatic run before the run acts. If the cause has cleared, the run is canceled.
+//! Confirms or cancels an automatic failover before its first step, depending on whether the failure that triggered it
+//! still exists.
 
 use baton_model::{ids::RunId, outcome::Fault};
 
@@ -10,8 +11,8 @@ use crate::{
 
 use super::{LogApplyContext, with_run};
 
-/// Confirms that the failure behind an automatic run still exists, and lets the run proceed. Whatever the run's
-/// outcome, further automatic runs stay blocked for the group.
+/// Confirms that the failure that triggered an automatic failover still exists, and lets the run proceed. Further
+/// automatic failovers of the group are then blocked, even if this run fails.
 pub(super) fn confirm(
     state: &mut ReplicatedState,
     context: &LogApplyContext<'_>,
@@ -25,8 +26,8 @@ pub(super) fn confirm(
         if run.phase != RunPhase::Checking {
             return Ok(ProposalResult::Already);
         }
-        // An operator paused automatic failover after the run started. That takes precedence over the coordinator's
-        // decision.
+        // Cancel the run if an operator paused automatic failover after the run started. The pause overrides the
+        // coordinator's decision to fail over.
         if let Some(paused) = state.groups.get(&id.group).and_then(|group| group.automatic.paused.clone()) {
             finish_canceled(state, context, run, &format!("{} paused the group: {}", paused.who, paused.why));
             return Ok(ProposalResult::Done);

@@ -1,8 +1,8 @@
-//! Handles an operator's confirmation of the primary after disaster recovery. Until then, the group's hosts get no role
-//! assignments and the primary role cannot move.
+//! Handles an operator's confirmation of which member is primary after disaster recovery. Until the primary is
+//! confirmed, the group's hosts get no role assignments and the primary role cannot move.
 //!
-//! This is the only command that changes the primary without a run, because the role had already moved in the log
-//! entries that were lost.
+//! This is the only command that changes the primary without a run. It records a change of primary whose Raft log
+//! entries were lost in the disaster.
 
 use baton_model::{
     ids::{Epoch, GroupName, MemberName, RunId},
@@ -13,7 +13,7 @@ use baton_model::{
 use crate::{
     command::{LogCommand, ProposalResult},
     level::FeatureLevel,
-    state::{Group, MemberUnavailability, ReplicatedState, Run, run::GroupBeforeRun},
+    state::{Group, MemberUnavailability, ReplicatedState, Run, run::GroupStateBeforeRun},
 };
 
 use super::{LogApplyContext, group_not_found, record_history};
@@ -79,8 +79,8 @@ pub(super) fn confirm(
     Ok(ProposalResult::Done)
 }
 
-/// Records that the confirmed primary differs from the one in the recovered state. An unfinished run cannot roll back
-/// that change, and can continue only if the confirmed primary was its target.
+/// Makes `member` the recorded primary when the operator confirms a different primary than the recovered state shows.
+/// An unfinished run cannot roll back this change. Such a run can continue only if `member` was its target.
 fn record_moved_role(
     name: &GroupName,
     group: &mut Group,
@@ -102,13 +102,13 @@ fn record_moved_role(
     group.standings.insert(old, detached);
     if let Some(run) = run {
         run.transferred = true;
-        run.before = GroupBeforeRun::default();
+        run.before = GroupStateBeforeRun::default();
         run.record_event(context.author, format!("{member} is primary already"));
     }
 }
 
-/// Rejects commands that would move the role while the primary is unconfirmed, or continue a run planned for another
-/// primary.
+/// Rejects a command that would move the primary role before an operator has confirmed the primary after disaster
+/// recovery. Also rejects continuing a run that was planned for a different primary.
 pub(super) fn check_command_allowed(state: &ReplicatedState, command: &LogCommand) -> Result<(), Fault> {
     let (name, run) = match command {
         LogCommand::StartRun { plan, .. } | LogCommand::StartBooked { plan, .. } => (&plan.group, None),
@@ -159,8 +159,8 @@ pub(super) fn check_command_allowed(state: &ReplicatedState, command: &LogComman
     ))
 }
 
-/// Returns an error if a host in the plan also belongs to a group whose primary is unconfirmed. Such a host gets no
-/// role assignments, so its agent would stop any service that the run starts there.
+/// Returns an error if a host in the plan also belongs to another group whose primary is unconfirmed after disaster
+/// recovery. Such a host is not told its role, so its agent would stop any service that the run starts on it.
 pub(super) fn blocked_by_other_group(state: &ReplicatedState, plan: &ExecutionPlan) -> Option<Fault> {
     let group = state.groups.get(&plan.group)?;
     if group.definition.lease.is_none() && plan.transfer_stage().is_none() {
@@ -193,7 +193,8 @@ pub(super) fn blocked_by_other_group(state: &ReplicatedState, plan: &ExecutionPl
     ))
 }
 
-/// Returns an error if the group's primary is unconfirmed or disputed.
+/// Returns an error if the group's primary has not been confirmed since disaster recovery, or if there is evidence that
+/// the group's recorded state is outdated.
 pub(super) fn unconfirmed_primary_error(name: &GroupName, group: &Group, level: FeatureLevel) -> Option<Fault> {
     if let Some(evidence) = &group.disputed {
         let message = format!("the recorded state of {name} is outdated: {evidence}.");

@@ -88,7 +88,7 @@ fn adds_information(before: &ChangeAuthor, now: &ChangeAuthor) -> bool {
     !now.why.trim().is_empty() && (&before.who, &before.why) != (&now.who, &now.why)
 }
 
-/// The operator who started the run can neither give nor skip an approval.
+/// Returns an error if the operator who started the run tries to approve or skip one of its approval steps.
 pub(super) fn require_second_operator(run: &Run, step: &StepId, context: &LogApplyContext<'_>) -> Result<(), Fault> {
     if run.started.who != context.author.who {
         return Ok(());

@@ -40,7 +40,8 @@ pub(super) fn declare(
     }
     let mut since = context.author.when;
     if let Some(MemberUnavailability::Lost { since: before, why }) = group.standings.get(member) {
-        // A new reason replaces the old one. The history keeps both.
+        // Declaring a member lost again with a different reason replaces the stored reason. The group's history keeps
+        // both.
         if !level.has(GatedClusterFeature::GroupHistory) || *why == context.author.why {
             return Ok(ProposalResult::Already);
         }

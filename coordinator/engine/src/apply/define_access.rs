@@ -1,4 +1,5 @@
-//! Stores an access file. Permissions are checked before an entry is proposed, not in the engine.
+//! Stores the access control rules in the replicated state. The rules are enforced before a Raft log entry is proposed,
+//! not in the engine.
 
 use std::sync::Arc;
 

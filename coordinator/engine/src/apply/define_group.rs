@@ -1,4 +1,4 @@
-//! Creates, updates or removes a group. The first definition starts at epoch 1. Updates never move the role.
+//! Creates, updates or removes a group. A new group starts at epoch 1. Updating a group does not move its primary role.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,8 +21,8 @@ use crate::{
 
 use super::{LogApplyContext, group_not_found, lease_holders, record_history, recover_cluster::jump_counter};
 
-/// For this long after disaster recovery, a newly applied group is assumed to have possibly existed in the Raft log
-/// entries that were lost.
+/// A group created within this period after disaster recovery is treated with caution: it may already have existed in
+/// the Raft log entries that were lost.
 const POST_RECOVERY_PERIOD: TimeSpan = TimeSpan::from_secs(30 * 86_400);
 
 pub(super) fn define(
@@ -42,7 +42,7 @@ pub(super) fn define(
     }
     let Some(group) = state.groups.get_mut(name) else {
         let primary = definition.first_primary.clone();
-        // Removing and recreating a group must not move its role.
+        // Removing a group and creating it again must not change which member is primary.
         if let Some(last) = state.removed.get(name).and_then(|before| before.primary.as_ref())
             && *last != primary
         {
@@ -108,11 +108,12 @@ pub(super) fn define(
     if *group.definition == *definition {
         return Ok(ProposalResult::Already);
     }
-    // While the primary is unconfirmed, no host holds a lease.
+    // After disaster recovery, no host holds a lease until an operator confirms the primary.
     let is_confirmed = group.unsettled.is_none();
     if let Some(open) = &group.open_run {
-        // Allow the update during an unfinished run if the primary is unconfirmed. The run cannot finish until the
-        // primary is confirmed, and that primary may be a member that the recovered state lacks.
+        // A group with an unfinished run can be updated only while its primary is unconfirmed after disaster recovery.
+        // The run cannot finish until the primary is confirmed, and the real primary may be a member that must first be
+        // added to the recovered group.
         if is_confirmed || !state.level.has(GatedClusterFeature::RedefineDuringRecovery) {
             return Err(group_busy(name, open, context.level));
         }
@@ -182,7 +183,8 @@ fn adds_only(old: &GroupDefinition, new: &GroupDefinition) -> bool {
     new.members.is_superset(&old.members) && new.hosts.is_superset(&old.hosts)
 }
 
-/// Whether the new definition removes the host from the group or moves it to another member.
+/// Returns whether the new group definition removes `host` from the group or assigns it to a member other than
+/// `primary`.
 fn host_leaves_primary(primary: &MemberName, host: &HostName, new: &GroupDefinition) -> bool {
     let of_others = new.lease.iter().flat_map(|rule| &rule.holders).filter(|(member, _)| *member != primary);
     !new.hosts.contains(host) || of_others.into_iter().any(|(_, hosts)| hosts.contains(host))
@@ -245,7 +247,8 @@ pub(super) fn remove(state: &mut ReplicatedState, name: &GroupName) -> Result<Pr
     Ok(ProposalResult::Done)
 }
 
-/// The error for a group that already has an open run. The coordinator also returns it before proposing an entry.
+/// Builds the "group is busy" error for a group with an unfinished run. The coordinator also returns this error before
+/// it proposes a Raft log entry.
 pub fn group_busy(group: &GroupName, open: &baton_model::ids::RunId, level: FeatureLevel) -> Fault {
     Fault::new(
         "BTN-0101",

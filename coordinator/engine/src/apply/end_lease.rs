@@ -1,5 +1,5 @@
-//! Records that the lease of an old primary's host has ended, is held again, or did not end in time. The role transfer
-//! proceeds once all leases have ended.
+//! Tracks the leases of the old primary's hosts during a change of primary. Records that a lease has ended, is held
+//! again, or did not end in time. The primary role moves only after all these leases have ended.
 
 use std::sync::Arc;
 

@@ -22,7 +22,8 @@ use crate::{
     },
 };
 
-/// A task's full output, stored on its host. Any run with large output has this attachment.
+/// Name of the attachment that holds a task's full output on its host. Every task with large output has one, so this
+/// file is no reason to keep a run longer.
 const OUTPUT_FILE: &str = "output.txt";
 
 /// Stores a summary of a finished run and updates the permanent counters.
@@ -64,8 +65,8 @@ pub(super) fn prune(state: &mut ReplicatedState, group: &GroupName) {
     }
     let referenced: BTreeSet<RunId> = referenced_runs(state, group).into_iter().rev().take(EVIDENCE_RUNS_MAX).collect();
     let mut slots = EVIDENCE_RUNS_MAX - referenced.len();
-    // Runs that overrode a safety check get at most half of the long-term retention slots, so that nightly overrides
-    // cannot evict a failover run.
+    // Runs kept only because they overrode a safety check may use at most half of the long-term retention slots.
+    // Otherwise nightly runs with overrides could evict the record of a failover.
     let mut override_slots = EVIDENCE_RUNS_MAX / 2;
     let (mut newer, mut tasks, mut bytes) = (0, 0, 0);
     let (mut expired, mut oversized) = (Vec::new(), Vec::new());
@@ -106,19 +107,20 @@ fn prune_oldest(state: &mut ReplicatedState, group: &GroupName) {
     }
 }
 
-/// Returns the runs that `baton status` refers to.
+/// Returns the finished runs that `baton status` still mentions: those that detached a member, blocked automatic
+/// failover or were aborted with changes left behind.
 fn referenced_runs(state: &ReplicatedState, group: &GroupName) -> BTreeSet<RunId> {
-    let left = state.unresolved_aborted_run(group).map(|run| run.id.clone());
+    let aborted_run = state.unresolved_aborted_run(group).map(|run| run.id.clone());
     let Some(group) = state.groups.get(group) else { return BTreeSet::new() };
     let by = |status: &MemberUnavailability| match status {
         MemberUnavailability::Detached { by, .. } => Some(by.clone()),
         MemberUnavailability::Lost { .. } => None,
     };
     let limited = group.automatic.limited.iter().map(|limited| limited.by.clone());
-    group.standings.values().filter_map(by).chain(limited).chain(left).collect()
+    group.standings.values().filter_map(by).chain(limited).chain(aborted_run).collect()
 }
 
-/// Whether the run may have lost data, or left files on hosts.
+/// Returns whether a finished run is worth keeping longer: it may have lost data, or it left files on hosts.
 fn is_significant(run: &Run) -> bool {
     let files = |report: &TaskReport| report.attachments.iter().any(|file| file.name != OUTPUT_FILE);
     run.plan.kind == RunbookKind::Forced || run.accepted_loss.is_some() || reports(run).any(files)
@@ -147,7 +149,7 @@ fn size(value: &Value) -> usize {
     }
 }
 
-/// Keeps only the tail of the output. The full output stays on the host.
+/// Shrinks a task report by dropping its data and all but the tail of its output. The full output stays on the host.
 fn trim_report(report: &mut TaskReport) {
     report.output.keep_last(TRIMMED_OUTPUT_BYTES);
     report.data = Value::Null;

@@ -17,7 +17,8 @@ use crate::{
 
 use super::{LogApplyContext, notifications::raise_alert};
 
-/// A snapshot of a group before an entry is applied.
+/// The state of a group just before a Raft log entry is applied. It is compared with the state afterwards to derive
+/// notification events.
 pub(super) struct GroupSnapshotBeforeLogEntry {
     group: GroupName,
     last_run: u64,
@@ -26,7 +27,8 @@ pub(super) struct GroupSnapshotBeforeLogEntry {
     recorded: Option<HistoryEvent>,
 }
 
-/// Returns `None` if no channel subscribes to events or the command changes no group.
+/// Takes a snapshot of the group that `command` may change. Returns `None` if no notification channel subscribes to
+/// events, or if the command changes no group.
 pub(super) fn capture(state: &ReplicatedState, command: &LogCommand) -> Option<GroupSnapshotBeforeLogEntry> {
     state.notices.as_ref().filter(|notifications| notifications.events)?;
     let name = affected_group(command)?;
@@ -40,7 +42,7 @@ pub(super) fn capture(state: &ReplicatedState, command: &LogCommand) -> Option<G
     })
 }
 
-/// Records an event for each change to the group.
+/// Compares the group with its snapshot in `before`, and records a notification event for each change.
 pub(super) fn record(
     state: &mut ReplicatedState,
     context: &LogApplyContext<'_>,
@@ -116,7 +118,7 @@ fn group_events(
     events
 }
 
-/// Describes how the run finished. `None` while it is open.
+/// Describes how the run finished, such as "was aborted". Returns `None` if the run has not finished.
 fn outcome_text(run: &Run) -> Option<&'static str> {
     match run.phase {
         RunPhase::Succeeded => Some("has succeeded"),

@@ -1,4 +1,5 @@
-//! Records follow-up work from a finished run: an automatic rollback, and steps skipped on unreachable hosts.
+//! Records what an operator must follow up after a run has finished: an automatic rollback, and steps that were skipped
+//! on unreachable hosts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -54,7 +55,8 @@ pub(super) fn record(state: &mut ReplicatedState, id: &RunId) {
     }
 }
 
-/// Removes the records of steps skipped on unreachable hosts, if this run has made those steps wrong or unnecessary.
+/// Forgets steps that earlier runs skipped on unreachable hosts, if `run` has made it wrong or unnecessary to catch up
+/// on those steps.
 fn forget_superseded(group: &mut Group, run: &Run) {
     if run.transferred {
         return group.skipped.clear();
@@ -71,7 +73,8 @@ fn forget_superseded(group: &mut Group, run: &Run) {
             .filter(has_ended)
             .any(|step| matches!(&step.work, StepOperation::Rejoin { member: back } if *back == member))
     };
-    // Keep the skipped steps of a role transfer when the new run is only unrelated maintenance.
+    // Steps skipped during a change of primary must still be caught up on after an unrelated maintenance run, so keep
+    // them.
     group.skipped.retain(|host, work| {
         let is_redone = changed.contains(host) && (is_catch_up || !work.transferred);
         !is_redone && !work.member.clone().is_some_and(rejoined)

@@ -1,8 +1,9 @@
-//! Tracks confirmed lease holders: hosts whose agents have acknowledged the lease and all requirements of the group
-//! file. Only these count as fenced when they are unreachable and their lease has expired.
+//! Tracks which hosts are confirmed lease holders. A host is confirmed when its agent has acknowledged the lease and
+//! all requirements of the group file. An unreachable host counts as fenced after its lease expires only if it was
+//! confirmed.
 //!
-//! The record applies to every run, leader and attempt in an epoch. It never assumes anything that an agent may not
-//! know or could not do.
+//! A confirmation is valid for the whole epoch, across runs, retries and leader changes. It covers only requirements
+//! that the agent is known to have received and can meet.
 
 use std::collections::BTreeSet;
 
@@ -17,8 +18,8 @@ use crate::{
 
 use super::confirm_cause::truncate_text;
 
-/// Records an agent's report that it holds or has released the lease. `index` is the Raft log index of the agent's
-/// current role assignment.
+/// Marks a host as a confirmed lease holder after its agent reports that it holds or has released the lease. `index` is
+/// the Raft log index of the latest role assignment that the agent has received.
 pub(super) fn confirm_holder(
     state: &mut ReplicatedState,
     name: &GroupName,
@@ -30,7 +31,8 @@ pub(super) fn confirm_holder(
     if group.epoch != epoch || !assign::lease_holders(group).any(|holder| holder == host) {
         return ProposalResult::Already;
     }
-    // The agent's role assignment predates the current group file, and the agent may never receive the newer one.
+    // Ignore a confirmation that is based on an older group file. The agent may never receive the current file and its
+    // lease requirements.
     if index < group.defined {
         return ProposalResult::Already;
     }
@@ -67,14 +69,15 @@ pub(super) fn redefine(
     level: FeatureLevel,
 ) {
     let Some(defined) = defined else {
-        // More components may have to stop at lease expiry, so the agents must confirm the lease again.
+        // The new lease settings may require more services to stop when the lease expires, so the agents must confirm
+        // the lease again.
         if group.definition.lease != new.lease {
             group.holding.clear();
         }
         return;
     };
-    // Ignore the list of hosts with unchanged lease requirements unless it was computed against the current group
-    // definition.
+    // `as_before` lists the hosts whose lease requirements do not change. Use the list only if it was computed from the
+    // current group definition.
     let as_before = as_before.filter(|unchanged| unchanged.defined == group.defined);
     let is_unchanged = |host: &HostName| as_before.is_some_and(|unchanged| unchanged.hosts.contains(host));
     let (holding, unconfirmed): (BTreeSet<HostName>, BTreeSet<HostName>) =
@@ -93,7 +96,8 @@ pub(super) fn redefine(
 /// Drops the lease terms of earlier group files once all those leases have expired.
 pub(super) fn forget_old_lease(state: &mut ReplicatedState, name: &GroupName, defined: u64) -> ProposalResult {
     let Some(group) = state.groups.get_mut(name) else { return ProposalResult::Already };
-    // A waiting role transfer keeps the lease terms that it started with.
+    // Keep the old lease settings while a run is unfinished, because the run may be waiting for a lease granted under
+    // those settings to expire.
     if group.definition.lease.is_some() || group.defined != defined || group.open_run.is_some() {
         return ProposalResult::Already;
     }

@@ -1,4 +1,4 @@
-//! Applies the notification file, and records open alerts and their delivery to each channel.
+//! Stores the notification configuration file, and records open alerts and their delivery to each channel.
 //!
 //! The file is stored as text, like a group file. The leader parses it ([`crate::telling`]).
 
@@ -14,7 +14,8 @@ use crate::{
 
 use super::{LogApplyContext, confirm_cause::truncate_text};
 
-/// Maximum number of channels whose last delivery is stored, including channels of earlier files.
+/// Maximum number of notification channels whose last delivery is stored. Channels that are no longer configured count
+/// too.
 const LAST_DELIVERIES_MAX: usize = 64;
 
 pub(super) fn define(
@@ -72,8 +73,7 @@ pub(super) fn raise_alert(notifications: &mut NotificationState, index: u64, rep
             notifications.noted.insert(report.key.clone(), new_alert(index, report));
             true
         }
-        // If a resolved alert recurs before every channel has been told of its resolution, it keeps its existing alert
-        // number.
+        // An alert that is raised again before all channels were notified of its resolution keeps its existing number.
         Some(existing) if existing.ended.is_some() || existing.grade != report.grade => {
             let sent = std::mem::take(&mut existing.last_sent);
             *existing = OpenAlert { last_sent: sent, ..new_alert(existing.number, report) };

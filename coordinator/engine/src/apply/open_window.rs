@@ -1,7 +1,7 @@
 //! Starts the steps that were waiting for a maintenance window to open.
 //!
-//! The leader only proposes this. Every node checks the entry's timestamp and a majority of coordinator clocks against
-//! the plan's openings, so a leader with a wrong clock cannot open a window.
+//! The leader's proposal alone is not trusted, because its clock may be wrong. Every node checks that the log entry's
+//! timestamp and a majority of the coordinators' clocks fall within the maintenance window.
 
 use std::{collections::BTreeMap, sync::Arc};
 

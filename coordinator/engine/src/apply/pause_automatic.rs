@@ -1,5 +1,5 @@
-//! Pauses, resumes or rearms automatic failover. Rearming implies that the operator has inspected the group, so it also
-//! acknowledges changes left by an aborted run.
+//! Pauses, resumes or rearms automatic failover. Rearming allows automatic failover again after it has triggered. An
+//! operator rearms only after inspecting the group, so rearming also marks changes left by an aborted run as resolved.
 
 use baton_model::{author::ChangeAuthor, ids::GroupName, outcome::Fault};
 
@@ -36,7 +36,7 @@ pub(super) fn set_automatic(
     }
     match action {
         AutomaticFailoverAction::Pause => {
-            // A new reason replaces the old one. The history keeps both.
+            // Pausing again with a different reason replaces the stored reason. The group's history keeps both.
             let is_unchanged = |paused: &ChangeAuthor| {
                 !level.has(GatedClusterFeature::GroupHistory) || paused.why == context.author.why
             };
@@ -51,7 +51,7 @@ pub(super) fn set_automatic(
             }
         }
         AutomaticFailoverAction::Rearm => {
-            // Automatic failover cannot be rearmed until the run that triggered it has finished.
+            // Automatic failover cannot be rearmed while the group has an unfinished run.
             if let Some(open) = &group.open_run {
                 return Err(group_busy(name, open, level));
             }

@@ -1,4 +1,4 @@
-//! Raises the cluster generation after a permanent loss of quorum.
+//! Raises the cluster generation, which counts disaster recoveries, after a permanent loss of quorum.
 
 use baton_model::outcome::Fault;
 

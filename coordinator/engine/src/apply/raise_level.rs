@@ -1,5 +1,6 @@
-//! Raises the cluster's feature level once every coordinator supports it. The new feature level applies on all nodes
-//! from this log entry on. Two successive leaders may propose the same one.
+//! Raises the cluster's feature level (its log format and behaviour) once every coordinator supports the new one. The
+//! new feature level applies on all nodes from this log entry on. Raising to the same feature level twice is a no-op,
+//! because two successive leaders may both propose it.
 
 use crate::{command::ProposalResult, level::FeatureLevel, state::ReplicatedState};
 

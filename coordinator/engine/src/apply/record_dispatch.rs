@@ -1,4 +1,5 @@
-//! Records that tasks of an `unreachable: skip` step are about to be sent. From then on they may be running.
+//! Records that tasks of a step with `unreachable: skip` are about to be sent to their hosts. From then on, the
+//! coordinators must assume that these tasks may be running.
 
 use baton_model::{ids::TaskId, outcome::Fault};
 

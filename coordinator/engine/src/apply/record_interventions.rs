@@ -15,7 +15,8 @@ use super::{LogApplyContext, confirm_cause::truncate_text};
 /// Maximum number of interventions (actions that an agent took on its own initiative) in one log entry.
 const INTERVENTIONS_MAX: usize = 64;
 
-/// Whether any intervention is new and belongs to a group that contains the host.
+/// Returns whether the host reports any action taken by its agent that is not recorded yet and that concerns one of the
+/// host's groups.
 pub(super) fn has_new_interventions(
     state: &ReplicatedState,
     host: &HostName,
@@ -51,7 +52,7 @@ pub(super) fn record(
     }
     let mut recorded = false;
     for intervention in interventions {
-        // Drop the intervention if the group was removed or does not contain this host.
+        // Ignore the reported action if its group was removed or does not contain the reporting host.
         let Some(group) = state.groups.get_mut(&intervention.group) else { continue };
         if !group.definition.hosts.contains(host) {
             continue;

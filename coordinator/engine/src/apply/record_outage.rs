@@ -1,5 +1,6 @@
-//! Records the client outage during a role transfer. Start and end are separate entries, so that the measurement
-//! survives a leader change. The run may have finished or been pruned by the second entry.
+//! Records how long clients were without service during a change of primary. The start and the end of the outage are
+//! separate Raft log entries, so that the measurement survives a leader change. By the time the end is recorded, the
+//! run may have finished or been pruned.
 
 use baton_model::{ids::RunId, outage::Outage};
 
@@ -21,8 +22,8 @@ pub(super) fn record(state: &mut ReplicatedState, id: &RunId, outage: &Outage) -
     answer
 }
 
-/// Merges a reported outage into the recorded one. The recorded start time is kept, because a later leader knows only
-/// when the outage ended.
+/// Merges a reported outage into the recorded one, and returns whether the record changed. The recorded start time is
+/// kept, because a newly elected leader knows only when the outage ended.
 fn merge_outage(recorded: &mut Option<Outage>, reported: &Outage) -> bool {
     match recorded {
         None => *recorded = Some(*reported),

@@ -1,5 +1,5 @@
-//! Records whether each runbook of a group is ready to run. This does not raise the revision, because a read-only check
-//! must not invalidate plans.
+//! Records whether each runbook of a group is ready to run. The group's revision is not incremented, because a
+//! read-only check must not invalidate existing plans.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +32,7 @@ pub(super) fn record(
         if existing.is_some_and(|existing| existing.readiness == readiness) {
             continue;
         }
-        // Keep the `since` timestamp if only the reason changed.
+        // Keep the `since` timestamp if the runbook's readiness state is the same and only the reason for it changed.
         let since =
             existing.filter(|existing| existing.readiness.has_same_state(&readiness)).map(|existing| existing.since);
         let verdict = LatestRunbookReadiness { since: since.unwrap_or(context.author.when), readiness };

@@ -1,7 +1,8 @@
-//! Records a sample: the result of a periodic query on a host.
+//! Records a sample: the result of a periodic query on a host, such as its replication status.
 //!
-//! Samples do not raise the group's revision or enter a plan's digest, because they would constantly invalidate plans.
-//! The exception is a sample that contradicts stored proof of synchronous replication.
+//! Samples arrive constantly, so they must not invalidate plans. They therefore do not increment the group's revision
+//! and are not part of a plan's digest. The exception is a sample that contradicts stored proof of synchronous
+//! replication, which does increment the revision.
 
 use baton_model::{
     data_loss::{HostSamples, TimestampedHostSample},

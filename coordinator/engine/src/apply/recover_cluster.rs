@@ -1,7 +1,8 @@
-//! Disaster recovery: restarts the cluster from one coordinator's state or from a backup. Later changes are unknown.
+//! Disaster recovery: restarts the cluster from one coordinator's state or from a backup. Changes made after that state
+//! was saved are lost.
 //!
-//! Every counter that hosts remember therefore jumps past any value they may have seen, and a group's role cannot move
-//! until an operator has confirmed its primary.
+//! Hosts may remember epochs and other counters from the lost changes, so every such counter jumps past any value that
+//! a host may have seen. A group's primary role cannot move until an operator has confirmed which member is primary.
 
 use baton_model::{
     ids::{Epoch, GroupName, RunId},
@@ -22,12 +23,13 @@ pub(super) fn recover(
     jump: u64,
     provisional: bool,
 ) -> Result<ProposalResult, Fault> {
-    // A provisional restore does not contact any host, so its counters are advanced only when it takes over from the
-    // former cluster.
+    // A provisionally restored cluster does not contact any host. Its counters are advanced later, when it takes over
+    // from the former cluster.
     let advance = |number: u64| if provisional { number } else { jump_counter(number, jump) };
     raise_generation::raise(state, generation)?;
     state.begun = context.index;
-    // Add the counter jump of any earlier disaster recovery, because the entries lost then are still unknown.
+    // The stored counter jump accumulates over all disaster recoveries, because the log entries lost in earlier
+    // recoveries are still unknown.
     let lost = state.last_recovery.map_or(0, |before| before.leap);
     state.last_recovery =
         Some(RecoveryRecord { at: context.author.when, leap: lost.saturating_add(jump), provisional });
@@ -35,8 +37,8 @@ pub(super) fn recover(
         removed.epoch = Epoch(advance(removed.epoch.0));
         removed.revision = advance(removed.revision);
         removed.last_run = advance(removed.last_run);
-        // Do not notify hosts that the group was removed. It may have been recreated in the lost log entries, and its
-        // hosts would then stop fencing its exclusive components.
+        // Do not notify hosts that the group was removed. The group may have been recreated in the lost log entries,
+        // and the notification would make its hosts stop fencing its primary-only services.
         removed.hosts.clear();
     }
     let why = text!(
@@ -94,7 +96,8 @@ pub(super) fn dispute(
     Ok(ProposalResult::Done)
 }
 
-/// Adds the jump and rounds up to the next thousand, so that operators can see the gap in the numbering.
+/// Adds `jump` to a counter and rounds the result up to the next thousand, so that operators can see the gap that
+/// disaster recovery leaves in the numbering.
 pub(super) fn jump_counter(number: u64, jump: u64) -> u64 {
     (number.saturating_add(jump) / 1000).saturating_add(1).saturating_mul(1000)
 }
@@ -105,14 +108,15 @@ fn halt(state: &mut ReplicatedState, context: &LogApplyContext<'_>, id: &RunId, 
     }
     with_run(state, id, |_, run| {
         for step in run.steps.values_mut() {
-            // A lease that had expired may have been granted again in the log entries that were lost.
+            // Fail a step that is waiting for leases to end. A lease recorded as expired may have been granted again in
+            // the lost log entries.
             if matches!(step.verdict, StepVerdict::AwaitsLease { .. }) {
                 step.verdict = StepVerdict::Failed { why: reason.to_owned() };
                 step.ended = Some(context.author.when);
             }
         }
-        // Raise the run's fence, because hosts may hold task orders from the lost log entries. Those orders become
-        // stale, while tasks known to the recovered state continue.
+        // Raise the run's fencing token, so that hosts treat any task sent to them from the lost log entries as stale.
+        // Tasks that the recovered state knows about continue.
         run.mark = context.index;
         run.phase = match std::mem::replace(&mut run.phase, RunPhase::Running) {
             RunPhase::Running => RunPhase::Halted { why: reason.to_owned() },

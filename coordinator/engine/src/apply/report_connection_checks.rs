@@ -1,4 +1,5 @@
-//! Records the results of a connection check. Every node computes the same verdict from them.
+//! Records whether each coordinator could connect to the endpoints that a step must prove unreachable. Every node
+//! derives the same step result from these reports.
 
 use std::sync::Arc;
 
@@ -20,8 +21,8 @@ use crate::{
 
 use super::{LogApplyContext, with_run};
 
-/// The connection check results in a proposal.
-pub(super) struct ConnectionReport<'a> {
+/// The results of one round of connection attempts, as reported by the coordinators in a Raft log entry.
+pub(super) struct ConnectionCheckResults<'a> {
     pub index: u64,
     pub checks: &'a [CoordinatorConnectivityReport],
     pub coordinators: u32,
@@ -32,7 +33,7 @@ pub(super) fn report(
     context: &LogApplyContext<'_>,
     id: &RunId,
     step: &StepId,
-    results: &ConnectionReport<'_>,
+    results: &ConnectionCheckResults<'_>,
 ) -> Result<ProposalResult, Fault> {
     if !state.runs.contains_key(id) {
         return Ok(ProposalResult::Already);
@@ -46,7 +47,7 @@ pub(super) fn report(
         }) else {
             return Ok(ProposalResult::Already);
         };
-        // Ignore the results of an earlier check.
+        // Ignore results that do not belong to the step's current connection check.
         let is_current =
             run.steps.get(step).is_some_and(|state| state.verdict == StepVerdict::Probing { index: results.index });
         if !is_current || run.phase.is_finished() || run.phase.is_abort() {
@@ -69,7 +70,8 @@ pub(super) fn report(
     })
 }
 
-/// Limits the size of the replicated state. Leaders truncate before proposing, so a larger report indicates a bug.
+/// Rejects oversized connection check results, to keep the replicated state small. The leader truncates results before
+/// it proposes them, so an oversized report indicates a bug.
 fn check_size(checks: &[CoordinatorConnectivityReport], endpoints: usize, level: FeatureLevel) -> Result<(), Fault> {
     let long = |check: &CoordinatorConnectivityReport| {
         let why = check.endpoints.iter().map(|result| match &result.connection {

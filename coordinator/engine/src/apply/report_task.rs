@@ -39,7 +39,8 @@ pub(super) fn report(
     check_size(report, context.level)?;
     with_run(state, &id.run, |state, run| {
         let is_finished = run.phase.is_finished();
-        // A host that found the work already done reports no data, so reuse the data of an earlier run.
+        // A task whose work was already done on the host reports no result data. In that case, reuse the result data
+        // from an earlier run.
         let previous_data = progress::previous_result(state, run, id, report);
         let Some((position, task)) = run.task_at_mut(id) else { return Ok(ProposalResult::Already) };
         let was_due = matches!(task.status, TaskStatus::Due { .. });
@@ -50,17 +51,19 @@ pub(super) fn report(
         let ended = TaskStatus::Ended { outcome: report.outcome };
         let next = match &task.status {
             TaskStatus::Due { .. } => Some(ended),
-            // The task finished before the fence arrived, so there is nothing left to wait for.
+            // The task ended before the host received the new fencing token, so the pending retry, skip or abort need
+            // not wait for an acknowledgement.
             TaskStatus::Fencing { intent, .. } => match (intent, report.outcome) {
                 (ActionAfterFenceAck::Abort, _) | (_, TaskOutcome::Unchanged | TaskOutcome::Changed) => Some(ended),
                 (ActionAfterFenceAck::Retry, TaskOutcome::Failed | TaskOutcome::Refused) => Some(TaskStatus::Pending),
                 (ActionAfterFenceAck::Skip { why: reason }, TaskOutcome::Failed | TaskOutcome::Refused) => {
                     Some(TaskStatus::Skipped { why: reason.clone() })
                 }
-                // If the outcome is unknown, the retry or skip must keep waiting for the host to acknowledge the fence.
+                // The task may still be running, so the retry or skip must keep waiting until the host acknowledges the
+                // new fencing token.
                 (ActionAfterFenceAck::Retry | ActionAfterFenceAck::Skip { .. }, TaskOutcome::Unknown) => None,
             },
-            // A late report resolves an unknown outcome.
+            // The task's outcome was recorded as unknown. This late report replaces it with the reported outcome.
             TaskStatus::Ended { outcome: TaskOutcome::Unknown } => Some(ended),
             TaskStatus::Pending | TaskStatus::Ended { .. } | TaskStatus::Skipped { .. } => {
                 return Ok(ProposalResult::Already);
@@ -96,7 +99,8 @@ pub(super) fn report(
     })
 }
 
-/// Updates the halt reason if a late report has resolved it. The run stays halted until an operator decides.
+/// Changes a halted run's reason to say that it can be resumed, if a late task report shows that nothing blocks the run
+/// any more. The run stays halted until an operator resumes it.
 fn update_halt_reason(run: &mut Run, id: &TaskId, outcome: TaskOutcome, level: FeatureLevel) {
     let is_blocked = progress::is_blocked(run, level);
     if let RunPhase::Halted { why: reason } | RunPhase::AbortHalted { why: reason } = &mut run.phase
@@ -136,7 +140,8 @@ pub(super) fn decline(
     )
 }
 
-/// Limits the size of the replicated state. Agents truncate before reporting, so a larger report indicates a bug.
+/// Rejects an oversized task report, to keep the replicated state small. Agents truncate their reports, so an oversized
+/// report indicates a bug.
 fn check_size(report: &TaskReport, level: FeatureLevel) -> Result<(), Fault> {
     let output = report.output.head.len() + report.output.tail.len();
     let data = report.data.to_string().len();

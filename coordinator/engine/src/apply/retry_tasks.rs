@@ -1,4 +1,5 @@
-//! Retries failed tasks. An attempt with an unknown outcome is fenced first.
+//! Retries failed tasks. If the outcome of the last attempt is unknown, the host must first confirm that the attempt is
+//! no longer running.
 
 use std::collections::BTreeSet;
 
@@ -46,7 +47,8 @@ pub(super) fn retry(
             let mut hosts = Vec::new();
             let bad = |task: &&mut TaskState| task.status.is_unsuccessful() && target.covers(&step, &task.host);
             for task in step_state.tasks.iter_mut().filter(bad) {
-                // Reset the step's own `retry` budget, because the operator has presumably fixed something.
+                // Give the task its full number of automatic retries again, because the operator has presumably fixed
+                // the cause.
                 if state.level.has(GatedClusterFeature::RetryResetsAttempts) {
                     task.spent = task.attempt;
                 }
@@ -66,7 +68,8 @@ pub(super) fn retry(
             }
         }
         if retried.is_empty() {
-            // The retry was already requested and waits until the other blockers are resolved.
+            // Repeating a retry request is not an error. The earlier retry is queued until the run's other failures are
+            // resolved.
             let is_already_requested = run.current_steps().iter().any(|step| awaits_retry(run, step, target));
             let is_already_requested = is_already_requested && state.level.has(GatedClusterFeature::StepwiseDecisions);
             return if is_already_requested {
@@ -82,7 +85,8 @@ pub(super) fn retry(
     })
 }
 
-/// Whether a selected task has a retry queued until all blockers of the run are resolved.
+/// Returns whether a task selected by `target` has a queued retry. Retries stay queued until all failures that halt the
+/// run are resolved.
 pub(super) fn awaits_retry(run: &Run, step: &StepId, target: &TaskSelector) -> bool {
     let waits = |task: &TaskState| task.status == TaskStatus::Pending && task.attempt > 0;
     let mut tasks = run.steps.get(step).into_iter().flat_map(|state| &state.tasks);
@@ -115,7 +119,7 @@ pub(super) fn restart_step(run: &mut Run, step: &StepId) {
     run.stage_begun = false;
 }
 
-/// Resumes a halted run once all blockers are resolved. Until then, queued retries wait.
+/// Resumes a halted run if all the failures that halted it are resolved. Queued retries start only then.
 pub(super) fn resume_if_unblocked(run: &mut Run, level: FeatureLevel) {
     if run.phase.is_halted() && !progress::is_blocked(run, level) {
         run.phase = if run.phase.is_abort() { RunPhase::Aborting } else { RunPhase::Running };
@@ -175,7 +179,8 @@ fn blocked_tasks(run: &Run, level: FeatureLevel) -> Vec<String> {
     truncate_list(progress::blockers(run, level).into_iter().flat_map(at).collect(), LISTED_TASKS_MAX)
 }
 
-/// The equivalent of `blocked_tasks` before feature level 4, which also lists queued retries.
+/// Lists all tasks of the current steps that have not succeeded, including those with a queued retry. Used instead of
+/// `blocked_tasks` in clusters below feature level 4.
 fn unfinished_tasks(run: &Run) -> Vec<String> {
     run.current_steps()
         .iter()

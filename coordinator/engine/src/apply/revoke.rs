@@ -11,8 +11,9 @@ use crate::{
 /// Maximum number of superseded revocations stored per identity.
 const SUPERSEDED_MAX: usize = 64;
 
-/// A repeated revocation takes effect from now, because a certificate issued in between may be compromised too. Only a
-/// revocation with the same ID is a duplicate.
+/// Revokes all certificates issued to `identity` up to now. Revoking an identity again moves the cutoff time forward,
+/// because a certificate issued in between may be compromised too. Only a request with the same revocation ID is
+/// ignored as a duplicate.
 pub(super) fn revoke(
     state: &mut ReplicatedState,
     context: &LogApplyContext<'_>,

@@ -35,8 +35,8 @@ pub(super) fn schedule_run(
     plan: &ExecutionPlan,
 ) -> Result<ProposalResult, Fault> {
     check_schedulable(plan, at, context.author.when, context.level)?;
-    // A group can have only one scheduled run. Keep that slot free for a running drill's failback, or the primary role
-    // would stay on the other member.
+    // A group can have only one scheduled run. While a failover drill is running, reserve that slot for the drill's
+    // failback. Otherwise the primary role would never move back.
     let has_failback = |run: &&Run| run.drill.as_ref().is_some_and(|drill| drill.back.is_some());
     if let Some(run) = state.open_run(&plan.group).filter(has_failback) {
         let message = text!(
@@ -105,7 +105,7 @@ fn store_schedule(
 ) -> Result<ProposalResult, Fault> {
     let level = state.level;
     let group = state.groups.get_mut(name).ok_or_else(|| group_not_found(name))?;
-    // A new drill replaces a scheduled drill.
+    // An existing scheduled run can be replaced only if it was missed, or if both it and the new run are drills.
     let is_replaceable = |existing: &ScheduledRun| {
         existing.missed.is_some() || (existing.is_drill_start() && scheduled.is_drill_start())
     };
@@ -212,7 +212,8 @@ pub(super) fn cancel(
     let Some(scheduled) = group.booking.take_if(|scheduled| is_operator || scheduled.is_automatic()) else {
         return Ok(ProposalResult::Already);
     };
-    // Postpone drills, or an automatic drill would be rescheduled immediately.
+    // When an operator cancels a drill, also postpone automatic drills. Otherwise the scheduler would immediately
+    // schedule a new one.
     if is_operator && scheduled.is_drill_start() {
         group.drill_put_off = Some(context.author.when.plus(DRILL_POSTPONEMENT));
     }
@@ -268,8 +269,8 @@ pub(super) fn start(
         run.record_event(context.author, description);
     }
     if let Some(group) = state.groups.get_mut(&plan.group) {
-        // Remove the scheduled run only if it is still the same one. If the drill has already finished, its failback is
-        // now scheduled instead.
+        // Remove the schedule entry only if it still describes the run just started. A drill that finished immediately
+        // has already replaced the entry with its failback.
         group.booking.take_if(|scheduled| scheduled.number == number);
     }
     Ok(result)

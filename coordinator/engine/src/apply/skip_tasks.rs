@@ -1,8 +1,11 @@
-//! Skips a step or a host at an operator's request, with a reason. Tasks that may still be running are fenced first.
+//! Skips a step or a host at an operator's request. A task that may still be running is skipped only after its host
+//! confirms that the task has stopped.
 //!
-//! With a host, only that host is skipped. Below feature level 2, a step that had not started was skipped on all its
-//! hosts, and old logs must replay that way. Without a step, only the blocking tasks of the blocking step are skipped.
-//! Below feature level 4, all failed tasks were skipped at once.
+//! If the request names a host, only that host is skipped. If it names no step, only the tasks that halt the run are
+//! skipped.
+//!
+//! Old Raft logs must replay with the old behaviour. Below feature level 2, a step that had not started was skipped on
+//! all its hosts. Below feature level 4, all failed tasks were skipped at once.
 
 use std::collections::BTreeSet;
 
@@ -86,8 +89,8 @@ pub(super) fn skip(
                 skipped.push((step, 1));
                 continue;
             }
-            // The step's condition or parameters could not be evaluated. That blocks all its hosts, unless the run has
-            // moved past the step.
+            // A step fails before it starts if its condition or parameters cannot be evaluated. Such a step blocks all
+            // its hosts, but only while the run is halted.
             let never_started = one_host && matches!(step_state.verdict, StepVerdict::Failed { .. });
             if never_started && !halted {
                 continue;
@@ -97,7 +100,7 @@ pub(super) fn skip(
                 .iter()
                 .filter(|task| target.covers(&step, &task.host))
                 .filter(|task| match &blocker {
-                    // Another attempt may be in progress on other hosts.
+                    // Skip only the hosts that halt the run. The step may still be retrying on other hosts.
                     Some(entry) if !entry.hosts.is_empty() => entry.hosts.contains(&task.host),
                     _ => task.status.is_unsuccessful() || ((named || never_started) && !task.status.is_finished()),
                 })
@@ -110,8 +113,8 @@ pub(super) fn skip(
             for (host, status) in hosts {
                 match status {
                     TaskStatus::Due { .. } => drop(running.insert(host)),
-                    // Leave a task that is already being fenced, because the earlier retry, skip or abort takes effect
-                    // first.
+                    // This task already waits for its host to acknowledge an earlier retry, skip or abort. That earlier
+                    // request takes effect first, so leave the task unchanged.
                     TaskStatus::Fencing { .. } => continue,
                     TaskStatus::Pending | TaskStatus::Ended { .. } => {
                         progress::set_task_status(run, &step, &host, TaskStatus::Skipped { why: reason.clone() });
@@ -139,7 +142,7 @@ pub(super) fn skip(
     })
 }
 
-/// Returns the blocking step if the operator named none. If several steps block the run, each must be named explicitly.
+/// Finds the step to skip when the operator named none. Returns an error unless exactly one step blocks the run.
 fn single_blocker(run: &Run, target: &TaskSelector, level: FeatureLevel) -> Result<RunBlocker, Fault> {
     let mut blockers = progress::blockers(run, level);
     if let Some(host) = &target.host {
@@ -147,7 +150,7 @@ fn single_blocker(run: &Run, target: &TaskSelector, level: FeatureLevel) -> Resu
             |step: &StepId| run.steps.get(step).is_some_and(|state| state.tasks.iter().any(|t| t.host == *host));
         blockers.retain(|entry| entry.hosts.contains(host) || (entry.hosts.is_empty() && is_of(&entry.step)));
         blockers.iter_mut().for_each(|entry| entry.hosts.retain(|blocker| blocker == host));
-        // A queued retry can be withdrawn.
+        // Skipping a host also cancels a retry that is queued for that host.
         let waits = run.current_steps().into_iter().filter(|step| awaits_retry(run, step, target));
         blockers.extend(waits.map(|step| RunBlocker { step, hosts: BTreeSet::from([host.clone()]) }));
     }
@@ -187,12 +190,13 @@ fn nothing_to_skip_error(run: &Run, target: &TaskSelector, level: FeatureLevel) 
     whole.map_or_else(|| no_matching_task_error(run, target, level), |step| host_not_skippable_error(run, &step, level))
 }
 
-/// Whether this would skip an approval, explicitly or not. That requires the same permission as approving.
+/// Returns whether skipping `target` would skip an approval step, whether or not the request names that step. Skipping
+/// an approval requires the same permission as approving.
 pub fn skips_approval(state: &ReplicatedState, id: &RunId, target: &TaskSelector) -> bool {
     skips_work(state, id, target, |work| matches!(work, StepOperation::Approval { .. }))
 }
 
-/// Whether this would skip a confirmation prompt.
+/// Returns whether skipping `target` would skip a step that asks the operator for confirmation.
 pub fn skips_confirmation(state: &ReplicatedState, id: &RunId, target: &TaskSelector) -> bool {
     skips_work(state, id, target, |work| matches!(work, StepOperation::Confirm { .. }))
 }
@@ -212,8 +216,8 @@ fn skips_work(
     run.current_steps().iter().chain(&target.step).any(is_skipped)
 }
 
-/// Returns whether skipping one host would skip the step on all hosts, which happens below feature level 2. Such a
-/// request must be rejected before it is proposed.
+/// Returns whether a request to skip one host would skip the step on all hosts, as happens in clusters below feature
+/// level 2. The coordinator must reject such a request before writing it to the Raft log.
 pub fn skips_all_hosts(state: &ReplicatedState, id: &RunId, target: &TaskSelector) -> bool {
     let Some(run) =
         state.runs.get(id).filter(|_| target.host.is_some() && !state.level.has(GatedClusterFeature::SkipOneHost))
@@ -248,8 +252,8 @@ fn skips_whole_step(state: &StepState, step: &StepId, target: &TaskSelector) -> 
     }
 }
 
-/// The error for `--host` on a step that does not include that host, or that waits for an operator, the coordinators or
-/// a lease.
+/// Builds the error for `baton skip --host` when the step cannot be skipped on that host: the step does not include the
+/// host, or does not run on hosts at all.
 fn host_not_skippable_error(run: &Run, step: &StepId, level: FeatureLevel) -> Fault {
     let hosts: Vec<&str> =
         run.steps.get(step).into_iter().flat_map(|state| &state.tasks).map(|task| task.host.as_str()).collect();
@@ -285,7 +289,8 @@ fn host_not_skippable_error(run: &Run, step: &StepId, level: FeatureLevel) -> Fa
     Fault::new("BTN-0119", message, remedy)
 }
 
-/// The error for skipping the role transfer, which would let the run continue as if the role had moved.
+/// Builds the error for an attempt to skip the step that moves the primary role. Skipping that step would let the run
+/// continue as if the role had moved.
 fn transfer_not_skippable_error(run: &Run, level: FeatureLevel) -> Fault {
     Fault::new(
         "BTN-0128",

@@ -31,7 +31,8 @@ pub(super) fn skip(
         if task.attempt != id.attempt || !matches!(task.status, TaskStatus::Due { .. }) {
             return Ok(ProposalResult::Already);
         }
-        // The task may be running. Its outcome becomes unknown unless the host reports again.
+        // Do not skip a task that was already sent and may still be running. If its host never reports, the task
+        // expires with an unknown outcome.
         if task.dispatched && !at_rest {
             return Ok(ProposalResult::Already);
         }

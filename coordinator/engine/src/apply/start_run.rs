@@ -1,5 +1,5 @@
-//! Starts a run of the plan that the operator reviewed. If the group, runbook or epoch has changed since, the start is
-//! rejected with the difference.
+//! Starts a run of the plan that the operator reviewed. If the group, runbook or epoch has changed since the plan was
+//! made, the start is rejected with an error that names the change.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -22,7 +22,7 @@ use crate::{
     progress, released_text,
     state::{
         DrillRun, MemberUnavailability, ReplicatedState, Run, RunPhase, StepState, TaskState, TaskStatus,
-        run::{GroupBeforeRun, is_undo},
+        run::{GroupStateBeforeRun, is_undo},
     },
 };
 
@@ -36,7 +36,7 @@ mod automatic;
 /// The parameters of a run start other than the plan.
 pub(super) struct RunStartOptions<'a> {
     pub acceptance: Option<&'a DataLossAcceptance>,
-    /// The cause of an automatic run.
+    /// Describes the failure that triggered an automatic failover. `None` for other runs.
     pub cause: Option<&'a str>,
     pub drill: Option<&'a DrillRun>,
 }
@@ -131,7 +131,7 @@ pub(super) fn start(
         overrides: BTreeMap::new(),
         registered: BTreeMap::new(),
         transferred: false,
-        before: GroupBeforeRun::default(),
+        before: GroupStateBeforeRun::default(),
         settled: false,
         outage: None,
         drill: options.drill.cloned(),
@@ -170,8 +170,8 @@ pub(super) fn start(
     Ok(ProposalResult::Started { run: id })
 }
 
-/// Returns the error that would block this plan now for any operator: an unconfirmed primary, an open run, or a member
-/// that has not rejoined. Read-only.
+/// Returns the error that starting this plan now would produce for any operator: the primary is unconfirmed, another
+/// run is unfinished, or a member has not rejoined. Does not change the state.
 pub fn start_blocker(state: &ReplicatedState, plan: &ExecutionPlan) -> Option<Fault> {
     let group = state.groups.get(&plan.group)?;
     let busy = group.open_run.as_ref().map(|open| group_busy(&plan.group, open, state.level));
@@ -301,7 +301,8 @@ fn initial_step_state(step: &PlanStep) -> StepState {
     StepState::new(tasks)
 }
 
-/// Rejects another role transfer until the previous primary has rejoined or been declared lost.
+/// Checks that the primary role may move to the plan's target. A move is rejected while a former primary has neither
+/// rejoined nor been declared lost.
 fn check_transfer_allowed(state: &ReplicatedState, plan: &ExecutionPlan) -> Result<(), Fault> {
     let group = state.groups.get(&plan.group).ok_or_else(|| group_not_found(&plan.group))?;
     let Some(new) = &plan.new else {
@@ -321,8 +322,8 @@ fn check_transfer_allowed(state: &ReplicatedState, plan: &ExecutionPlan) -> Resu
     for (member, status) in &group.standings {
         let overridden = plan.overrides.contains_key("detached");
         match status {
-            // A detached member is allowed if the plan rejoins it before the role transfer. If that step is skipped,
-            // the transfer itself fails.
+            // A detached member does not block the run if the plan rejoins that member before moving the primary role.
+            // If an operator skips the rejoin step, the step that moves the role fails instead.
             MemberUnavailability::Detached { .. } if plan.rejoins_before_transfer(member) => {}
             MemberUnavailability::Detached { by, because, .. } if !overridden => {
                 return Err(Fault::new(

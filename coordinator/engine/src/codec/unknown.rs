@@ -1,7 +1,7 @@
-//! Detects unknown fields in a decoded document.
+//! Detects unknown fields in a decoded JSON document.
 //!
-//! Serde ignores unknown fields, and `deny_unknown_fields` would be needed on every type inside a plan, report or
-//! state, including those of other crates. A field with an empty value does not count as unknown.
+//! Serde ignores unknown fields by default. Using `deny_unknown_fields` instead would require it on every type inside a
+//! plan, report or state, including types from other crates. A field with an empty value does not count as unknown.
 
 use serde_json::Value;
 

@@ -1,5 +1,5 @@
-//! Invariant: a task order's fence index never decreases, and a task id always refers to the same action once it has
-//! been sent.
+//! Invariant: the fencing index sent with a task never decreases, and a task's action does not change after the task
+//! has been sent.
 
 use std::collections::BTreeMap;
 

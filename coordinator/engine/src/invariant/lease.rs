@@ -1,5 +1,5 @@
-//! Invariant: with a lease, the role leaves the primary only after every holder's lease has ended. No holder is both
-//! confirmed and unconfirmed.
+//! Invariant: in a group with a lease, the primary role moves only after the lease has ended on every host of the old
+//! primary. Also, no host is both a confirmed and an unconfirmed lease holder.
 
 use std::collections::BTreeSet;
 
@@ -21,20 +21,22 @@ pub(super) fn check(before: &ReplicatedState, after: &ReplicatedState) -> Vec<St
     for (name, group) in &before.groups {
         let Some(now) = after.groups.get(name).filter(|now| now.primary != group.primary) else { continue };
         let required: BTreeSet<&HostName> = lease_holders(group).collect();
-        // Skip the check while the primary is unconfirmed, because confirming it only records where the role already
-        // was.
+        // Skip the check while the primary is unconfirmed after disaster recovery. Confirming the primary only records
+        // a change that has already happened.
         if required.is_empty() || group.unsettled.is_some() {
             continue;
         }
-        // Before feature level 3, a lease override covered all hosts of the run. From that level on it covers only
-        // unreachable hosts, which are recorded individually.
+        // Below feature level 3, overriding the lease check skipped the wait for all hosts, so there is nothing to
+        // verify. From feature level 3 on, the override covers only unreachable hosts, and the end of each lease is
+        // still recorded.
         let runs = after.runs.values().filter(|run| run.id.group == *name && run.id.number == now.last_run);
         if !before.level.has(GatedClusterFeature::LeaseOverridePerHost)
             && runs.into_iter().any(|run| run.overridden("lease").is_some())
         {
             continue;
         }
-        // The entry that moves the role ends the last lease. All other leases ended earlier.
+        // The log entry that moves the primary role also ends the last lease. So exactly one lease must have been
+        // outstanding before that entry.
         let run = before.open_run(name);
         let waits = run.into_iter().flat_map(|run| run.steps.values()).find_map(|step| match &step.verdict {
             StepVerdict::AwaitsLease { ended, .. } => Some(ended),

@@ -1,4 +1,4 @@
-//! Invariant: the state uses no feature above its feature level, and the level never decreases.
+//! Invariant: the state uses no feature newer than the cluster's feature level, and the feature level never decreases.
 
 use crate::{
     level::{self, FeatureLevel},
@@ -10,7 +10,7 @@ pub(super) fn check(before: &ReplicatedState, after: &ReplicatedState) -> Vec<St
     if after.level < before.level {
         violations.push(format!("the feature level decreased from {} to {}", before.level, after.level));
     }
-    // This binary cannot write anything above its own feature level.
+    // The check is unnecessary at this binary's highest feature level, because the binary cannot write anything newer.
     if after.level < FeatureLevel::SUPPORTED {
         let required = level::required_for_state(after);
         if required > after.level {

@@ -11,7 +11,8 @@ pub(super) fn check(before: &ReplicatedState, after: &ReplicatedState) -> Vec<St
         }
         let Some(earlier) = before.groups.get(name) else {
             let first = before.removed.get(name).map_or(1, |removed| removed.epoch.0 + 1);
-            // The epoch also jumps for a group that may predate a disaster recovery.
+            // A new group may start at a higher epoch if it was created soon after a disaster recovery, because it may
+            // have existed before.
             if group.epoch.0 < first || (group.epoch.0 > first && group.unsettled.is_none()) {
                 violations.push(format!("{name}: first epoch is {}", group.epoch));
             }
@@ -30,8 +31,8 @@ pub(super) fn check(before: &ReplicatedState, after: &ReplicatedState) -> Vec<St
         }
         // After disaster recovery, an operator may confirm a different primary.
         if moved && earlier.unsettled.is_none() {
-            // Otherwise only the transfer step of an open run moves the role, never a definition or an operator
-            // command.
+            // In normal operation, only a run's transfer step may change the primary. A group definition or an operator
+            // command must not.
             let by_run = earlier.open_run.as_ref().or(group.open_run.as_ref()).or_else(|| {
                 after
                     .runs

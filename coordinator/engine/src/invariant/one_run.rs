@@ -1,4 +1,4 @@
-//! Invariant: each group has at most one open run.
+//! Invariant: each group has at most one unfinished run.
 
 use crate::state::ReplicatedState;
 

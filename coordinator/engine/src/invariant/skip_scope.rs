@@ -37,7 +37,8 @@ pub(super) fn check(before: &ReplicatedState, after: &ReplicatedState, proposal:
     violations
 }
 
-/// Since feature level 4, a skip without a step selects the blocking tasks or a queued retry.
+/// Returns whether the skip request `target` selects the task of `step` on `host`. Since feature level 4, a request
+/// that names no step selects only tasks that block the run or have a queued retry.
 fn is_selected(run: &Run, level: FeatureLevel, target: &TaskSelector, step: &StepId, host: &HostName) -> bool {
     let is_blocker = || {
         progress::blockers(run, level)

@@ -1,5 +1,5 @@
-//! Invariant: a step with a maintenance window starts only through an entry timestamped inside the window, or after a
-//! recorded override.
+//! Invariant: a step with a maintenance window starts only if a Raft log entry with a timestamp inside that maintenance
+//! window allowed it, or if an operator overrode the check.
 
 use crate::state::{ReplicatedState, run::StepVerdict};
 

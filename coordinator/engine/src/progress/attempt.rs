@@ -1,7 +1,7 @@
-//! Manages task attempts and the fence index of their task orders.
+//! Starts and cancels task attempts, and maintains the fencing index that is sent with each task.
 //!
-//! A task order's fence index never decreases, because agents reject a lower one. All code that starts or cancels a
-//! task therefore goes through this module.
+//! An agent rejects a task whose fencing index is lower than one it has seen, so the index must never decrease. All
+//! code that starts or cancels a task therefore goes through this module.
 
 use crate::level::FeatureLevel;
 use std::collections::BTreeSet;
@@ -46,7 +46,7 @@ pub(super) fn retry_failed(run: &mut Run, step: &PlanStep, author: &ChangeAuthor
     }
 }
 
-/// Makes pending tasks due, up to the step's `parallel` limit.
+/// Schedules pending tasks to be sent to their hosts, up to the step's `parallel` limit.
 pub(super) fn start_pending(run: &mut Run, step: &StepId, parallel: Option<u32>, now: Moment, index: u64) {
     let limit = parallel.map_or(usize::MAX, |limit| limit as usize);
     let Some(state) = run.steps.get(step) else { return };
@@ -92,7 +92,8 @@ fn raise_open_orders(run: &mut Run, hosts: &BTreeSet<HostName>, index: u64) {
     }
 }
 
-/// Requests a fence on each of the given hosts. `intent` takes effect once the host acknowledges it.
+/// Asks each given host to acknowledge a new fencing token, which cancels its task of `step`. The retry, skip or abort
+/// in `intent` takes effect once the host has acknowledged.
 pub(crate) fn fence(
     run: &mut Run,
     step: &StepId,

@@ -1,6 +1,6 @@
-//! Renders a run's operator-facing texts with the values registered by earlier steps.
+//! Renders a run's step names, prompts and reasons, filling in the results that earlier steps stored with `register`.
 //!
-//! A text never affects control flow: a missing value is shown as unknown, and the run continues.
+//! These texts never affect control flow: a missing value is shown as unknown, and the run continues.
 
 use std::collections::BTreeSet;
 
@@ -35,7 +35,7 @@ pub(super) fn render_step_texts(run: &mut Run, step: &PlanStep) {
     }
 }
 
-/// Renders a template. `None` if the plan's text needs no rendering.
+/// Fills in the `${…}` expressions of a step's name or prompt. Returns `None` if `text` has none or cannot be parsed.
 fn render_template(run: &Run, step: &PlanStep, text: &str) -> Option<String> {
     if !text.contains("${") {
         return None;
@@ -57,8 +57,8 @@ pub(super) fn render_detach_reason(
         return Ok(normalize_text(&sentence.text));
     }
     let scope = scope::step_scope(run, step);
-    // Before feature level 4, a reason that failed to render halted the run, permanently if it belonged to the
-    // transfer.
+    // Since feature level 4, a reason that cannot be rendered is shown as written. Before that, the error halted the
+    // run, and a transfer step could not recover from it.
     if level.has(GatedClusterFeature::StepTextValues) {
         let message = StringTemplate::parse(&sentence.text).map(|template| template.render_for_display(&scope));
         return Ok(normalize_text(&message.unwrap_or_else(|_| sentence.text.clone())));

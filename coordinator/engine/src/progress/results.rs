@@ -1,4 +1,5 @@
-//! Stores step results: the values registered for later steps, and the facts stored in the group.
+//! Stores step results: values saved with `register` for later steps of the run, and group facts saved with `keep` for
+//! later runs.
 //!
 //! A step that was skipped or had nothing to do does not erase an existing value.
 
@@ -15,10 +16,10 @@ use crate::{
     state::{FACTS_MAX, ReplicatedState, Run, STEP_RESULT_BYTES_MAX, StepState, run::StepVerdict},
 };
 
-/// Actions that do nothing if their work is already done. Their first result remains valid, but the host does not
-/// report it again.
+/// Actions that do nothing if their work is already done. The host then reports no result data, so the engine reuses
+/// the result from the earlier run that did the work.
 ///
-/// The list is fixed here because every coordinator version must reach the same decision.
+/// The list is hard-coded because every coordinator version must reach the same decision.
 const RUN_ONCE_ACTIONS: [&str; 3] = ["exec.run", "exec.powershell", "sql.exec"];
 
 /// Stores the step's result when its stage finishes. Returns `false`, and fails the step, if the result exceeds the
@@ -122,15 +123,15 @@ fn store_fact(
     Ok(())
 }
 
-/// Merges a new result into a stored fact. A host without new data keeps its old value, and hosts no longer in the step
-/// are dropped.
+/// Merges a step's new result into the value that the group stored from an earlier run. A host that reported no new
+/// data keeps its old value. Hosts that are no longer in the step are removed.
 fn merge_fact(existing: &Value, result: &Value, step: &StepState) -> Value {
     match (existing, result) {
         (existing, Value::Null) => existing.clone(),
         (Value::Object(existing), Value::Object(result)) if step.tasks.len() != 1 => {
             let of_host = |host: String| {
                 let new = result.get(&host).filter(|data| !data.is_null());
-                // A skipped host has no entry.
+                // A host that was skipped has no entry in the new result, so fall back to its stored value.
                 let data = new.or_else(|| existing.get(&host)).or_else(|| result.get(&host))?.clone();
                 Some((host, data))
             };
@@ -140,8 +141,8 @@ fn merge_fact(existing: &Value, result: &Value, step: &StepState) -> Value {
     }
 }
 
-/// Returns the same task's data from an earlier run of this runbook, for a host that found the work already done and so
-/// reported none.
+/// Returns the result data that the same task produced in an earlier run of this runbook. This is needed when a host
+/// finds the work already done and therefore reports no data.
 pub(crate) fn previous_result(state: &ReplicatedState, run: &Run, id: &TaskId, report: &TaskReport) -> Option<Value> {
     if !state.level.has(GatedClusterFeature::KeepKnownValues) || report.outcome != TaskOutcome::Unchanged {
         return None;

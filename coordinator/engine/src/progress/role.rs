@@ -13,7 +13,7 @@ use crate::{
     level::{FeatureLevel, GatedClusterFeature},
     state::{
         Group, MemberUnavailability, ReplicatedState, Run,
-        run::{GroupBeforeRun, StepVerdict},
+        run::{GroupStateBeforeRun, StepVerdict},
     },
 };
 
@@ -38,8 +38,8 @@ pub(super) fn transfer(
     let Some(group) = state.groups.get_mut(&run.plan.group) else {
         return StepVerdict::Failed { why: format!("group {} is gone", run.plan.group) };
     };
-    // Check that the epoch has not changed since planning. The exception is a disaster recovery during the run, which
-    // advances the epoch and run number without moving the role.
+    // Fail if the group's epoch has changed since the plan was made. A disaster recovery during the run does not count:
+    // it advances the epoch and run number without changing the primary.
     let is_current_epoch = group.epoch == run.plan.epoch || run.id.number < group.last_run;
     if !is_current_epoch || group.primary != run.plan.old {
         return StepVerdict::Failed {
@@ -63,8 +63,8 @@ pub(super) fn transfer(
             }
             continue;
         }
-        // Check for detached members whatever the transfer's target is. The run was allowed to start only because one
-        // of its steps would rejoin the detached member.
+        // A member that an earlier run detached blocks the transfer, even if it is not the target. This run was allowed
+        // to start only because one of its steps would rejoin that member.
         if !run.plan.overrides.contains_key("detached") {
             let why = text!(
                 state.level,
@@ -92,24 +92,25 @@ pub(super) fn transfer(
     let note = format!("{new} is primary of {} in epoch {}, after {old}", run.plan.group, group.epoch);
     run.transferred = true;
     // Discard the saved member statuses, because an abort no longer restores them once the role has moved.
-    run.before = GroupBeforeRun::default();
+    run.before = GroupStateBeforeRun::default();
     run.record_event(author, note.clone());
     StepVerdict::Done { note, by: None }
 }
 
-/// Saves the member's status before this run changes it. It is restored on abort unless the role has moved.
+/// Saves a member's status before this run changes it, so that an abort can restore the status if the primary role has
+/// not moved.
 fn save_member_status(run: &mut Run, group: &Group, member: &MemberName, level: FeatureLevel) {
     if level.has(GatedClusterFeature::PreciseUndo) && !run.transferred {
         run.before.standings.entry(member.clone()).or_insert_with(|| group.standings.get(member).cloned());
     }
 }
 
-/// Restores member statuses when a run ends without a role transfer.
+/// Restores the members' statuses when a run is aborted before the primary role has moved.
 ///
-/// A member that the run rejoined is detached again. A member that the run detached becomes a standby again only if the
-/// run was fully `undone`.
+/// A member that the run rejoined is detached again. A member that the run detached becomes a standby again only if
+/// `undone` is true, meaning that all the run's changes were undone.
 pub(super) fn restore_statuses(state: &mut ReplicatedState, run: &mut Run, author: &ChangeAuthor, undone: bool) {
-    let GroupBeforeRun { standings: statuses, limited } = std::mem::take(&mut run.before);
+    let GroupStateBeforeRun { standings: statuses, limited } = std::mem::take(&mut run.before);
     let Some(group) = state.groups.get_mut(&run.plan.group) else { return };
     for (member, before) in statuses {
         let now = group.standings.get(&member);
@@ -169,7 +170,7 @@ pub(super) fn rejoin(state: &mut ReplicatedState, run: &mut Run, member: &Member
     StepVerdict::Done { note: format!("{member} is a standby again"), by: None }
 }
 
-/// Detaches the member. A member that was declared lost keeps that stronger status.
+/// Marks a member as detached: it is not a usable standby until it rejoins. A member that was declared lost stays lost.
 pub(super) fn detach(
     state: &mut ReplicatedState,
     run: &mut Run,

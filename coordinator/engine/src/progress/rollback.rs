@@ -17,8 +17,8 @@ use crate::{
     state::{Run, RunPhase, StepState, TaskState, TaskStatus, run::ActionAfterFenceAck},
 };
 
-/// Whether a blocked run rolls back automatically instead of halting. An unknown outcome needs an operator, unless the
-/// action cannot have had an effect.
+/// Returns whether a run with failed steps should roll back automatically instead of halting. A task with an unknown
+/// outcome makes the run halt for an operator, unless that outcome is harmless.
 pub(super) fn is_automatic(run: &Run, steps: &[PlanStep], level: FeatureLevel) -> bool {
     if !level.has(GatedClusterFeature::AutomaticRollback) || run.transferred {
         return false;
@@ -39,7 +39,8 @@ pub(super) fn begin(run: &mut Run, cause: String, author: &ChangeAuthor, index: 
     run.phase = RunPhase::Aborting;
 }
 
-/// Fences every task that may still be running, so that none runs while it is undone.
+/// Asks the hosts to cancel every task that may still be running, so that no task runs at the same time as its undo
+/// action.
 pub(crate) fn fence_open_tasks(run: &mut Run, now: Moment, index: u64) {
     // Fence all hosts of a step in one call, because there may be thousands.
     let open = |state: &StepState| -> BTreeSet<HostName> {

@@ -30,9 +30,10 @@ pub(super) fn host_scope(run: &Run, host: &HostName) -> ExpressionScope {
     known.map(|value| ExpressionScope::from([("host".to_owned(), value.clone())])).unwrap_or_default()
 }
 
-/// Renders a step's deferred parameters with the values registered by earlier steps.
+/// Renders the task parameters that depend on results of earlier steps, and so were unknown at planning time.
 ///
-/// Skipped hosts are not rendered. Before feature level 2 they were, and old logs must replay to the same state.
+/// Parameters of skipped hosts are not rendered. The exception is a cluster below feature level 2, because old Raft
+/// logs must replay to the same state.
 pub(super) fn resolve(run: &mut Run, step: &PlanStep, level: FeatureLevel) -> Result<(), String> {
     let StepOperation::Act { tasks } = &step.work else { return Ok(()) };
     if tasks.iter().all(|task| !task.deferred) {

@@ -1,5 +1,5 @@
-//! Rolls back a run before the role has moved: fences open tasks, runs the undo actions in reverse order, then finishes
-//! the run.
+//! Rolls back a run whose primary role has not moved: cancels running tasks, runs the undo actions in reverse order,
+//! then finishes the run.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -82,7 +82,7 @@ fn outcome(state: &ReplicatedState, run: &Run, level: FeatureLevel) -> RunPhase 
             }
         }
     }
-    // Before feature level 4, steps without undo actions were ignored.
+    // List the changes made by steps that have no undo action. Below feature level 4, such changes were not reported.
     let remaining = if level.has(GatedClusterFeature::PreciseUndo) { changes_without_undo(run) } else { None };
     if not_undone.is_empty() && remaining.is_none() {
         return match undone {
@@ -115,7 +115,8 @@ fn has_succeeded(task: &TaskState) -> bool {
 
 /// Lists the changes that remain after an abort because their steps have no undo action. `None` if there are none.
 pub fn changes_without_undo(run: &Run) -> Option<String> {
-    // A failed task changed nothing. A task that an operator skipped after an attempt may have been completed manually.
+    // Leave out failed tasks, which are assumed to have changed nothing. A task that an operator skipped after an
+    // attempt still counts, because the operator may have completed it manually.
     let has_failed = |task: &TaskState| {
         let ended = match &task.status {
             TaskStatus::Ended { outcome } => Some(*outcome),
@@ -141,11 +142,12 @@ pub fn changes_without_undo(run: &Run) -> Option<String> {
     (!steps.is_empty()).then(|| join_truncated(parts, LISTED_ITEMS_MAX))
 }
 
-/// Builds the final message for an abort after the role transfer. The role stays, and the message lists the unfinished
-/// steps, which a switchback may need.
+/// Builds the final message for a run that was aborted after the primary role moved. The role is not moved back. The
+/// message lists the unfinished steps, because a later switchback may depend on them.
 fn describe_abort_after_transfer(state: &ReplicatedState, run: &Run, level: FeatureLevel) -> String {
     let primary = state.groups.get(&run.plan.group).map(|group| &group.primary);
-    // An operator confirmed another primary after disaster recovery.
+    // The primary differs from the run's target only if an operator confirmed another member as primary after disaster
+    // recovery.
     if let Some(primary) = primary.filter(|primary| run.plan.new.as_ref() != Some(*primary)) {
         return text!(
             level,

@@ -1,8 +1,10 @@
 //! Timeouts of undo actions.
 //!
-//! A step's own timeout fits the forward action: a process stops within a minute, but restarting the service may take
-//! five. The action catalog's timeouts may change between versions, and every coordinator must compute the same state,
-//! so they are duplicated here. A change requires a new feature level.
+//! A step's own timeout can be too short for its undo: stopping a service may take one minute, but starting it again
+//! may take five.
+//!
+//! The timeouts are copied from the action catalog, because the catalog may change between versions and every
+//! coordinator must compute the same state. Changing them requires a new feature level.
 
 use baton_model::time::TimeSpan;
 use serde_json::Value;
@@ -65,7 +67,7 @@ mod tests {
         for entry in action::catalogue().iter().filter(|entry| !entry.changes.starts_with("Changes nothing")) {
             assert!(
                 timeout_for(entry.name, &json!({})) >= entry.timeout,
-                "{}: a longer time is of a new level",
+                "{}: a longer undo timeout requires a new feature level",
                 entry.name
             );
         }

@@ -1,7 +1,7 @@
-//! Decides when a step that is allowed to fail may also have an unknown outcome.
+//! Decides whether a run may continue after a task's outcome is unknown, in a step that is allowed to fail.
 //!
-//! Every coordinator version must reach the same decision. The action catalog grows, so the actions are listed here,
-//! and a change requires a new feature level.
+//! Every coordinator version must reach the same decision. The actions are therefore listed here instead of being read
+//! from the action catalog, and changing the lists requires a new feature level.
 
 use serde_json::Value;
 
@@ -32,8 +32,8 @@ const READ_ONLY_ACTIONS_LEVEL_4: [&str; 4] = ["exec.check", "file.digest", "host
 const READ_ONLY_ACTIONS_LEVEL_5: [&str; 2] = ["pg.state", "pg.ready"];
 /// Read-only actions added in feature level 7.
 const READ_ONLY_ACTIONS_LEVEL_7: [&str; 1] = ["pg.logical.state"];
-/// The agent's error code for a command that was killed with all its child processes. After any other code, known or
-/// not, the action may still be running and take effect during later steps.
+/// The error code with which an agent reports that it killed a command and all its child processes. With any other
+/// code, the action may still be running and could take effect during later steps.
 const PROCESS_TREE_KILLED_CODE: &str = baton_model::error_code::PROCESS_TREE_KILLED;
 
 /// Whether the action is read-only, and so has no effect regardless of its outcome.

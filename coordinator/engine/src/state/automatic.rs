@@ -22,15 +22,16 @@ pub const TEXT_BYTES_MAX: usize = 1100;
 
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct AutomaticFailoverState {
-    /// The operator who paused automatic failover, and the reason. No run starts automatically while this is set.
+    /// Set while automatic failover is paused. Records who paused it and why.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paused: Option<ChangeAuthor>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limited: Option<AutomaticFailoverLockout>,
-    /// When an automatic run last started to act.
+    /// When the most recent automatic failover was confirmed and began its first step.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fired: Option<Moment>,
-    /// Decisions of a policy in observe mode, and automatic runs that were canceled.
+    /// Recent automatic failovers that did not happen: those only logged by a policy in observe mode, and those
+    /// canceled before their first step.
     #[serde(default, skip_serializing_if = "VecDeque::is_empty")]
     pub judged: VecDeque<FailoverDecision>,
 }
@@ -53,7 +54,8 @@ impl AutomaticFailoverState {
     }
 }
 
-/// Blocks further automatic runs once one has started to act. While it is set, synchronization is treated as off.
+/// Blocks further automatic failovers of a group after one has begun its first step. While the lockout is set,
+/// synchronization is treated as off.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AutomaticFailoverLockout {
     pub by: RunId,
@@ -77,7 +79,8 @@ pub struct AgentInterventionAlert {
     pub recorded: Moment,
 }
 
-/// Recent agent interventions, and the number of the last one recorded for each host.
+/// Recent actions that agents took on their own initiative, and the sequence number of the last action recorded for
+/// each host.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct AgentInterventionAlerts {
     #[serde(default, skip_serializing_if = "VecDeque::is_empty")]

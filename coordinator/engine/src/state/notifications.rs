@@ -1,7 +1,7 @@
 //! Notification state: the configured channels, the open alerts, and the deliveries to each channel.
 //!
-//! This survives leader changes. A new leader resends unrecorded notifications with the same id, and never repeats
-//! recorded ones.
+//! This state survives leader changes. A new leader does not repeat a notification whose delivery was recorded. It
+//! resends any other notification with the same ID.
 
 use std::collections::BTreeMap;
 
@@ -52,7 +52,8 @@ pub struct NotificationState {
 /// An alert that has persisted long enough to be reported.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct OpenAlert {
-    /// Log index of the entry that raised the alert. Key and number together identify it permanently.
+    /// Raft log index of the entry that raised the alert. The alert's key and this number together identify one
+    /// occurrence of the alert.
     pub number: u64,
     pub grade: NotificationSeverity,
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -28,7 +28,8 @@ pub const HISTORY_MAX: usize = 400;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Run {
     pub id: RunId,
-    /// Shared, because a plan can cover a thousand hosts, is read for every report and never changes.
+    /// The plan being executed. It is in an `Arc` because it never changes, can cover a thousand hosts and is read for
+    /// every task report.
     pub plan: Arc<ExecutionPlan>,
     pub digest: Digest,
     pub phase: RunPhase,
@@ -36,20 +37,20 @@ pub struct Run {
     pub ended: Option<Moment>,
     /// Index of the current stage. Earlier stages have finished and later ones have not started.
     pub stage: usize,
-    /// Set when the current stage's tasks have been made due.
+    /// Whether the steps of the current stage have been started.
     pub stage_begun: bool,
     pub steps: BTreeMap<StepId, StepState>,
     /// Safety checks that an operator overrode after the start, with the reason.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub overrides: BTreeMap<String, String>,
-    /// Results of steps with `register`, by name.
+    /// Results of steps that use the `register` option, by name. Later steps of this run can read them.
     pub registered: BTreeMap<String, Value>,
-    /// The role has moved in this run. Only another switchover can move it back.
+    /// Whether this run has moved the primary role. An abort does not move it back; only another switchover can.
     pub transferred: bool,
-    /// The group state that this run changed, as it was before. Restored if the run ends without a role transfer. Since
-    /// feature level 4.
-    #[serde(default, skip_serializing_if = "GroupBeforeRun::is_empty")]
-    pub before: GroupBeforeRun,
+    /// The original values of the group state that this run changed. They are restored if the run is aborted before the
+    /// primary role moves. Since feature level 4.
+    #[serde(default, skip_serializing_if = "GroupStateBeforeRun::is_empty")]
+    pub before: GroupStateBeforeRun,
     /// Whether the changes left by this aborted run are resolved: an operator acknowledged them, or an equivalent later
     /// run succeeded. Since feature level 4.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -60,7 +61,7 @@ pub struct Run {
     /// Set if the run is part of a drill. Since feature level 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drill: Option<DrillRun>,
-    /// The cause of an automatic run. Unset if an operator started it.
+    /// Describes the failure that triggered an automatic failover. Unset for other runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<String>,
     /// The data loss accepted at the start, for this run only. `started` records who accepted it and when.
@@ -69,16 +70,17 @@ pub struct Run {
     /// The failure that triggered an automatic rollback. Since feature level 7.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollback_cause: Option<String>,
-    /// The remaining undo steps, with the next one last. Set once all fences of an abort are acknowledged.
+    /// The remaining undo steps, with the next one last. Set during an abort, once all hosts have confirmed that their
+    /// tasks have stopped.
     pub undo: Option<Vec<StepId>>,
     /// The highest Raft log index at which this run issued or cancelled tasks.
     pub mark: u64,
     pub history: VecDeque<HistoryEvent>,
 }
 
-/// The parts of a group's state that a run changed, as they were before.
+/// The original values of the parts of a group's state that a run changed, saved so that an abort can restore them.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
-pub struct GroupBeforeRun {
+pub struct GroupStateBeforeRun {
     /// The previous status of each member that a step detached or rejoined. `None` means a healthy standby.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub standings: BTreeMap<MemberName, Option<MemberUnavailability>>,
@@ -86,7 +88,7 @@ pub struct GroupBeforeRun {
     pub limited: Option<AutomaticFailoverLockout>,
 }
 
-impl GroupBeforeRun {
+impl GroupStateBeforeRun {
     pub fn is_empty(&self) -> bool {
         self.standings.is_empty() && self.limited.is_none()
     }
@@ -102,7 +104,7 @@ pub enum RunPhase {
     Halted {
         why: String,
     },
-    /// Open tasks are being fenced, and undo steps are running.
+    /// The run is being aborted: running tasks are cancelled first, and then the undo steps run.
     Aborting,
     /// An undo step failed and an operator must decide.
     AbortHalted {
@@ -144,10 +146,11 @@ impl RunPhase {
 /// The progress of one step in a run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct StepState {
-    /// The step's name rendered with registered values, if they were unknown at planning time. Since feature level 4.
+    /// The step's name with results of earlier steps filled in. Unset if the name does not depend on such results.
+    /// Since feature level 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// The prompt of a `confirm` or `approval` step, rendered the same way. Since feature level 4.
+    /// The prompt of a `confirm` or `approval` step, with results of earlier steps filled in. Since feature level 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub question: Option<String>,
     pub tasks: Vec<TaskState>,
@@ -198,14 +201,14 @@ pub enum StepVerdict {
 pub struct TaskState {
     pub host: HostName,
     pub action: String,
-    /// Fully resolved once the task is due.
+    /// The action's parameters. All expressions in them are evaluated by the time the task is ready to send.
     pub params: Value,
     pub timeout: TimeSpan,
-    /// The attempt number, starting at 1. Zero if the task was never due.
+    /// The attempt number, starting at 1. Zero if the task has never been scheduled.
     pub attempt: u32,
-    /// Number of attempts before the operator's last retry. The step's `retry` limit counts from there. Since feature
-    /// level 4.
-    #[serde(default, skip_serializing_if = "is_none_yet")]
+    /// Number of attempts made before an operator last retried the task. These attempts do not count toward the step's
+    /// `retry` limit. Since feature level 4.
+    #[serde(default, skip_serializing_if = "is_zero")]
     pub spent: u32,
     pub status: TaskStatus,
     /// Whether this attempt may have been sent. Only tracked for steps with `unreachable: skip`.
@@ -218,7 +221,7 @@ pub struct TaskState {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case", tag = "status")]
 pub enum TaskStatus {
-    /// Not due: the task has not started yet, or is waiting for another attempt.
+    /// The task is not ready to send: it has not started yet, or is waiting for another attempt.
     Pending,
     /// The task became ready to send at Raft log index `index`.
     Due {
@@ -226,7 +229,8 @@ pub enum TaskStatus {
         since: Moment,
         not_before: Moment,
     },
-    /// The host must acknowledge the fence at `index` before `intent` takes effect.
+    /// The task is being cancelled. The retry, skip or abort in `intent` takes effect once the host acknowledges the
+    /// fencing token with log index `index`.
     Fencing {
         index: u64,
         since: Moment,
@@ -265,15 +269,17 @@ impl TaskStatus {
         matches!(self, TaskStatus::Ended { outcome } if !outcome.is_success())
     }
 
-    /// Whether the transition is legal. Both live operation and recovery enforce this table through [`TaskState::set`].
+    /// Returns whether a task may change from this status to `next`. [`TaskState::set`] enforces these rules.
     pub fn can_transition_to(&self, next: &TaskStatus) -> bool {
         use TaskStatus::*;
         match (self, next) {
             (Pending, Due { .. } | Skipped { .. }) => true,
             (Due { .. }, Ended { .. } | Skipped { .. } | Fencing { .. }) => true,
-            // Another attempt: immediate with the step's `retry` setting, or queued after an operator's retry.
+            // A task that definitely did not succeed may be attempted again: directly through the step's `retry`
+            // setting, or via `Pending` after an operator's retry.
             (Ended { outcome }, Due { .. } | Pending) => !outcome.is_success() && *outcome != TaskOutcome::Unknown,
-            // An attempt with an unknown outcome must be fenced before the next one.
+            // An attempt with an unknown outcome may still be running, so the host must cancel it before the next
+            // attempt.
             (Ended { outcome }, Fencing { .. }) => *outcome == TaskOutcome::Unknown,
             // A late report can resolve an unknown outcome, and an operator can skip a failed task.
             (Ended { outcome: TaskOutcome::Unknown }, Ended { .. }) => true,
@@ -297,7 +303,7 @@ impl TaskState {
     }
 }
 
-fn is_none_yet(attempts: &u32) -> bool {
+fn is_zero(attempts: &u32) -> bool {
     *attempts == 0
 }
 
@@ -318,8 +324,8 @@ impl Run {
         self.history.push_back(HistoryEvent { author: author.clone(), what: message.into() });
     }
 
-    /// Cancels a drill's failback because the run halts: the operator who resolves the halt decides when to fail back.
-    /// Returns a suffix for the history message.
+    /// Cancels a failover drill's automatic failback when the run halts, so that the operator decides when to fail
+    /// back. Returns text to append to the run's history message.
     pub(crate) fn cancel_failback(&mut self, level: FeatureLevel) -> String {
         let had_failback = self.drill.as_mut().is_some_and(|drill| drill.back.take().is_some());
         if had_failback {
@@ -375,7 +381,8 @@ impl Run {
         steps.filter(waits).filter_map(|step| Some((&step.id, step.window.as_ref()?))).collect()
     }
 
-    /// Whether no task of the plan's own steps can still be running.
+    /// Returns whether all of the plan's tasks have either finished or not started, so that undo steps can safely
+    /// begin.
     pub fn fences_settled(&self) -> bool {
         self.plan.steps().all(|step| {
             self.steps.get(&step.id).is_none_or(|state| {

@@ -34,7 +34,7 @@ pub struct ScheduledRun {
 }
 
 impl ScheduledRun {
-    /// Whether this is the first run of a drill, which moves the role away.
+    /// Returns whether this is the first run of a failover drill, which moves the primary role to another member.
     pub fn is_drill_start(&self) -> bool {
         self.failback().is_some()
     }
@@ -62,6 +62,6 @@ pub struct DrillRun {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DrillFailback {
     pub runbook: RunbookName,
-    /// How long the role stays on the other member.
+    /// How long the primary role stays on the drill's target member before the failback.
     pub stay: TimeSpan,
 }

@@ -18,69 +18,69 @@ use crate::fixture::{EngineFixture, action_step, code, definition, group, name, 
 use crate::golden::assert_golden;
 
 /// Returns the audit lines that a coordinator computes by replaying the whole log.
-fn lines(world: &EngineFixture) -> Vec<AuditRecord> {
+fn lines(fixture: &EngineFixture) -> Vec<AuditRecord> {
     let mut state = ReplicatedState::default();
     let line = |(position, bytes): &(LogPosition, Vec<u8>)| {
-        apply_with_audit(&mut state, *position, &codec::decode_proposal(bytes).expect("own bytes")).1
+        apply_with_audit(&mut state, *position, &codec::decode_proposal(bytes).expect("the encoded value decodes")).1
     };
-    world.log.iter().filter_map(line).collect()
+    fixture.log.iter().filter_map(line).collect()
 }
 
 #[test]
-fn audit_trail_chains_operator_changes_and_role_transfers() {
-    let mut world = EngineFixture::at_level(5);
-    let run = world.start(vec![vec![action_step("1", &["h1"])], vec![transfer("2", false)]]);
-    world.report(&run, "1@h1#1", TaskOutcome::Changed);
-    assert_eq!(code(&world.propose(LogCommand::RaiseGeneration { generation: 0 })), "BTN-0125");
-    let lines = lines(&world);
+fn operator_changes_and_role_transfers_form_verifiable_audit_trail() {
+    let mut fixture = EngineFixture::at_level(5);
+    let run = fixture.start(vec![vec![action_step("1", &["h1"])], vec![transfer("2", false)]]);
+    fixture.report(&run, "1@h1#1", TaskOutcome::Changed);
+    assert_eq!(code(&fixture.propose(LogCommand::RaiseGeneration { generation: 0 })), "BTN-0125");
+    let lines = lines(&fixture);
     let actual: Vec<(u64, &str, &str)> = lines.iter().map(|line| (line.entry, &*line.who, &*line.what)).collect();
-    let started = format!("start run pom-1: move from db1 to db2, plan {}", world.run(&run).digest.short());
+    let started = format!("start run pom-1: move from db1 to db2, plan {}", fixture.run(&run).digest.short());
     let expected = [
         (4, "anna", "raise level: level 5"),
         (6, "anna", started.as_str()),
         (8, "agent h1", "the role of pom has moved to db2, epoch 2"),
     ];
     assert_eq!(actual, expected);
-    let mut check = AuditTrailVerifier::new(world.state.audit.trail.clone());
-    lines.iter().for_each(|line| check.read(line.text().as_bytes()).expect("it follows"));
+    let mut check = AuditTrailVerifier::new(fixture.state.audit.trail.clone());
+    lines.iter().for_each(|line| check.read(line.text().as_bytes()).expect("the line continues the hash chain"));
     assert_eq!(check.finish().expect("the trail is intact").0, 1);
 }
 
 #[test]
 fn automatic_drill_is_recorded_in_audit_trail() {
-    let mut world = EngineFixture::at_level(5);
-    let propose = |world: &mut EngineFixture, command: LogCommand| {
-        world.propose_as(ChangeActor::Coordinator("c1".to_owned()), "", None, command);
-        world.state.index
+    let mut fixture = EngineFixture::at_level(5);
+    let propose = |fixture: &mut EngineFixture, command: LogCommand| {
+        fixture.propose_as(ChangeActor::Coordinator("c1".to_owned()), "", None, command);
+        fixture.state.index
     };
     let back = DrillFailback { runbook: name("move"), stay: TimeSpan::from_secs(60) };
-    let drill = LogCommand::BookDrill { group: group(), at: world.now, there: name("move"), back };
-    let booking = propose(&mut world, drill);
-    let plan = Box::new(world.plan(vec![vec![action_step("1", &["h1"])], vec![transfer("2", false)]]));
-    propose(&mut world, LogCommand::StartBooked { booking, digest: plan.digest(), plan });
-    let lines = lines(&world);
+    let drill = LogCommand::BookDrill { group: group(), at: fixture.now, there: name("move"), back };
+    let booking = propose(&mut fixture, drill);
+    let plan = Box::new(fixture.plan(vec![vec![action_step("1", &["h1"])], vec![transfer("2", false)]]));
+    propose(&mut fixture, LogCommand::StartBooked { booking, digest: plan.digest(), plan });
+    let lines = lines(&fixture);
     let actual = lines.iter().skip(1).map(|line| (&*line.who, line.what.split(':').next().unwrap_or_default()));
     let expected = [("coordinator c1", "book drill"), ("coordinator c1", "start run pom-1")];
     assert_eq!(actual.collect::<Vec<_>>(), expected);
 }
 
 #[test]
-fn audit_line_and_state_encoding_are_stable() {
-    let world = EngineFixture::at_level(5);
+fn audit_line_and_replicated_state_keep_their_serialized_format() {
+    let fixture = EngineFixture::at_level(5);
     let expected = r#"{"line":1,"at":"2023-11-14T22:13:20.000Z","who":"anna","why":"because","what":"raise level: level 5","entry":4,"log":"f773daf8ed282628d6b27eeab21feb67f97bf5f340b63863b9fd171ad7b3f969","before":"e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"}"#;
-    assert_eq!(lines(&world).iter().map(AuditRecord::text).collect::<Vec<_>>(), [expected]);
-    let bytes = codec::encode_state(&world.state);
+    assert_eq!(lines(&fixture).iter().map(AuditRecord::text).collect::<Vec<_>>(), [expected]);
+    let bytes = codec::encode_state(&fixture.state);
     assert_golden("state_audit.json", &bytes);
-    assert_eq!(codec::decode_state(&bytes).expect("own bytes"), world.state);
-    // At feature level 4 there is no audit trail, because older coordinators would not store its head.
+    assert_eq!(codec::decode_state(&bytes).expect("the encoded value decodes"), fixture.state);
+    // At feature level 4 there is no audit trail, because older coordinators would not store the hash of its last line.
     assert_eq!((EngineFixture::at_level(4).state.audit.trail, lines(&EngineFixture::at_level(4)).len()), (None, 0));
 }
 
 #[test]
-fn audit_text_describes_each_command() {
-    let world = EngineFixture::new();
+fn audit_line_describes_log_command_by_name_and_arguments() {
+    let fixture = EngineFixture::new();
     let run = || name("pom-1");
-    let plan = world.plan(vec![vec![transfer("1", false)]]);
+    let plan = fixture.plan(vec![vec![transfer("1", false)]]);
     let start = format!("start run pom-1: move from db1 to db2, plan {}", plan.digest().short());
     let definition = definition(&["db1", "db2"]);
     let long = "x".repeat(5_000);

@@ -1,4 +1,5 @@
-//! Tests detached members: the recorded reason, how long the status lasts, and what it blocks.
+//! Tests detached members, which cannot serve as standbys until they rejoin: the recorded reason, how long the status
+//! lasts, and what it blocks.
 
 use baton_engine::{
     command::{LogCommand, ProposalResult},
@@ -12,9 +13,9 @@ use serde_json::json;
 
 use crate::fixture::{EngineFixture, action_step, code, definition, group, name, step_with, transfer};
 
-fn member_status(world: &EngineFixture, member: &str) -> MemberUnavailability {
+fn member_status(fixture: &EngineFixture, member: &str) -> MemberUnavailability {
     let member: baton_model::ids::MemberName = name(member);
-    world.state.groups[&group()].standings[&member].clone()
+    fixture.state.groups[&group()].standings[&member].clone()
 }
 
 fn detach(id: &str, member: &str, text: &str, deferred: bool) -> baton_model::plan::PlanStep {
@@ -24,30 +25,30 @@ fn detach(id: &str, member: &str, text: &str, deferred: bool) -> baton_model::pl
 
 #[test]
 fn detached_member_blocks_role_transfer_until_it_rejoins() {
-    let mut world = EngineFixture::new();
+    let mut fixture = EngineFixture::new();
     let mut find = action_step("1", &["h1"]);
     find.register = Some("found".to_owned());
     let after = detach("3", "db1", "data movement paused\n on ${found.name}", true);
-    let run = world.start(vec![vec![find], vec![transfer("2", false)], vec![after]]);
-    world.report_data(&run, "1@h1#1", Changed, json!({ "name": "pomdb1" }));
-    assert_eq!((world.phase(&run), world.primary().0.as_str()), ("succeeded", "db2"));
+    let run = fixture.start(vec![vec![find], vec![transfer("2", false)], vec![after]]);
+    fixture.report_data(&run, "1@h1#1", Changed, json!({ "name": "pomdb1" }));
+    assert_eq!((fixture.phase(&run), fixture.primary().0.as_str()), ("succeeded", "db2"));
     let because = "data movement paused on pomdb1".to_owned();
-    let paused = MemberUnavailability::Detached { by: run, since: world.now, because };
-    assert_eq!(member_status(&world, "db1"), paused);
-    let back = world.plan(vec![vec![transfer("1", false)]]);
+    let paused = MemberUnavailability::Detached { by: run, since: fixture.now, because };
+    assert_eq!(member_status(&fixture, "db1"), paused);
+    let back = fixture.plan(vec![vec![transfer("1", false)]]);
     let start = LogCommand::StartRun { digest: back.digest(), plan: Box::new(back), acceptance: None, cause: None };
-    let refused = world.propose(start.clone());
+    let refused = fixture.propose(start.clone());
     let ProposalResult::Refused { fault } = &refused else { panic!("{refused:?}") };
     assert_eq!(
         (fault.code.as_str(), fault.message.as_str()),
         ("BTN-0103", "data movement paused on pomdb1: db1 is detached since pom-1, and has not rejoined.")
     );
-    let rejoin = world.start(vec![vec![step_with("1", StepOperation::Rejoin { member: name("db1") })]]);
-    assert_eq!(world.phase(&rejoin), "succeeded");
-    assert!(world.state.groups[&group()].standings.is_empty());
-    let back = world.plan(vec![vec![transfer("1", false)]]);
+    let rejoin = fixture.start(vec![vec![step_with("1", StepOperation::Rejoin { member: name("db1") })]]);
+    assert_eq!(fixture.phase(&rejoin), "succeeded");
+    assert!(fixture.state.groups[&group()].standings.is_empty());
+    let back = fixture.plan(vec![vec![transfer("1", false)]]);
     assert_eq!(
-        code(&world.propose(LogCommand::StartRun {
+        code(&fixture.propose(LogCommand::StartRun {
             digest: back.digest(),
             plan: Box::new(back),
             acceptance: None,
@@ -59,41 +60,41 @@ fn detached_member_blocks_role_transfer_until_it_rejoins() {
 
 #[test]
 fn role_transfer_to_detached_member_is_rejected() {
-    let mut world = EngineFixture::new();
+    let mut fixture = EngineFixture::new();
     let because = Some(PlanDisplayText { text: "site west is gone".to_owned(), deferred: false });
-    let run = world.start(vec![vec![step_with("1", StepOperation::Transfer { detach_old: true, because })]]);
+    let run = fixture.start(vec![vec![step_with("1", StepOperation::Transfer { detach_old: true, because })]]);
     assert_eq!(
-        member_status(&world, "db1"),
-        MemberUnavailability::Detached { by: run, since: world.now, because: "site west is gone".to_owned() }
+        member_status(&fixture, "db1"),
+        MemberUnavailability::Detached { by: run, since: fixture.now, because: "site west is gone".to_owned() }
     );
-    let mut world = EngineFixture::new();
-    let run = world.start(vec![vec![detach("1", "db2", "paused", false)], vec![transfer("2", false)]]);
-    assert!(world.halt_reason(&run).ends_with("this run has detached db2: paused"), "{}", world.halt_reason(&run));
-    assert_eq!(world.primary().0, "db1");
+    let mut fixture = EngineFixture::new();
+    let run = fixture.start(vec![vec![detach("1", "db2", "paused", false)], vec![transfer("2", false)]]);
+    assert!(fixture.halt_reason(&run).ends_with("this run has detached db2: paused"), "{}", fixture.halt_reason(&run));
+    assert_eq!(fixture.primary().0, "db1");
     let run = {
-        world.abort(&run);
-        world.start(vec![vec![detach("1", "db1", "paused", false)]])
+        fixture.abort(&run);
+        fixture.start(vec![vec![detach("1", "db1", "paused", false)]])
     };
-    assert!(world.halt_reason(&run).contains("db1 is primary or no member"));
+    assert!(fixture.halt_reason(&run).contains("db1 is primary or no member"));
 }
 
 #[test]
-fn detached_target_requires_rejoin_step_before_transfer() {
-    let away = || {
-        let mut world = EngineFixture::new();
-        world.start(vec![vec![step_with("1", StepOperation::Transfer { detach_old: true, because: None })]]);
-        world
+fn transfer_to_detached_member_requires_earlier_rejoin_step() {
+    let with_db1_detached = || {
+        let mut fixture = EngineFixture::new();
+        fixture.start(vec![vec![step_with("1", StepOperation::Transfer { detach_old: true, because: None })]]);
+        fixture
     };
     let back = || vec![vec![step_with("1", StepOperation::Rejoin { member: name("db1") })], vec![transfer("2", false)]];
-    let mut world = away();
-    let run = world.start(back());
-    assert_eq!((world.phase(&run), world.primary().0.as_str()), ("succeeded", "db1"));
-    assert!(world.state.groups[&group()].standings.is_empty());
+    let mut fixture = with_db1_detached();
+    let run = fixture.start(back());
+    assert_eq!((fixture.phase(&run), fixture.primary().0.as_str()), ("succeeded", "db1"));
+    assert!(fixture.state.groups[&group()].standings.is_empty());
 
     let refused = |stages: Vec<Vec<baton_model::plan::PlanStep>>| {
-        let mut world = away();
-        let plan = world.plan(stages);
-        code(&world.propose(LogCommand::StartRun {
+        let mut fixture = with_db1_detached();
+        let plan = fixture.plan(stages);
+        code(&fixture.propose(LogCommand::StartRun {
             digest: plan.digest(),
             plan: Box::new(plan),
             acceptance: None,
@@ -109,40 +110,40 @@ fn detached_target_requires_rejoin_step_before_transfer() {
         refused(vec![vec![step_with("1", StepOperation::Rejoin { member: name("db2") })], vec![transfer("2", false)]]),
         "BTN-0103"
     );
-    let mut perhaps = back();
-    perhaps[0][0].condition = baton_model::plan::StepCondition::Deferred("found.ok".to_owned());
-    assert_eq!(refused(perhaps), "BTN-0103");
+    let mut conditional_rejoin = back();
+    conditional_rejoin[0][0].condition = baton_model::plan::StepCondition::Deferred("found.ok".to_owned());
+    assert_eq!(refused(conditional_rejoin), "BTN-0103");
 }
 
 #[test]
-fn role_transfer_halts_when_rejoin_of_other_member_is_skipped() {
-    let mut world = EngineFixture::new();
+fn role_transfer_halts_if_operator_skips_rejoin_of_detached_member() {
+    let mut fixture = EngineFixture::new();
     let three = definition(&["db1", "db2", "db3"]);
-    world.propose(LogCommand::DefineGroup { group: group(), definition: three, as_before: None });
-    world.start(vec![vec![detach("1", "db3", "paused", false)]]);
+    fixture.propose(LogCommand::DefineGroup { group: group(), definition: three, as_before: None });
+    fixture.start(vec![vec![detach("1", "db3", "paused", false)]]);
     let mut back = step_with("1", StepOperation::Rejoin { member: name("db3") });
     back.window =
         Some(StepMaintenanceWindow { name: "night".to_owned(), definition: String::new(), openings: Vec::new() });
-    let run = world.start(vec![vec![back], vec![transfer("2", false)]]);
-    assert_eq!(world.skip(&run, Some("1"), None), ProposalResult::Done);
-    assert!(world.halt_reason(&run).contains("db3 is detached since pom-1"), "{}", world.halt_reason(&run));
-    assert_eq!(world.primary().0, "db1");
+    let run = fixture.start(vec![vec![back], vec![transfer("2", false)]]);
+    assert_eq!(fixture.skip(&run, Some("1"), None), ProposalResult::Done);
+    assert!(fixture.halt_reason(&run).contains("db3 is detached since pom-1"), "{}", fixture.halt_reason(&run));
+    assert_eq!(fixture.primary().0, "db1");
 }
 
 #[test]
 fn detaching_lost_member_keeps_its_lost_status() {
-    let mut world = EngineFixture::new();
-    world.start(vec![vec![detach("1", "db2", &"ä ".repeat(4000), false)]]);
-    let MemberUnavailability::Detached { because, .. } = member_status(&world, "db2") else { panic!("not detached") };
+    let mut fixture = EngineFixture::new();
+    fixture.start(vec![vec![detach("1", "db2", &"ä ".repeat(4000), false)]]);
+    let MemberUnavailability::Detached { because, .. } = member_status(&fixture, "db2") else { panic!("not detached") };
     assert!(because.len() <= 1024 && because.ends_with('…'), "{} bytes", because.len());
-    world.propose(LogCommand::DeclareLost { group: group(), member: name("db2") });
-    let run = world.start(vec![vec![detach("1", "db2", "paused", false)]]);
-    assert_eq!(world.phase(&run), "succeeded");
-    assert!(matches!(member_status(&world, "db2"), MemberUnavailability::Lost { .. }));
+    fixture.propose(LogCommand::DeclareLost { group: group(), member: name("db2") });
+    let run = fixture.start(vec![vec![detach("1", "db2", "paused", false)]]);
+    assert_eq!(fixture.phase(&run), "succeeded");
+    assert!(matches!(member_status(&fixture, "db2"), MemberUnavailability::Lost { .. }));
 }
 
 #[test]
-fn detached_status_without_reason_field_still_deserializes() {
+fn detached_member_status_deserializes_without_reason_field() {
     let old: MemberUnavailability =
         serde_json::from_str(r#"{"standing":"detached","by":"pom-1","since":7}"#).expect("old bytes");
     assert_eq!(

@@ -1,5 +1,5 @@
-//! The engine test fixture: a group, plan builders and a log. Every command goes through [`EngineFixture::propose`], which checks
-//! all invariants afterwards.
+//! The engine test fixture: one group, plan builders and an in-memory Raft log. Every command goes through
+//! [`EngineFixture::propose`], which checks all invariants afterwards.
 
 use std::collections::BTreeMap;
 
@@ -64,7 +64,7 @@ pub fn action_step(id: &str, hosts: &[&str]) -> PlanStep {
 }
 pub fn undoable(id: &str, hosts: &[&str]) -> PlanStep {
     let mut step = action_step(id, hosts);
-    let StepOperation::Act { tasks } = &step.work else { panic!("act makes tasks") };
+    let StepOperation::Act { tasks } = &step.work else { panic!("action_step builds an action step") };
     step.undo = tasks.iter().map(|task| PlannedTask { action: "service.start".to_owned(), ..task.clone() }).collect();
     step
 }
@@ -105,20 +105,20 @@ pub struct EngineFixture {
 impl EngineFixture {
     pub fn new() -> Self {
         let now = Moment(1_700_000_000_000);
-        let mut world = Self { state: ReplicatedState::default(), log: Vec::new(), now, violations: Vec::new() };
-        let result = world.propose(LogCommand::DefineGroup {
+        let mut fixture = Self { state: ReplicatedState::default(), log: Vec::new(), now, violations: Vec::new() };
+        let result = fixture.propose(LogCommand::DefineGroup {
             group: group(),
             definition: definition(&["db1", "db2"]),
             as_before: None,
         });
         assert_eq!(result, ProposalResult::Defined { revision: 1 });
-        world
+        fixture
     }
     /// Creates a cluster at the given feature level.
     pub fn at_level(level: u32) -> Self {
-        let mut world = Self::new();
-        world.propose(LogCommand::RaiseLevel { level: FeatureLevel(level) });
-        world
+        let mut fixture = Self::new();
+        fixture.propose(LogCommand::RaiseLevel { level: FeatureLevel(level) });
+        fixture
     }
     pub fn propose(&mut self, command: LogCommand) -> ProposalResult {
         self.propose_as(operator("anna"), "because", None, command)
@@ -132,7 +132,8 @@ impl EngineFixture {
     ) -> ProposalResult {
         let author = ChangeAuthor { who, when: self.now, why: why.to_owned() };
         let proposal = Proposal { author, request: request.map(str::to_owned), command };
-        // Leave gaps in the indexes, as Raft's own entries do.
+        // Leave gaps between log indexes, because a real Raft log also contains internal entries that the engine never
+        // sees.
         let position = LogPosition { index: self.state.index + 2, term: 3 };
         let bytes = codec::encode_proposal(&proposal);
         assert_eq!(codec::decode_proposal(&bytes).expect("read back"), proposal);
@@ -200,7 +201,7 @@ impl EngineFixture {
     pub fn due(&self) -> LeaderPendingWork {
         pending_work(&self.state, self.now)
     }
-    /// Formats the task orders that are ready to send as `STEP@HOST#ATTEMPT`, such as `1@h1#1 2@h2#1`.
+    /// Formats the tasks that are ready to be sent to agents as `STEP@HOST#ATTEMPT`, such as `1@h1#1 2@h2#1`.
     pub fn orders(&self) -> String {
         let format_task = |task: &TaskId| format!("{}@{}#{}", task.step, task.host, task.attempt);
         self.due().orders.iter().map(|order| format_task(&order.task)).collect::<Vec<_>>().join(" ")
@@ -251,7 +252,8 @@ impl EngineFixture {
     pub fn abort(&mut self, run: &RunId) -> ProposalResult {
         self.propose(LogCommand::AbortRun { run: run.clone() })
     }
-    /// Proposes `OpenWindow` in a three-coordinator cluster, with the given clock offsets in seconds.
+    /// Proposes `OpenWindow` to start the steps waiting for a maintenance window, in a cluster of three coordinators.
+    /// `off` gives each responding coordinator's clock offset in seconds.
     pub fn open_window(&mut self, run: &RunId, stage: usize, off: &[i64]) -> ProposalResult {
         let clock = |off: &i64| Moment(self.now.0.saturating_add_signed(off * 1000));
         let clocks = off.iter().enumerate().map(|(n, off)| (format!("c{}", n + 1), clock(off))).collect();
@@ -265,8 +267,8 @@ impl EngineFixture {
         let group = &self.state.groups[&group()];
         (group.primary.to_string(), group.epoch)
     }
-    /// Drives all runs to completion: agents report success, hosts acknowledge fences, and operators confirm, skip
-    /// failures and finally abort. Returns whether every run has finished.
+    /// Drives all runs to completion by playing every role: agents report success and acknowledge fencing tokens, and
+    /// an operator confirms steps, skips failures or, as a last resort, aborts. Returns whether every run has finished.
     pub fn run_to_completion(&mut self) -> bool {
         for round in 0..400 {
             let Some(run) = self.state.runs.values().find(|run| !run.phase.is_finished()).map(|run| run.id.clone())

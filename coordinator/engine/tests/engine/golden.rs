@@ -32,7 +32,8 @@ use crate::windows::window;
 pub fn assert_golden(file: &str, bytes: &[u8]) {
     let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(file);
     if std::env::var_os("BATON_GOLDEN").is_some() {
-        fs::create_dir_all(path.parent().expect("a folder")).expect("make the folder");
+        fs::create_dir_all(path.parent().expect("the path has a parent directory"))
+            .expect("create the golden file directory");
         fs::write(&path, bytes).expect("write the golden file");
     }
     let golden = fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
@@ -40,17 +41,17 @@ pub fn assert_golden(file: &str, bytes: &[u8]) {
 }
 
 #[test]
-fn core_commands_match_golden_files() {
-    let mut world = EngineFixture::new();
-    let plan = world.plan(vec![
+fn core_log_commands_serialize_to_their_golden_files() {
+    let mut fixture = EngineFixture::new();
+    let plan = fixture.plan(vec![
         vec![undoable("1", &["h1", "h2"]), step_with("2", StepOperation::Confirm { text: "ready?".to_owned() })],
         vec![transfer("3", true)],
     ]);
-    let run = world.start(vec![vec![action_step("1", &["h1"])]]);
-    let task = world.task(&run, "1@h1#1");
+    let run = fixture.start(vec![vec![action_step("1", &["h1"])]]);
+    let task = fixture.task(&run, "1@h1#1");
     let step = StepId("1".to_owned());
     let target = EngineFixture::target(Some("1"), None);
-    let report = Box::new(world.build_report(TaskOutcome::Failed, json!({ "rows": 0.1 })));
+    let report = Box::new(fixture.build_report(TaskOutcome::Failed, json!({ "rows": 0.1 })));
     let fault = Fault::new("BTN-0435", "stale.", "");
     let commands = vec![
         (
@@ -78,7 +79,7 @@ fn core_commands_match_golden_files() {
             LogCommand::OpenWindow {
                 run: run.clone(),
                 stage: 1,
-                clocks: [("c1".to_owned(), world.now)].into(),
+                clocks: [("c1".to_owned(), fixture.now)].into(),
                 coordinators: 3,
             },
         ),
@@ -101,43 +102,43 @@ fn core_commands_match_golden_files() {
         ("raise_generation", LogCommand::RaiseGeneration { generation: 2 }),
     ];
     for (file, command) in commands {
-        let author = ChangeAuthor { who: operator("anna"), when: world.now, why: "because".to_owned() };
+        let author = ChangeAuthor { who: operator("anna"), when: fixture.now, why: "because".to_owned() };
         let bytes = codec::encode_proposal(&Proposal { author, request: Some("r1".to_owned()), command });
         assert_golden(&format!("{file}.json"), &bytes);
-        assert_eq!(codec::encode_proposal(&codec::decode_proposal(&bytes).expect("own bytes")), bytes);
+        assert_eq!(codec::encode_proposal(&codec::decode_proposal(&bytes).expect("the encoded value decodes")), bytes);
     }
 }
 
 #[test]
 fn replicated_state_matches_golden_file() {
-    let mut world = EngineFixture::new();
-    world.start(vec![vec![transfer("1", true)]]);
+    let mut fixture = EngineFixture::new();
+    fixture.start(vec![vec![transfer("1", true)]]);
     let mut step = undoable("1", &["h1", "h2", "h3"]);
     step.register = Some("found".to_owned());
-    let run = world.start(vec![vec![step.clone()], vec![undoable("2", &["h1", "h2", "h3"])]]);
+    let run = fixture.start(vec![vec![step.clone()], vec![undoable("2", &["h1", "h2", "h3"])]]);
     for task in ["1@h1#1", "1@h2#1", "1@h3#1"] {
-        world.report_data(&run, task, TaskOutcome::Changed, json!(0.30000000000000004));
+        fixture.report_data(&run, task, TaskOutcome::Changed, json!(0.30000000000000004));
     }
-    world.report(&run, "2@h1#1", TaskOutcome::Unknown);
-    world.retry(&run, None, None);
-    world.skip(&run, Some("2"), Some("h2"));
-    world.propose_as(operator("anna"), "", Some("r1"), LogCommand::RaiseGeneration { generation: 2 });
-    let bytes = codec::encode_state(&world.state);
+    fixture.report(&run, "2@h1#1", TaskOutcome::Unknown);
+    fixture.retry(&run, None, None);
+    fixture.skip(&run, Some("2"), Some("h2"));
+    fixture.propose_as(operator("anna"), "", Some("r1"), LogCommand::RaiseGeneration { generation: 2 });
+    let bytes = codec::encode_state(&fixture.state);
     assert_golden("state.json", &bytes);
-    assert_eq!(codec::decode_state(&bytes).expect("own bytes"), world.state);
+    assert_eq!(codec::decode_state(&bytes).expect("the encoded value decodes"), fixture.state);
 }
 
 /// Lease and automatic failover commands have their own golden files, so that the older golden files stay unchanged.
 #[test]
 fn lease_and_automatic_failover_commands_match_golden_files() {
-    let world = EngineFixture::new();
+    let fixture = EngineFixture::new();
     let run: RunId = name("pom-1");
     let step = StepId("1".to_owned());
     let intervention = AgentIntervention {
         number: 7,
         group: group(),
         component: Some(name("daemon")),
-        at: world.now,
+        at: fixture.now,
         what: "stopped daemon: it ran on h2, which is not primary".to_owned(),
         failed: false,
     };
@@ -146,7 +147,7 @@ fn lease_and_automatic_failover_commands_match_golden_files() {
     let holders = [(name("db1"), [name("h1")].into()), (name("db2"), [name("h2")].into())].into();
     leased.lease = Some(GroupLeaseSettings { lease, holders });
     leased.automatic = Some(AutomaticFailoverRule { runbook: name("move"), cooldown: TimeSpan::from_secs(600) });
-    let plan = world.plan(vec![vec![transfer("1", true)]]);
+    let plan = fixture.plan(vec![vec![transfer("1", true)]]);
     let cause = Some("daemon on h1: dead".to_owned());
     let commands = vec![
         ("define_group_leased", LogCommand::DefineGroup { group: group(), definition: leased, as_before: None }),
@@ -176,59 +177,59 @@ fn lease_and_automatic_failover_commands_match_golden_files() {
         ("record_deeds", LogCommand::RecordDeeds { host: name("h1"), deeds: vec![intervention] }),
     ];
     for (file, command) in commands {
-        let author = ChangeAuthor { who: operator("anna"), when: world.now, why: "because".to_owned() };
+        let author = ChangeAuthor { who: operator("anna"), when: fixture.now, why: "because".to_owned() };
         let bytes = codec::encode_proposal(&Proposal { author, request: None, command });
         assert_golden(&format!("{file}.json"), &bytes);
-        assert_eq!(codec::encode_proposal(&codec::decode_proposal(&bytes).expect("own bytes")), bytes);
+        assert_eq!(codec::encode_proposal(&codec::decode_proposal(&bytes).expect("the encoded value decodes")), bytes);
     }
 }
 
 /// Detached members have their own golden file, so that the older golden files stay unchanged.
 #[test]
 fn detached_member_state_matches_golden_file() {
-    let mut world = EngineFixture::new();
+    let mut fixture = EngineFixture::new();
     let because = PlanDisplayText { text: "data movement paused on pomdb1".to_owned(), deferred: false };
     let transfer = step_with("1", StepOperation::Transfer { detach_old: true, because: Some(because.clone()) });
-    world.start(vec![vec![transfer], vec![step_with("2", StepOperation::Detach { member: name("db1"), because })]]);
-    let bytes = codec::encode_state(&world.state);
+    fixture.start(vec![vec![transfer], vec![step_with("2", StepOperation::Detach { member: name("db1"), because })]]);
+    let bytes = codec::encode_state(&fixture.state);
     assert_golden("state_detached.json", &bytes);
-    assert_eq!(codec::decode_state(&bytes).expect("own bytes"), world.state);
-    assert_golden("start_run_detached.json", &world.log.last().expect("an entry").1);
+    assert_eq!(codec::decode_state(&bytes).expect("the encoded value decodes"), fixture.state);
+    assert_golden("start_run_detached.json", &fixture.log.last().expect("an entry").1);
 }
 
 #[test]
 fn maintenance_window_state_matches_golden_file() {
-    let mut world = EngineFixture::new();
+    let mut fixture = EngineFixture::new();
     let mut steps = ["1", "2"].map(|id| action_step(id, &["h1"]));
     steps.iter_mut().for_each(|step| step.window = Some(window("night", &[(0, 60), (300, 900)])));
-    let run = world.start(steps.into_iter().map(|step| vec![step]).collect());
-    world.open_window(&run, 0, &[0, 1, 2]);
-    world.report(&run, "1@h1#1", TaskOutcome::Changed);
-    world.propose(LogCommand::OverrideGuard { run, guard: "window".to_owned() });
+    let run = fixture.start(steps.into_iter().map(|step| vec![step]).collect());
+    fixture.open_window(&run, 0, &[0, 1, 2]);
+    fixture.report(&run, "1@h1#1", TaskOutcome::Changed);
+    fixture.propose(LogCommand::OverrideGuard { run, guard: "window".to_owned() });
     let mut other = action_step("1", &["h1"]);
     other.window = Some(window("night", &[(300, 900)]));
-    world.report(&name("pom-1"), "2@h1#1", TaskOutcome::Changed);
-    world.start(vec![vec![other]]);
-    let bytes = codec::encode_state(&world.state);
+    fixture.report(&name("pom-1"), "2@h1#1", TaskOutcome::Changed);
+    fixture.start(vec![vec![other]]);
+    let bytes = codec::encode_state(&fixture.state);
     assert_golden("state_window.json", &bytes);
-    assert_eq!(codec::decode_state(&bytes).expect("own bytes"), world.state);
+    assert_eq!(codec::decode_state(&bytes).expect("the encoded value decodes"), fixture.state);
 }
 
 #[test]
 fn connection_check_state_matches_golden_file() {
-    let mut world = EngineFixture::new();
-    world.start(vec![vec![probe("1", 2, Some("alive")), probe("2", 1, None)]]);
-    let asked = world.due().probes;
-    report(&mut world, &asked[1].run, "2", asked[1].index, "--");
-    let bytes = codec::encode_state(&world.state);
+    let mut fixture = EngineFixture::new();
+    fixture.start(vec![vec![probe("1", 2, Some("alive")), probe("2", 1, None)]]);
+    let asked = fixture.due().probes;
+    report(&mut fixture, &asked[1].run, "2", asked[1].index, "--");
+    let bytes = codec::encode_state(&fixture.state);
     assert_golden("state_probing.json", &bytes);
-    assert_eq!(codec::decode_state(&bytes).expect("own bytes"), world.state);
+    assert_eq!(codec::decode_state(&bytes).expect("the encoded value decodes"), fixture.state);
 }
 
 /// Lease holder commands have their own golden files, so that the older golden files stay unchanged.
 #[test]
 fn lease_holder_commands_match_golden_files() {
-    let mut world = leased_at(FeatureLevel(3));
+    let mut fixture = leased_at(FeatureLevel(3));
     let (run, step): (RunId, _) = (name("pom-1"), StepId("1".to_owned()));
     let definition = definition(&["db1", "db2"]);
     let as_before = Some(HostsWithUnchangedLeaseTerms { defined: 7, hosts: [name("h1")].into() });
@@ -247,23 +248,23 @@ fn lease_holder_commands_match_golden_files() {
         ("forget_lease", LogCommand::ForgetLease { group: group(), defined: 7 }),
     ];
     for (file, command) in commands {
-        let author = ChangeAuthor { who: operator("anna"), when: world.now, why: "because".to_owned() };
+        let author = ChangeAuthor { who: operator("anna"), when: fixture.now, why: "because".to_owned() };
         let bytes = codec::encode_proposal(&Proposal { author, request: None, command });
         assert_golden(&format!("{file}.json"), &bytes);
-        assert_eq!(codec::encode_proposal(&codec::decode_proposal(&bytes).expect("own bytes")), bytes);
+        assert_eq!(codec::encode_proposal(&codec::decode_proposal(&bytes).expect("the encoded value decodes")), bytes);
     }
     for host in ["h1", "h2"] {
-        confirm_holder(&mut world, host, 6);
+        confirm_holder(&mut fixture, host, 6);
     }
-    unconfirm_holder(&mut world, "h1");
-    let bytes = codec::encode_state(&world.state);
+    unconfirm_holder(&mut fixture, "h1");
+    let bytes = codec::encode_state(&fixture.state);
     assert_golden("state_doubted.json", &bytes);
-    assert_eq!(codec::decode_state(&bytes).expect("own bytes"), world.state);
+    assert_eq!(codec::decode_state(&bytes).expect("the encoded value decodes"), fixture.state);
 }
 
 #[test]
 fn access_rules_encoding_matches_golden_files() {
-    let mut world = EngineFixture::at_level(5);
+    let mut fixture = EngineFixture::at_level(5);
     let access = json!({
         "access": {
             "ana": { "role": "admin" },
@@ -271,15 +272,15 @@ fn access_rules_encoding_matches_golden_files() {
         },
         "others": "viewer",
     });
-    let access: AccessRules = serde_json::from_value(access).expect("it is one");
-    assert_eq!(world.propose(LogCommand::DefineAccess { access: access.clone() }), ProposalResult::Done);
-    assert_eq!(world.propose(LogCommand::DefineAccess { access }), ProposalResult::Already);
-    assert_golden("define_access.json", &world.log.last().expect("an entry").1);
-    let bytes = codec::encode_state(&world.state);
+    let access: AccessRules = serde_json::from_value(access).expect("valid access rules");
+    assert_eq!(fixture.propose(LogCommand::DefineAccess { access: access.clone() }), ProposalResult::Done);
+    assert_eq!(fixture.propose(LogCommand::DefineAccess { access }), ProposalResult::Already);
+    assert_golden("define_access.json", &fixture.log.last().expect("an entry").1);
+    let bytes = codec::encode_state(&fixture.state);
     assert_golden("state_access.json", &bytes);
-    assert_eq!(codec::decode_state(&bytes).expect("own bytes"), world.state);
-    assert_eq!(world.propose(LogCommand::DefineAccess { access: AccessRules::default() }), ProposalResult::Done);
-    assert_eq!(world.state.access, None);
+    assert_eq!(codec::decode_state(&bytes).expect("the encoded value decodes"), fixture.state);
+    assert_eq!(fixture.propose(LogCommand::DefineAccess { access: AccessRules::default() }), ProposalResult::Done);
+    assert_eq!(fixture.state.access, None);
 }
 
 #[test]

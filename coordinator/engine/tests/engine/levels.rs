@@ -1,4 +1,5 @@
-//! Tests the cluster's feature level: what it gates, what stays compatible, and which coordinators it stops.
+//! Tests the cluster's feature level: which features it enables, that older formats stay unchanged, and that an
+//! unsupported feature level is rejected.
 
 use std::{fs, path::PathBuf};
 
@@ -16,7 +17,7 @@ use baton_model::{
 use crate::fixture::{EngineFixture, code, name, operator, transfer};
 use crate::golden::assert_golden;
 
-/// Golden files that use features added after the first release, by required level.
+/// The golden files that use features added after the first release, grouped by the feature level that they require.
 const NEWER: [(FeatureLevel, &[&str]); 4] = [
     (FeatureLevel(2), &["raise_level.json", "state_level.json"]),
     (
@@ -60,63 +61,66 @@ const NEWER: [(FeatureLevel, &[&str]); 4] = [
     (FeatureLevel(7), &["dispute_group.json"]),
 ];
 
-fn proposal(world: &EngineFixture, level: FeatureLevel) -> Proposal {
-    let author =
-        ChangeAuthor { who: ChangeActor::Coordinator("c1".to_owned()), when: world.now, why: "all know it".to_owned() };
+fn proposal(fixture: &EngineFixture, level: FeatureLevel) -> Proposal {
+    let author = ChangeAuthor {
+        who: ChangeActor::Coordinator("c1".to_owned()),
+        when: fixture.now,
+        why: "all know it".to_owned(),
+    };
     Proposal { author, request: None, command: LogCommand::RaiseLevel { level } }
 }
 
 #[test]
 fn feature_level_never_decreases() {
-    let mut world = EngineFixture::new();
-    assert_eq!(world.state.level, FeatureLevel::FIRST);
+    let mut fixture = EngineFixture::new();
+    assert_eq!(fixture.state.level, FeatureLevel::FIRST);
     let answers = [FeatureLevel::FIRST, FeatureLevel(2), FeatureLevel(2), FeatureLevel::FIRST]
-        .map(|level| world.propose(LogCommand::RaiseLevel { level }));
+        .map(|level| fixture.propose(LogCommand::RaiseLevel { level }));
     assert_eq!(
         answers,
         [ProposalResult::Already, ProposalResult::Done, ProposalResult::Already, ProposalResult::Already]
     );
-    assert_eq!(world.state.level, FeatureLevel(2));
+    assert_eq!(fixture.state.level, FeatureLevel(2));
 }
 
 #[test]
 fn feature_level_1_is_omitted_from_serialized_state() {
-    let mut world = EngineFixture::new();
-    assert!(!String::from_utf8_lossy(&codec::encode_state(&world.state)).contains("level"));
-    let bytes = codec::encode_proposal(&proposal(&world, FeatureLevel(2)));
+    let mut fixture = EngineFixture::new();
+    assert!(!String::from_utf8_lossy(&codec::encode_state(&fixture.state)).contains("level"));
+    let bytes = codec::encode_proposal(&proposal(&fixture, FeatureLevel(2)));
     assert_golden("raise_level.json", &bytes);
-    assert_eq!(codec::encode_proposal(&codec::decode_proposal(&bytes).expect("own bytes")), bytes);
-    world.propose(LogCommand::RaiseLevel { level: FeatureLevel(2) });
-    let bytes = codec::encode_state(&world.state);
+    assert_eq!(codec::encode_proposal(&codec::decode_proposal(&bytes).expect("the encoded value decodes")), bytes);
+    fixture.propose(LogCommand::RaiseLevel { level: FeatureLevel(2) });
+    let bytes = codec::encode_state(&fixture.state);
     assert_golden("state_level.json", &bytes);
-    assert_eq!(codec::decode_state(&bytes).expect("own bytes"), world.state);
+    assert_eq!(codec::decode_state(&bytes).expect("the encoded value decodes"), fixture.state);
 }
 
 #[test]
 fn membership_change_is_audited_without_changing_groups() {
-    let mut world = EngineFixture::at_level(5);
-    let before = world.state.clone();
+    let mut fixture = EngineFixture::at_level(5);
+    let before = fixture.state.clone();
     let command = LogCommand::ChangeMembers { what: "replace c2".to_owned() };
-    let author = ChangeAuthor { who: operator("anna"), when: world.now, why: "because".to_owned() };
+    let author = ChangeAuthor { who: operator("anna"), when: fixture.now, why: "because".to_owned() };
     let bytes = codec::encode_proposal(&Proposal { author, request: None, command: command.clone() });
     assert_golden("change_members.json", &bytes);
-    assert_eq!(codec::encode_proposal(&codec::decode_proposal(&bytes).expect("own bytes")), bytes);
-    assert_eq!(world.propose(command), ProposalResult::Done);
-    assert_eq!(world.state.audit.entries, before.audit.entries + 1);
-    assert_eq!((&world.state.groups, &world.state.runs), (&before.groups, &before.runs));
+    assert_eq!(codec::encode_proposal(&codec::decode_proposal(&bytes).expect("the encoded value decodes")), bytes);
+    assert_eq!(fixture.propose(command), ProposalResult::Done);
+    assert_eq!(fixture.state.audit.entries, before.audit.entries + 1);
+    assert_eq!((&fixture.state.groups, &fixture.state.runs), (&before.groups, &before.runs));
 }
 
 /// The `adopt` runbook records a change of primary made outside Baton. It is built in, so the group has no file for it.
 #[test]
 fn builtin_adopt_runbook_requires_feature_level_4() {
     let started = |level: u32, runbook: &str| {
-        let mut world = EngineFixture::at_level(level);
-        let mut plan = world.plan(vec![vec![transfer("1", false)]]);
+        let mut fixture = EngineFixture::at_level(level);
+        let mut plan = fixture.plan(vec![vec![transfer("1", false)]]);
         (plan.runbook, plan.runbook_digest) = (name(runbook), Digest::of_bytes(b"of no file"));
         let digest = plan.digest();
         let start = LogCommand::StartRun { plan: Box::new(plan), digest, acceptance: None, cause: None };
-        let answer = code(&world.propose(start)).to_owned();
-        (answer, world.primary().0)
+        let answer = code(&fixture.propose(start)).to_owned();
+        (answer, fixture.primary().0)
     };
     let refused = ("BTN-0102".to_owned(), "db1".to_owned());
     assert_eq!(started(3, "adopt"), refused);
@@ -125,41 +129,47 @@ fn builtin_adopt_runbook_requires_feature_level_4() {
 }
 
 #[test]
-fn repeated_revocation_advances_revocation_time() {
-    let mut world = EngineFixture::at_level(5);
-    let author = ChangeAuthor { who: operator("anna"), when: world.now, why: "stolen".to_owned() };
+fn revoking_certificates_again_moves_cutoff_time_forward() {
+    let mut fixture = EngineFixture::at_level(5);
+    let author = ChangeAuthor { who: operator("anna"), when: fixture.now, why: "stolen".to_owned() };
     let command = LogCommand::Revoke { identity: "agent/db1".to_owned(), id: None };
     let bytes = codec::encode_proposal(&Proposal { author, request: None, command: command.clone() });
     assert_golden("revoke.json", &bytes);
-    let first = world.now;
-    assert_eq!(world.propose(command.clone()), ProposalResult::Done);
-    assert_eq!(world.state.revoked.get("agent/db1"), Some(&first));
-    world.now = first.plus(TimeSpan::from_secs(60));
-    world.propose(command);
-    assert_eq!(world.state.revoked["agent/db1"], world.now);
-    assert_eq!(codec::decode_state(&codec::encode_state(&world.state)).expect("own bytes"), world.state);
+    let first = fixture.now;
+    assert_eq!(fixture.propose(command.clone()), ProposalResult::Done);
+    assert_eq!(fixture.state.revoked.get("agent/db1"), Some(&first));
+    fixture.now = first.plus(TimeSpan::from_secs(60));
+    fixture.propose(command);
+    assert_eq!(fixture.state.revoked["agent/db1"], fixture.now);
+    assert_eq!(
+        codec::decode_state(&codec::encode_state(&fixture.state)).expect("the encoded value decodes"),
+        fixture.state
+    );
 }
 
 #[test]
 fn revocation_with_same_id_is_idempotent() {
-    let mut world = EngineFixture::at_level(7);
+    let mut fixture = EngineFixture::at_level(7);
     let revoke = |id: &str| LogCommand::Revoke { identity: "agent/db1".to_owned(), id: Some(id.to_owned()) };
-    let answers = ["0000000a", "0000000a", "0000000b"].map(|id| world.propose(revoke(id)));
+    let answers = ["0000000a", "0000000a", "0000000b"].map(|id| fixture.propose(revoke(id)));
     assert_eq!(answers, [ProposalResult::Done, ProposalResult::Already, ProposalResult::Done]);
-    assert_eq!(world.state.revocation_ids["agent/db1"], "0000000b");
-    assert_eq!(codec::decode_state(&codec::encode_state(&world.state)).expect("own bytes"), world.state);
+    assert_eq!(fixture.state.revocation_ids["agent/db1"], "0000000b");
+    assert_eq!(
+        codec::decode_state(&codec::encode_state(&fixture.state)).expect("the encoded value decodes"),
+        fixture.state
+    );
 }
 
-/// Once the feature level is raised above what this binary supports, other coordinators may compute different results,
-/// even if this binary knows every field.
+/// A coordinator must reject data from a feature level that it does not support. Even if it knows every field, it might
+/// compute different results from the other coordinators.
 #[test]
 fn unsupported_feature_level_is_rejected_on_decode() {
-    let mut world = EngineFixture::new();
+    let mut fixture = EngineFixture::new();
     let found = FeatureLevel(FeatureLevel::SUPPORTED.0 + 1);
     let expected = StateCodecError::Level { found };
-    assert_eq!(codec::decode_proposal(&codec::encode_proposal(&proposal(&world, found))), Err(expected.clone()));
-    world.state.level = found;
-    assert_eq!(codec::decode_state(&codec::encode_state(&world.state)), Err(expected));
+    assert_eq!(codec::decode_proposal(&codec::encode_proposal(&proposal(&fixture, found))), Err(expected.clone()));
+    fixture.state.level = found;
+    assert_eq!(codec::decode_state(&codec::encode_state(&fixture.state)), Err(expected));
 }
 
 #[test]
@@ -172,7 +182,7 @@ fn golden_files_require_their_expected_feature_level() {
         if path.is_dir() {
             continue;
         }
-        let bytes = fs::read(&path).expect("it is read");
+        let bytes = fs::read(&path).expect("the golden file is readable");
         let needed = match name.starts_with("state") {
             true => level::required_for_state(&codec::decode_state(&bytes).expect(&name)),
             false => level::required_for_proposal(&codec::decode_proposal(&bytes).expect(&name)),

@@ -1,4 +1,5 @@
-//! Tests when notifications are due: after the debounce, on resolution, as reminders, and after a leader change.
+//! Tests when alert notifications are sent: after an initial delay, when the alert is resolved, as reminders, and after
+//! a leader change.
 
 use baton_engine::{
     codec,
@@ -24,14 +25,13 @@ fn source() -> DefinitionSource {
     DefinitionSource { path: "notices.yaml".to_owned(), text: "notices: shop".to_owned() }
 }
 
-/// Returns a cluster with a notification file.
-fn world() -> EngineFixture {
-    let mut world = EngineFixture::at_level(5);
+fn fixture_with_notification_file() -> EngineFixture {
+    let mut fixture = EngineFixture::at_level(5);
     assert_eq!(
-        world.propose(LogCommand::DefineNotices { source: source(), events: false }),
+        fixture.propose(LogCommand::DefineNotices { source: source(), events: false }),
         ProposalResult::Defined { revision: 1 }
     );
-    world
+    fixture
 }
 
 fn channel(more: Value) -> NotificationChannel {
@@ -42,19 +42,20 @@ fn channel(more: Value) -> NotificationChannel {
 
 fn alert(key: &str, severity: &str) -> Alert {
     serde_json::from_value(json!({ "key": key, "grade": severity, "group": "pom", "says": format!("{key} is so") }))
-        .expect("a matter")
+        .expect("a valid alert")
 }
 
-/// Runs one leader check and applies the resulting entry.
-fn check_alerts(world: &mut EngineFixture, tracker: &mut AlertTracker, alerts: &[Alert]) {
-    let open_alerts = world.state.notices.as_ref().expect("they are defined").noted.clone();
-    let changes = tracker.update(alerts, &open_alerts, world.now);
+/// Simulates one of the leader's periodic alert checks that observes `alerts`, and applies the resulting Raft log
+/// entry.
+fn check_alerts(fixture: &mut EngineFixture, tracker: &mut AlertTracker, alerts: &[Alert]) {
+    let open_alerts = fixture.state.notices.as_ref().expect("a notification file is applied").noted.clone();
+    let changes = tracker.update(alerts, &open_alerts, fixture.now);
     let note = LogCommand::NoteMatters { begun: changes.raised, ended: changes.resolved, forgotten: Vec::new() };
-    world.propose_as(ChangeActor::Coordinator("c1".to_owned()), "", None, note);
+    fixture.propose_as(ChangeActor::Coordinator("c1".to_owned()), "", None, note);
 }
 
-fn pending(world: &EngineFixture, channel: &NotificationChannel) -> Vec<PendingNotification> {
-    pending_notifications(&world.state, &name("shop"), &name("pager"), channel, world.now)
+fn pending(fixture: &EngineFixture, channel: &NotificationChannel) -> Vec<PendingNotification> {
+    pending_notifications(&fixture.state, &name("shop"), &name("pager"), channel, fixture.now)
 }
 
 /// Formats each notification as `KEY STATE SEQUENCE`.
@@ -66,48 +67,55 @@ fn summarize(pending_list: &[PendingNotification]) -> String {
 }
 
 /// Delivers all pending notifications to the channel.
-fn deliver(world: &mut EngineFixture, channel: &NotificationChannel) -> String {
-    let pending_list = pending(world, channel);
+fn deliver(fixture: &mut EngineFixture, channel: &NotificationChannel) -> String {
+    let pending_list = pending(fixture, channel);
     let delivered = pending_list.iter().map(|pending_list| pending_list.delivered.clone()).collect();
-    world.propose(LogCommand::RecordTold { channel: name("pager"), taken: delivered });
+    fixture.propose(LogCommand::RecordTold { channel: name("pager"), taken: delivered });
     summarize(&pending_list)
 }
 
 #[test]
 fn persistent_alert_is_notified_once_after_debounce() {
-    let (mut world, mut tracker, pager) = (world(), AlertTracker::default(), channel(json!({})));
+    let (mut fixture, mut tracker, pager) =
+        (fixture_with_notification_file(), AlertTracker::default(), channel(json!({})));
     let down = [alert("pom/serving/db", "critical")];
-    check_alerts(&mut world, &mut tracker, &down);
-    assert_eq!(summarize(&pending(&world, &pager)), "", "it may be a restart");
-    world.advance_clock(29);
-    check_alerts(&mut world, &mut tracker, &[]);
-    world.advance_clock(1);
-    check_alerts(&mut world, &mut tracker, &down);
-    assert_eq!(summarize(&pending(&world, &pager)), "", "it was over meanwhile");
-    world.advance_clock(30);
-    check_alerts(&mut world, &mut tracker, &down);
-    assert_eq!(deliver(&mut world, &pager), "pom/serving/db open 1");
-    check_alerts(&mut world, &mut tracker, &down);
-    assert_eq!(deliver(&mut world, &pager), "", "it is known");
+    check_alerts(&mut fixture, &mut tracker, &down);
+    assert_eq!(summarize(&pending(&fixture, &pager)), "", "a brief outage is not notified");
+    fixture.advance_clock(29);
+    check_alerts(&mut fixture, &mut tracker, &[]);
+    fixture.advance_clock(1);
+    check_alerts(&mut fixture, &mut tracker, &down);
+    assert_eq!(summarize(&pending(&fixture, &pager)), "", "time without the alert does not count");
+    fixture.advance_clock(30);
+    check_alerts(&mut fixture, &mut tracker, &down);
+    assert_eq!(deliver(&mut fixture, &pager), "pom/serving/db open 1");
+    check_alerts(&mut fixture, &mut tracker, &down);
+    assert_eq!(deliver(&mut fixture, &pager), "", "the alert was already notified");
     // A brief absence does not resolve an alert.
     for (seconds, expected) in [(0, ""), (59, ""), (1, "pom/serving/db ended 2")] {
-        world.advance_clock(seconds);
-        check_alerts(&mut world, &mut tracker, &[]);
-        assert_eq!(summarize(&pending(&world, &pager)), expected, "{seconds}");
+        fixture.advance_clock(seconds);
+        check_alerts(&mut fixture, &mut tracker, &[]);
+        assert_eq!(summarize(&pending(&fixture, &pager)), expected, "{seconds}");
     }
     let channels = [(name("pager"), pager.clone())].into();
-    assert_eq!(expired_alerts(&world.state, &channels, world.now), [""; 0], "it has not heard of it");
-    deliver(&mut world, &pager);
-    assert_eq!(expired_alerts(&world.state, &channels, world.now), ["pom/serving/db"]);
+    assert_eq!(
+        expired_alerts(&fixture.state, &channels, fixture.now),
+        [""; 0],
+        "the channel has not been notified of the resolution"
+    );
+    deliver(&mut fixture, &pager);
+    assert_eq!(expired_alerts(&fixture.state, &channels, fixture.now), ["pom/serving/db"]);
     let forgotten = vec!["pom/serving/db".to_owned()];
-    world.propose(LogCommand::NoteMatters { begun: Vec::new(), ended: Vec::new(), forgotten });
-    assert!(world.state.notices.as_ref().is_some_and(|notifications| notifications.noted.is_empty()));
+    fixture.propose(LogCommand::NoteMatters { begun: Vec::new(), ended: Vec::new(), forgotten });
+    assert!(fixture.state.notices.as_ref().is_some_and(|notifications| notifications.noted.is_empty()));
 }
 
-/// Regression: a server that crashed 30 seconds after each start was down for most of a night without a page.
+/// Regression test: a server that crashed 30 seconds after each start was down for most of a night, and no notification
+/// was sent.
 #[test]
 fn flapping_alert_is_notified_after_enough_cumulative_time() {
-    let (mut world, mut tracker, pager) = (world(), AlertTracker::default(), channel(json!({})));
+    let (mut fixture, mut tracker, pager) =
+        (fixture_with_notification_file(), AlertTracker::default(), channel(json!({})));
     let down = [alert("pom/serving/db", "critical")];
     for (seconds, is_down, expected) in [
         (0, true, ""),
@@ -117,102 +125,109 @@ fn flapping_alert_is_notified_after_enough_cumulative_time() {
         (9, true, ""),
         (1, true, "pom/serving/db open 1"),
     ] {
-        world.advance_clock(seconds);
-        check_alerts(&mut world, &mut tracker, if is_down { &down } else { &[] });
-        assert_eq!(summarize(&pending(&world, &pager)), expected, "{seconds}");
+        fixture.advance_clock(seconds);
+        check_alerts(&mut fixture, &mut tracker, if is_down { &down } else { &[] });
+        assert_eq!(summarize(&pending(&fixture, &pager)), expected, "{seconds}");
     }
 }
 
 #[test]
-fn unrecorded_notification_is_resent_with_same_id_by_new_leader() {
-    let (mut world, mut tracker, pager) = (world(), AlertTracker::default(), channel(json!({})));
+fn new_leader_resends_unconfirmed_notification_with_same_id() {
+    let (mut fixture, mut tracker, pager) =
+        (fixture_with_notification_file(), AlertTracker::default(), channel(json!({})));
     let down = [alert("pom/serving/db", "critical")];
-    check_alerts(&mut world, &mut tracker, &down);
-    world.advance_clock(30);
-    check_alerts(&mut world, &mut tracker, &down);
-    let sent = pending(&world, &pager);
+    check_alerts(&mut fixture, &mut tracker, &down);
+    fixture.advance_clock(30);
+    check_alerts(&mut fixture, &mut tracker, &down);
+    let sent = pending(&fixture, &pager);
     // The new leader sees the alert for the first time, with slightly different text.
     let (mut next, mut seen) = (AlertTracker::default(), down.clone());
     seen[0].says = "pom/serving/db is so, for a minute".to_owned();
-    world.advance_clock(3);
-    check_alerts(&mut world, &mut next, &seen);
-    assert_eq!(pending(&world, &pager), sent);
-    deliver(&mut world, &pager);
-    assert_eq!(summarize(&pending(&world, &pager)), "");
-    // A new leader resolves no alert before it has heard from every host.
-    world.advance_clock(60);
-    check_alerts(&mut world, &mut next, &[]);
-    world.advance_clock(56);
-    check_alerts(&mut world, &mut next, &[]);
-    assert_eq!(summarize(&pending(&world, &pager)), "");
-    world.advance_clock(4);
-    check_alerts(&mut world, &mut next, &[]);
-    assert_eq!(summarize(&pending(&world, &pager)), "pom/serving/db ended 2");
+    fixture.advance_clock(3);
+    check_alerts(&mut fixture, &mut next, &seen);
+    assert_eq!(pending(&fixture, &pager), sent);
+    deliver(&mut fixture, &pager);
+    assert_eq!(summarize(&pending(&fixture, &pager)), "");
+    // A new leader resolves no alerts during its warm-up period, because it may not have heard from every host yet.
+    fixture.advance_clock(60);
+    check_alerts(&mut fixture, &mut next, &[]);
+    fixture.advance_clock(56);
+    check_alerts(&mut fixture, &mut next, &[]);
+    assert_eq!(summarize(&pending(&fixture, &pager)), "");
+    fixture.advance_clock(4);
+    check_alerts(&mut fixture, &mut next, &[]);
+    assert_eq!(summarize(&pending(&fixture, &pager)), "pom/serving/db ended 2");
     // When an alert with the same key is raised later, it counts as a new alert.
-    deliver(&mut world, &pager);
-    world.propose(LogCommand::NoteMatters {
+    deliver(&mut fixture, &pager);
+    fixture.propose(LogCommand::NoteMatters {
         begun: Vec::new(),
         ended: Vec::new(),
         forgotten: vec![down[0].key.clone()],
     });
-    check_alerts(&mut world, &mut next, &down);
-    world.advance_clock(30);
-    check_alerts(&mut world, &mut next, &down);
-    let again = pending(&world, &pager);
+    check_alerts(&mut fixture, &mut next, &down);
+    fixture.advance_clock(30);
+    check_alerts(&mut fixture, &mut next, &down);
+    let again = pending(&fixture, &pager);
     assert_eq!(summarize(&again), "pom/serving/db open 1");
     assert_ne!(again[0].notification.id(), sent[0].notification.id());
 }
 
 #[test]
 fn critical_alert_repeats_until_operator_acts() {
-    let (mut world, mut tracker, pager) = (world(), AlertTracker::default(), channel(json!({})));
+    let (mut fixture, mut tracker, pager) =
+        (fixture_with_notification_file(), AlertTracker::default(), channel(json!({})));
     let alerts = [alert("pom/serving/db", "critical"), alert("pom/member/db2", "warning")];
-    check_alerts(&mut world, &mut tracker, &alerts);
-    world.advance_clock(60);
-    check_alerts(&mut world, &mut tracker, &alerts);
-    assert_eq!(deliver(&mut world, &pager), "pom/serving/db open 1, pom/member/db2 open 1");
-    world.advance_clock(15 * 60 - 1);
-    assert_eq!(deliver(&mut world, &pager), "");
-    world.advance_clock(1);
-    assert_eq!(deliver(&mut world, &pager), "pom/serving/db open 2");
-    world.advance_clock(15 * 60);
-    world.propose_as(
+    check_alerts(&mut fixture, &mut tracker, &alerts);
+    fixture.advance_clock(60);
+    check_alerts(&mut fixture, &mut tracker, &alerts);
+    assert_eq!(deliver(&mut fixture, &pager), "pom/serving/db open 1, pom/member/db2 open 1");
+    fixture.advance_clock(15 * 60 - 1);
+    assert_eq!(deliver(&mut fixture, &pager), "");
+    fixture.advance_clock(1);
+    assert_eq!(deliver(&mut fixture, &pager), "pom/serving/db open 2");
+    fixture.advance_clock(15 * 60);
+    fixture.propose_as(
         operator("ana"),
         "I look",
         None,
         LogCommand::SetAutomatic { group: group(), word: baton_engine::command::AutomaticFailoverAction::Pause },
     );
-    assert_eq!(deliver(&mut world, &pager), "", "an operator is handling it");
+    assert_eq!(deliver(&mut fixture, &pager), "", "an operator is handling it");
     // An alert whose severity increases is notified immediately.
-    check_alerts(&mut world, &mut tracker, &[alert("pom/serving/db", "critical"), alert("pom/member/db2", "critical")]);
-    assert_eq!(deliver(&mut world, &pager), "pom/member/db2 open 2");
+    check_alerts(
+        &mut fixture,
+        &mut tracker,
+        &[alert("pom/serving/db", "critical"), alert("pom/member/db2", "critical")],
+    );
+    assert_eq!(deliver(&mut fixture, &pager), "pom/member/db2 open 2");
 }
 
 #[test]
 fn certificate_expiry_alert_repeats_daily() {
-    let (mut world, mut tracker, pager) = (world(), AlertTracker::default(), channel(json!({})));
+    let (mut fixture, mut tracker, pager) =
+        (fixture_with_notification_file(), AlertTracker::default(), channel(json!({})));
     let ends = [alert("pom/certificates", "critical")];
-    check_alerts(&mut world, &mut tracker, &ends);
-    world.advance_clock(60);
-    check_alerts(&mut world, &mut tracker, &ends);
-    assert_eq!(deliver(&mut world, &pager), "pom/certificates open 1");
-    world.advance_clock(86_400 - 1);
-    assert_eq!(deliver(&mut world, &pager), "");
-    world.advance_clock(1);
-    assert_eq!(deliver(&mut world, &pager), "pom/certificates open 2");
+    check_alerts(&mut fixture, &mut tracker, &ends);
+    fixture.advance_clock(60);
+    check_alerts(&mut fixture, &mut tracker, &ends);
+    assert_eq!(deliver(&mut fixture, &pager), "pom/certificates open 1");
+    fixture.advance_clock(86_400 - 1);
+    assert_eq!(deliver(&mut fixture, &pager), "");
+    fixture.advance_clock(1);
+    assert_eq!(deliver(&mut fixture, &pager), "pom/certificates open 2");
 }
 
 #[test]
-fn channel_filters_and_quiet_hours_select_notifications() {
-    let (mut world, mut tracker) = (world(), AlertTracker::default());
+fn channel_receives_only_notifications_allowed_by_filters_and_quiet_hours() {
+    let (mut fixture, mut tracker) = (fixture_with_notification_file(), AlertTracker::default());
     let alerts =
         [alert("pom/serving/db", "critical"), alert("pom/member/db2", "warning"), alert("notices/pager", "warning")];
-    check_alerts(&mut world, &mut tracker, &alerts);
-    world.advance_clock(120);
-    check_alerts(&mut world, &mut tracker, &alerts);
+    check_alerts(&mut fixture, &mut tracker, &alerts);
+    fixture.advance_clock(120);
+    check_alerts(&mut fixture, &mut tracker, &alerts);
     let all = "pom/serving/db open 1, pom/member/db2 open 1";
     let critical = "pom/serving/db open 1";
-    // 2023-11-14 22:15 UTC.
+    // The fixture's clock now reads 2023-11-14 22:15 UTC, which is inside quiet hours that start at 22:00.
     let quiet = |from: &str, to: &str| json!({ "quiet": { "from": from, "to": to, "time_zone": "UTC" } });
     for (wanted, expected) in [
         (json!({}), all),
@@ -222,42 +237,45 @@ fn channel_filters_and_quiet_hours_select_notifications() {
         (quiet("22:00", "07:00"), critical),
         (quiet("23:00", "07:00"), all),
     ] {
-        assert_eq!(summarize(&pending(&world, &channel(wanted.clone()))), expected, "{wanted}");
+        assert_eq!(summarize(&pending(&fixture, &channel(wanted.clone()))), expected, "{wanted}");
     }
     // After quiet hours the channel gets the queued notifications, including those for resolved alerts.
     let night = channel(quiet("22:00", "07:00"));
-    deliver(&mut world, &night);
-    world.advance_clock(60);
-    check_alerts(&mut world, &mut tracker, &alerts[..1]);
-    world.advance_clock(60);
-    check_alerts(&mut world, &mut tracker, &alerts[..1]);
-    assert_eq!(deliver(&mut world, &night), "");
-    world.advance_clock(9 * 3600);
+    deliver(&mut fixture, &night);
+    fixture.advance_clock(60);
+    check_alerts(&mut fixture, &mut tracker, &alerts[..1]);
+    fixture.advance_clock(60);
+    check_alerts(&mut fixture, &mut tracker, &alerts[..1]);
+    assert_eq!(deliver(&mut fixture, &night), "");
+    fixture.advance_clock(9 * 3600);
     assert!(
-        summarize(&pending(&world, &night)).ends_with("pom/member/db2 ended 1"),
+        summarize(&pending(&fixture, &night)).ends_with("pom/member/db2 ended 1"),
         "{}",
-        summarize(&pending(&world, &night))
+        summarize(&pending(&fixture, &night))
     );
 }
 
 #[test]
 fn run_events_are_delivered_once_to_subscribed_channels_only() {
     let events = |wanted: bool| {
-        let mut world = EngineFixture::at_level(5);
-        world.propose(LogCommand::DefineNotices { source: source(), events: wanted });
-        world.start(vec![vec![transfer("1", false)]]);
+        let mut fixture = EngineFixture::at_level(5);
+        fixture.propose(LogCommand::DefineNotices { source: source(), events: wanted });
+        fixture.start(vec![vec![transfer("1", false)]]);
         let mut step = action_step("1", &["h1"]);
         step.window = Some(window("night", &[(0, 60)]));
-        let run = world.start(vec![vec![step]]);
-        world.propose(LogCommand::OverrideGuard { run: run.clone(), guard: "window".to_owned() });
-        world.report(&run, "1@h1#1", TaskOutcome::Failed);
-        world.abort(&run);
+        let run = fixture.start(vec![vec![step]]);
+        fixture.propose(LogCommand::OverrideGuard { run: run.clone(), guard: "window".to_owned() });
+        fixture.report(&run, "1@h1#1", TaskOutcome::Failed);
+        fixture.abort(&run);
         let chat = channel(json!({ "from": "info" }));
-        let pending_list = pending(&world, &chat);
-        assert!(pending(&world, &channel(json!({}))).is_empty());
-        deliver(&mut world, &chat);
-        assert!(pending(&world, &chat).is_empty());
-        assert_eq!(expired_alerts(&world.state, &[(name("pager"), chat)].into(), world.now).len(), pending_list.len());
+        let pending_list = pending(&fixture, &chat);
+        assert!(pending(&fixture, &channel(json!({}))).is_empty());
+        deliver(&mut fixture, &chat);
+        assert!(pending(&fixture, &chat).is_empty());
+        assert_eq!(
+            expired_alerts(&fixture.state, &[(name("pager"), chat)].into(), fixture.now).len(),
+            pending_list.len()
+        );
         let describe = |pending_list: &PendingNotification| {
             format!("{} {}", pending_list.notification.state.as_str(), pending_list.notification.message)
         };
@@ -279,12 +297,13 @@ fn run_events_are_delivered_once_to_subscribed_channels_only() {
     );
 }
 
-/// Regression: a night of drills in a hundred groups, queued for a chat channel in quiet hours, left no room for the
-/// pager's alerts.
+/// Regression test: nightly failover drills in a hundred groups queued so many minor notifications for a chat channel
+/// in quiet hours that the limit on open alerts was reached. Critical alerts were then dropped.
 #[test]
 fn low_severity_alerts_leave_capacity_for_critical_alerts() {
-    let (mut world, mut tracker, pager) = (world(), AlertTracker::default(), channel(json!({ "from": "critical" })));
-    let since = world.now;
+    let (mut fixture, mut tracker, pager) =
+        (fixture_with_notification_file(), AlertTracker::default(), channel(json!({ "from": "critical" })));
+    let since = fixture.now;
     for severity in [NotificationSeverity::Info, NotificationSeverity::Warning] {
         let note = |number: usize| RaisedAlert {
             key: format!("pom/{}/{number}", severity.as_str()),
@@ -295,23 +314,23 @@ fn low_severity_alerts_leave_capacity_for_critical_alerts() {
             command: None,
         };
         let begun = (0..OPEN_ALERTS_MAX).map(note).collect();
-        world.propose(LogCommand::NoteMatters { begun, ended: Vec::new(), forgotten: Vec::new() });
+        fixture.propose(LogCommand::NoteMatters { begun, ended: Vec::new(), forgotten: Vec::new() });
     }
     let down = [alert("pom/serving/db", "critical")];
-    check_alerts(&mut world, &mut tracker, &down);
-    world.advance_clock(30);
-    check_alerts(&mut world, &mut tracker, &down);
-    assert_eq!(summarize(&pending(&world, &pager)), "pom/serving/db open 1");
+    check_alerts(&mut fixture, &mut tracker, &down);
+    fixture.advance_clock(30);
+    check_alerts(&mut fixture, &mut tracker, &down);
+    assert_eq!(summarize(&pending(&fixture, &pager)), "pom/serving/db open 1");
 }
 
 #[test]
 fn alerts_are_recorded_only_after_notification_config_is_applied() {
-    let mut world = EngineFixture::at_level(5);
+    let mut fixture = EngineFixture::at_level(5);
     let note = LogCommand::NoteMatters { begun: Vec::new(), ended: vec!["a".to_owned()], forgotten: Vec::new() };
-    assert_eq!(world.propose(note), ProposalResult::Already);
+    assert_eq!(fixture.propose(note), ProposalResult::Already);
     let mut define = |path: &str, text: &str| {
         let source = DefinitionSource { path: path.to_owned(), text: text.to_owned() };
-        world.propose(LogCommand::DefineNotices { source, events: false })
+        fixture.propose(LogCommand::DefineNotices { source, events: false })
     };
     assert_eq!(define("a.yaml", "notices: a"), ProposalResult::Defined { revision: 1 });
     assert_eq!(define("ci/a.yaml", "notices: a"), ProposalResult::Already);
@@ -320,12 +339,12 @@ fn alerts_are_recorded_only_after_notification_config_is_applied() {
 
 #[test]
 fn notification_commands_match_golden_files() {
-    let mut world = world();
+    let mut fixture = fixture_with_notification_file();
     let begun = vec![RaisedAlert {
         key: "pom/serving/db".to_owned(),
         grade: NotificationSeverity::Critical,
         group: Some(group()),
-        since: world.now,
+        since: fixture.now,
         says: "nobody serves".to_owned(),
         command: Some("baton status pom".to_owned()),
     }];
@@ -334,8 +353,9 @@ fn notification_commands_match_golden_files() {
     let pager: ChannelName = name("pager");
     let delivered = vec![DeliveredNotification {
         key: "pom/serving/db".to_owned(),
-        // Index of the log entry that raises the alert.
-        number: world.state.index + 2,
+        // An alert's number is the index of the Raft log entry that raises it. The fixture's next entry gets the
+        // current index plus 2.
+        number: fixture.state.index + 2,
         turn: 1,
         grade: NotificationSeverity::Critical,
         ended: false,
@@ -346,15 +366,15 @@ fn notification_commands_match_golden_files() {
         ("record_told", LogCommand::RecordTold { channel: pager.clone(), taken: delivered.clone() }),
     ];
     for (file, command) in commands {
-        let author = ChangeAuthor { who: operator("anna"), when: world.now, why: "because".to_owned() };
+        let author = ChangeAuthor { who: operator("anna"), when: fixture.now, why: "because".to_owned() };
         let bytes = codec::encode_proposal(&Proposal { author, request: None, command });
         assert_golden(&format!("{file}.json"), &bytes);
-        assert_eq!(codec::encode_proposal(&codec::decode_proposal(&bytes).expect("own bytes")), bytes);
+        assert_eq!(codec::encode_proposal(&codec::decode_proposal(&bytes).expect("the encoded value decodes")), bytes);
     }
-    assert_eq!(world.propose(note), ProposalResult::Done);
-    world.now = world.now.plus(TimeSpan::from_secs(1));
-    assert_eq!(world.propose(LogCommand::RecordTold { channel: pager, taken: delivered }), ProposalResult::Done);
-    let bytes = codec::encode_state(&world.state);
+    assert_eq!(fixture.propose(note), ProposalResult::Done);
+    fixture.now = fixture.now.plus(TimeSpan::from_secs(1));
+    assert_eq!(fixture.propose(LogCommand::RecordTold { channel: pager, taken: delivered }), ProposalResult::Done);
+    let bytes = codec::encode_state(&fixture.state);
     assert_golden("state_notices.json", &bytes);
-    assert_eq!(codec::decode_state(&bytes).expect("own bytes"), world.state);
+    assert_eq!(codec::decode_state(&bytes).expect("the encoded value decodes"), fixture.state);
 }

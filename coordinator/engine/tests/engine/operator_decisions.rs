@@ -1,4 +1,5 @@
-//! Tests retries and skips on a halted run: their scope, their withdrawal, and their history entries.
+//! Tests an operator's retry and skip commands on a halted run: which tasks they affect, how a queued retry is
+//! cancelled, and what the run's history records.
 
 use baton_engine::{
     apply::skips_approval,
@@ -15,11 +16,11 @@ use baton_model::{
 
 use crate::fixture::{EngineFixture, action_step, code, group, name, operator, step_with};
 
-fn blocked_steps(world: &EngineFixture, run: &RunId) -> Vec<String> {
+fn blocked_steps(fixture: &EngineFixture, run: &RunId) -> Vec<String> {
     let describe = |blocker: RunBlocker| {
         format!("{} {:?}", blocker.step, blocker.hosts.iter().map(|host| host.as_str()).collect::<Vec<_>>())
     };
-    blockers(world.run(run), world.state.level).into_iter().map(describe).collect()
+    blockers(fixture.run(run), fixture.state.level).into_iter().map(describe).collect()
 }
 
 fn history_contains(run: &Run, message: &str) -> bool {
@@ -27,53 +28,53 @@ fn history_contains(run: &Run, message: &str) -> bool {
 }
 
 #[test]
-fn multiple_blocking_steps_must_be_skipped_by_name() {
-    let mut world = EngineFixture::at_level(4);
+fn skip_requires_step_name_when_several_steps_block_run() {
+    let mut fixture = EngineFixture::at_level(4);
     let mut may_fail = action_step("3", &["h3"]);
     may_fail.on_failure = StepFailurePolicy::Continue;
-    let run = world.start(vec![vec![action_step("1", &["h1"]), action_step("2", &["h1", "h2"]), may_fail]]);
+    let run = fixture.start(vec![vec![action_step("1", &["h1"]), action_step("2", &["h1", "h2"]), may_fail]]);
     for task in ["3@h3#1", "1@h1#1", "2@h1#1", "2@h2#1"] {
-        world.report(&run, task, Failed);
+        fixture.report(&run, task, Failed);
     }
-    assert_eq!(blocked_steps(&world, &run), [r#"1 ["h1"]"#, r#"2 ["h1", "h2"]"#]);
-    assert_eq!(code(&world.skip(&run, None, None)), "BTN-0177");
-    assert_eq!(code(&world.skip(&run, None, Some("h3"))), "BTN-0119", "nothing waits for it");
-    assert_eq!(world.skip(&run, Some("1"), None), ProposalResult::Done);
-    assert_eq!(world.skip(&run, None, Some("h2")), ProposalResult::Done);
-    assert_eq!(blocked_steps(&world, &run), [r#"2 ["h1"]"#]);
-    assert_eq!(world.skip(&run, None, None), ProposalResult::Done);
-    assert_eq!(world.phase(&run), "succeeded");
-    assert!(history_contains(world.run(&run), "skip of step 2"), "{:?}", world.run(&run).history);
+    assert_eq!(blocked_steps(&fixture, &run), [r#"1 ["h1"]"#, r#"2 ["h1", "h2"]"#]);
+    assert_eq!(code(&fixture.skip(&run, None, None)), "BTN-0177");
+    assert_eq!(code(&fixture.skip(&run, None, Some("h3"))), "BTN-0119", "h3 does not block the run");
+    assert_eq!(fixture.skip(&run, Some("1"), None), ProposalResult::Done);
+    assert_eq!(fixture.skip(&run, None, Some("h2")), ProposalResult::Done);
+    assert_eq!(blocked_steps(&fixture, &run), [r#"2 ["h1"]"#]);
+    assert_eq!(fixture.skip(&run, None, None), ProposalResult::Done);
+    assert_eq!(fixture.phase(&run), "succeeded");
+    assert!(history_contains(fixture.run(&run), "skip of step 2"), "{:?}", fixture.run(&run).history);
 }
 
 #[test]
 fn skip_command_ignores_task_with_automatic_retries_left() {
-    let mut world = EngineFixture::at_level(4);
+    let mut fixture = EngineFixture::at_level(4);
     let mut retrying = action_step("1", &["h1"]);
     retrying.retry = RetryPolicy { attempts: 3, delay: TimeSpan::from_secs(5) };
-    let run = world.start(vec![vec![retrying, action_step("2", &["h2"])]]);
-    world.report(&run, "2@h2#1", Failed);
-    world.report(&run, "1@h1#1", Failed);
-    assert_eq!(world.skip(&run, None, None), ProposalResult::Done);
-    world.advance_clock(5);
-    assert_eq!(world.orders(), "1@h1#2");
+    let run = fixture.start(vec![vec![retrying, action_step("2", &["h2"])]]);
+    fixture.report(&run, "2@h2#1", Failed);
+    fixture.report(&run, "1@h1#1", Failed);
+    assert_eq!(fixture.skip(&run, None, None), ProposalResult::Done);
+    fixture.advance_clock(5);
+    assert_eq!(fixture.orders(), "1@h1#2");
 }
 
 #[test]
-fn operator_retry_resets_step_attempt_budget() {
+fn operator_retry_resets_count_of_automatic_retry_attempts() {
     let attempts = |level| {
-        let mut world = EngineFixture::at_level(level);
+        let mut fixture = EngineFixture::at_level(level);
         let mut step = action_step("1", &["h1"]);
         step.retry = RetryPolicy { attempts: 2, delay: TimeSpan::from_secs(5) };
-        let run = world.start(vec![vec![step]]);
+        let run = fixture.start(vec![vec![step]]);
         for number in 1..10 {
-            world.advance_clock(5);
+            fixture.advance_clock(5);
             if number == 3 {
-                assert_eq!(world.retry(&run, None, None), ProposalResult::Done);
-            } else if world.phase(&run) == "halted" {
+                assert_eq!(fixture.retry(&run, None, None), ProposalResult::Done);
+            } else if fixture.phase(&run) == "halted" {
                 return number - 1;
             }
-            world.report(&run, &format!("1@h1#{number}"), Failed);
+            fixture.report(&run, &format!("1@h1#{number}"), Failed);
         }
         panic!("it never halts")
     };
@@ -81,68 +82,68 @@ fn operator_retry_resets_step_attempt_budget() {
 }
 
 #[test]
-fn queued_retry_can_be_withdrawn() {
-    let mut world = EngineFixture::at_level(4);
-    let run = world.start(vec![vec![action_step("1", &["h1", "h2"])]]);
-    world.report(&run, "1@h1#1", Failed);
-    world.report(&run, "1@h2#1", Failed);
-    assert_eq!(world.retry(&run, Some("1"), Some("h1")), ProposalResult::Done);
-    assert_eq!(world.retry(&run, Some("1"), Some("h1")), ProposalResult::Already);
-    let ProposalResult::Refused { fault } = world.retry(&run, Some("1"), Some("h3")) else {
-        panic!("it is none of its hosts")
+fn skipping_host_cancels_its_queued_retry() {
+    let mut fixture = EngineFixture::at_level(4);
+    let run = fixture.start(vec![vec![action_step("1", &["h1", "h2"])]]);
+    fixture.report(&run, "1@h1#1", Failed);
+    fixture.report(&run, "1@h2#1", Failed);
+    assert_eq!(fixture.retry(&run, Some("1"), Some("h1")), ProposalResult::Done);
+    assert_eq!(fixture.retry(&run, Some("1"), Some("h1")), ProposalResult::Already);
+    let ProposalResult::Refused { fault } = fixture.retry(&run, Some("1"), Some("h3")) else {
+        panic!("h3 is not a host of the step")
     };
     assert!(fault.message.ends_with("it is held up at: 1 on h2."), "{fault}");
-    assert_eq!(world.skip(&run, None, Some("h1")), ProposalResult::Done);
-    assert_eq!((world.phase(&run), blocked_steps(&world, &run)), ("halted", vec![r#"1 ["h2"]"#.to_owned()]));
+    assert_eq!(fixture.skip(&run, None, Some("h1")), ProposalResult::Done);
+    assert_eq!((fixture.phase(&run), blocked_steps(&fixture, &run)), ("halted", vec![r#"1 ["h2"]"#.to_owned()]));
 }
 
 #[test]
 fn late_success_report_unblocks_halted_run() {
-    let mut world = EngineFixture::at_level(4);
-    let run = world.start(vec![vec![action_step("1", &["h1"])]]);
-    world.report(&run, "1@h1#1", Unknown);
-    assert_eq!(blocked_steps(&world, &run), [r#"1 ["h1"]"#]);
-    world.report(&run, "1@h1#1", Changed);
-    assert_eq!(blocked_steps(&world, &run), Vec::<String>::new());
-    assert!(world.halt_reason(&run).starts_with("nothing holds it up any more"), "{}", world.halt_reason(&run));
-    assert_eq!(world.propose(LogCommand::ResumeRun { run: run.clone() }), ProposalResult::Done);
-    assert!(history_contains(world.run(&run), "the run is over: succeeded"));
+    let mut fixture = EngineFixture::at_level(4);
+    let run = fixture.start(vec![vec![action_step("1", &["h1"])]]);
+    fixture.report(&run, "1@h1#1", Unknown);
+    assert_eq!(blocked_steps(&fixture, &run), [r#"1 ["h1"]"#]);
+    fixture.report(&run, "1@h1#1", Changed);
+    assert_eq!(blocked_steps(&fixture, &run), Vec::<String>::new());
+    assert!(fixture.halt_reason(&run).starts_with("nothing holds it up any more"), "{}", fixture.halt_reason(&run));
+    assert_eq!(fixture.propose(LogCommand::ResumeRun { run: run.clone() }), ProposalResult::Done);
+    assert!(history_contains(fixture.run(&run), "the run is over: succeeded"));
 }
 
-/// If the approval were not detected, an operator without permission to approve could bypass it with a skip that names
-/// no step.
+/// A skip command that names no step must still be recognized as skipping an approval. Otherwise an operator without
+/// permission to approve could use it to bypass the approval.
 #[test]
 fn skip_command_without_step_name_is_recognized_as_skipping_approval() {
-    let mut world = EngineFixture::at_level(4);
+    let mut fixture = EngineFixture::at_level(4);
     let mut approval = step_with("1", StepOperation::Approval { text: "The database may be erased".to_owned() });
     approval.condition = StepCondition::Deferred("found.size > 5".to_owned());
-    let run = world.start(vec![vec![approval], vec![action_step("2", &["h1"])]]);
-    assert_eq!(world.phase(&run), "halted");
+    let run = fixture.start(vec![vec![approval], vec![action_step("2", &["h1"])]]);
+    assert_eq!(fixture.phase(&run), "halted");
     let skips = |step: Option<&str>| {
         let target = TaskSelector { step: step.map(|step| StepId(step.to_owned())), host: None };
-        skips_approval(&world.state, &run, &target)
+        skips_approval(&fixture.state, &run, &target)
     };
     assert_eq!([None, Some("1"), Some("2")].map(skips), [true, true, false]);
 }
 
 #[test]
-fn repeated_command_with_new_reason_is_recorded() {
-    let mut world = EngineFixture::at_level(4);
+fn repeated_operator_command_is_recorded_only_if_reason_differs() {
+    let mut fixture = EngineFixture::at_level(4);
     let pause = || LogCommand::SetAutomatic { group: group(), word: AutomaticFailoverAction::Pause };
     let lost = || LogCommand::DeclareLost { group: group(), member: name("db2") };
     for why in ["one", "two"] {
         for command in [pause(), lost()] {
-            assert_eq!(world.propose_as(operator("ana"), why, None, command.clone()), ProposalResult::Done);
-            assert_eq!(world.propose_as(operator("ana"), why, None, command), ProposalResult::Already);
+            assert_eq!(fixture.propose_as(operator("ana"), why, None, command.clone()), ProposalResult::Done);
+            assert_eq!(fixture.propose_as(operator("ana"), why, None, command), ProposalResult::Already);
         }
     }
-    let state = &world.state.groups[&group()];
+    let state = &fixture.state.groups[&group()];
     assert_eq!(state.automatic.paused.as_ref().map(|paused| paused.why.as_str()), Some("two"));
     assert!(matches!(&state.standings["db2"], MemberUnavailability::Lost { why, .. } if why == "two"));
     let record: Vec<&str> = state.record.iter().map(|line| line.author.why.as_str()).collect();
     assert_eq!(record, ["one", "one", "two", "two"]);
 
-    let run = world.start(vec![vec![
+    let run = fixture.start(vec![vec![
         step_with("1", StepOperation::Confirm { text: "ready?".to_owned() }),
         action_step("2", &["h1"]),
     ]]);
@@ -150,7 +151,7 @@ fn repeated_command_with_new_reason_is_recorded() {
     for (why, answer) in
         [("asked", ProposalResult::Done), ("asked", ProposalResult::Already), ("seen", ProposalResult::Done)]
     {
-        assert_eq!(world.propose_as(operator("ana"), why, None, confirm.clone()), answer, "{why}");
+        assert_eq!(fixture.propose_as(operator("ana"), why, None, confirm.clone()), answer, "{why}");
     }
-    assert!(history_contains(world.run(&run), "confirmed step 1 as well"));
+    assert!(history_contains(fixture.run(&run), "confirmed step 1 as well"));
 }

@@ -27,7 +27,7 @@ use crate::fixture::{EngineFixture, action_step, definition, group, name, operat
 use crate::windows::window;
 
 #[derive(Debug, Clone)]
-enum RandomOperation {
+enum RandomEngineOperation {
     Start(Vec<Vec<RandomStepSpec>>),
     Report {
         pick: u8,
@@ -61,13 +61,15 @@ enum RandomOperation {
         primary: bool,
     },
     Again,
-    /// Opens a maintenance window using this many coordinator clocks, each offset by this many seconds.
+    /// Proposes opening a maintenance window with readings from `clocks` coordinators, whose clocks are each wrong by
+    /// `off` seconds.
     OpenWindow {
         clocks: u8,
         off: i16,
     },
     OverrideWindow,
-    /// Reports connection checks, for the current request or a stale one.
+    /// Reports the coordinators' connection check results, either for the pending check or, if `stale` is set, for an
+    /// earlier one.
     ConnectionChecks {
         words: u8,
         stale: bool,
@@ -108,33 +110,33 @@ fn step_spec() -> impl Strategy<Value = RandomStepSpec> {
     )
 }
 
-fn operation() -> impl Strategy<Value = RandomOperation> {
+fn operation() -> impl Strategy<Value = RandomEngineOperation> {
     prop_oneof![
-        3 => prop::collection::vec(prop::collection::vec(step_spec(), 1..3), 0..5).prop_map(RandomOperation::Start),
-        10 => (any::<u8>(), 0..10u8, 0..8u8).prop_map(|(pick, outcome, stale)| RandomOperation::Report { pick, outcome, stale }),
-        4 => (any::<u8>(), prop::bool::weighted(0.2)).prop_map(|(pick, short)| RandomOperation::Acknowledge { pick, short }),
-        2 => Just(RandomOperation::Expire),
-        2 => (0..200u16).prop_map(RandomOperation::Later),
-        3 => any::<u8>().prop_map(RandomOperation::Retry),
-        3 => any::<u8>().prop_map(RandomOperation::Skip),
-        2 => Just(RandomOperation::Resume),
-        1 => Just(RandomOperation::Abort),
-        3 => any::<bool>().prop_map(|second| RandomOperation::Confirm { second }),
-        1 => Just(RandomOperation::Lost),
-        1 => any::<u8>().prop_map(RandomOperation::Decline),
-        1 => any::<u8>().prop_map(RandomOperation::Unreachable),
-        1 => any::<u8>().prop_map(|members| RandomOperation::Redefine { members }),
-        1 => Just(RandomOperation::Remove),
-        1 => any::<u8>().prop_map(RandomOperation::Generation),
-        1 => (1..=FeatureLevel::SUPPORTED.0).prop_map(RandomOperation::Level),
-        2 => (any::<u8>(), any::<bool>()).prop_map(|(pick, primary)| RandomOperation::Sample { pick, primary }),
-        1 => Just(RandomOperation::Again),
-        3 => (0..4u8, prop_oneof![Just(0i16), -400..400i16]).prop_map(|(clocks, off)| RandomOperation::OpenWindow { clocks, off }),
-        1 => Just(RandomOperation::OverrideWindow),
-        4 => (any::<u8>(), prop::bool::weighted(0.2)).prop_map(|(words, stale)| RandomOperation::ConnectionChecks { words, stale }),
-        1 => Just(RandomOperation::OverrideAlive),
-        2 => Just(RandomOperation::Drill),
-        2 => prop::collection::vec(prop::collection::vec(step_spec(), 1..3), 0..3).prop_map(RandomOperation::StartScheduled),
+        3 => prop::collection::vec(prop::collection::vec(step_spec(), 1..3), 0..5).prop_map(RandomEngineOperation::Start),
+        10 => (any::<u8>(), 0..10u8, 0..8u8).prop_map(|(pick, outcome, stale)| RandomEngineOperation::Report { pick, outcome, stale }),
+        4 => (any::<u8>(), prop::bool::weighted(0.2)).prop_map(|(pick, short)| RandomEngineOperation::Acknowledge { pick, short }),
+        2 => Just(RandomEngineOperation::Expire),
+        2 => (0..200u16).prop_map(RandomEngineOperation::Later),
+        3 => any::<u8>().prop_map(RandomEngineOperation::Retry),
+        3 => any::<u8>().prop_map(RandomEngineOperation::Skip),
+        2 => Just(RandomEngineOperation::Resume),
+        1 => Just(RandomEngineOperation::Abort),
+        3 => any::<bool>().prop_map(|second| RandomEngineOperation::Confirm { second }),
+        1 => Just(RandomEngineOperation::Lost),
+        1 => any::<u8>().prop_map(RandomEngineOperation::Decline),
+        1 => any::<u8>().prop_map(RandomEngineOperation::Unreachable),
+        1 => any::<u8>().prop_map(|members| RandomEngineOperation::Redefine { members }),
+        1 => Just(RandomEngineOperation::Remove),
+        1 => any::<u8>().prop_map(RandomEngineOperation::Generation),
+        1 => (1..=FeatureLevel::SUPPORTED.0).prop_map(RandomEngineOperation::Level),
+        2 => (any::<u8>(), any::<bool>()).prop_map(|(pick, primary)| RandomEngineOperation::Sample { pick, primary }),
+        1 => Just(RandomEngineOperation::Again),
+        3 => (0..4u8, prop_oneof![Just(0i16), -400..400i16]).prop_map(|(clocks, off)| RandomEngineOperation::OpenWindow { clocks, off }),
+        1 => Just(RandomEngineOperation::OverrideWindow),
+        4 => (any::<u8>(), prop::bool::weighted(0.2)).prop_map(|(words, stale)| RandomEngineOperation::ConnectionChecks { words, stale }),
+        1 => Just(RandomEngineOperation::OverrideAlive),
+        2 => Just(RandomEngineOperation::Drill),
+        2 => prop::collection::vec(prop::collection::vec(step_spec(), 1..3), 0..3).prop_map(RandomEngineOperation::StartScheduled),
     ]
 }
 
@@ -156,7 +158,7 @@ fn step(id: &str, spec: &RandomStepSpec, alone: bool) -> PlanStep {
         _ => action_step(id, &hosts),
     };
     if spec.kind == 5 {
-        // Two undo actions, one after the other.
+        // Duplicate the undo tasks, so that each host runs two undo actions in sequence.
         step.undo.extend(step.undo.clone());
     }
     step.retry = RetryPolicy { attempts: u32::from(spec.attempts), delay: TimeSpan::from_secs(5) };
@@ -204,13 +206,14 @@ fn stages(specs: &[Vec<RandomStepSpec>]) -> Vec<Vec<PlanStep>> {
         .collect()
 }
 
-/// Picks a task that was sent at some point, usually from the newest run.
-fn some_task(world: &EngineFixture, pick: u8, stale: u8) -> Option<TaskId> {
-    let due = world.due().orders;
+/// Picks a task to report on: usually one that is ready to be sent, and otherwise any task of the newest run, possibly
+/// with a wrong attempt number.
+fn some_task(fixture: &EngineFixture, pick: u8, stale: u8) -> Option<TaskId> {
+    let due = fixture.due().orders;
     if stale > 1 && !due.is_empty() {
         return Some(due[usize::from(pick) % due.len()].task.clone());
     }
-    let run = world.state.runs.values().last()?;
+    let run = fixture.state.runs.values().last()?;
     let all: Vec<TaskId> =
         run.steps.iter().flat_map(|(step, state)| state.tasks.iter().map(|task| run.task_id(step, task))).collect();
     let mut task = all.get(usize::from(pick) % all.len().max(1))?.clone();
@@ -218,24 +221,24 @@ fn some_task(world: &EngineFixture, pick: u8, stale: u8) -> Option<TaskId> {
     Some(task)
 }
 
-fn newest(world: &EngineFixture) -> RunId {
-    world.state.runs.keys().last().cloned().unwrap_or_else(|| name("pom-1"))
+fn newest(fixture: &EngineFixture) -> RunId {
+    fixture.state.runs.keys().last().cloned().unwrap_or_else(|| name("pom-1"))
 }
 
-fn apply_operation(world: &mut EngineFixture, operation_kind: &RandomOperation) {
+fn apply_operation(fixture: &mut EngineFixture, operation_kind: &RandomEngineOperation) {
     let outcomes =
         [TaskOutcome::Changed, TaskOutcome::Unchanged, TaskOutcome::Failed, TaskOutcome::Refused, TaskOutcome::Unknown];
-    let run = newest(world);
-    let step_of = |world: &EngineFixture, pick: u8| -> Option<StepId> {
-        let steps = world.state.runs.get(&run)?.steps.keys().cloned().collect::<Vec<_>>();
+    let run = newest(fixture);
+    let step_of = |fixture: &EngineFixture, pick: u8| -> Option<StepId> {
+        let steps = fixture.state.runs.get(&run)?.steps.keys().cloned().collect::<Vec<_>>();
         (!pick.is_multiple_of(3)).then(|| steps.get(usize::from(pick) % steps.len().max(1)).cloned()).flatten()
     };
     let host_of = |pick: u8| (pick % 4 == 1).then(|| name(["h1", "h2", "h3"][usize::from(pick / 4) % 3]));
     match operation_kind {
-        RandomOperation::Start(specs) => {
-            if world.state.groups.contains_key(&group()) {
-                let plan = world.plan(stages(specs));
-                world.propose(LogCommand::StartRun {
+        RandomEngineOperation::Start(specs) => {
+            if fixture.state.groups.contains_key(&group()) {
+                let plan = fixture.plan(stages(specs));
+                fixture.propose(LogCommand::StartRun {
                     digest: plan.digest(),
                     plan: Box::new(plan),
                     acceptance: None,
@@ -243,128 +246,140 @@ fn apply_operation(world: &mut EngineFixture, operation_kind: &RandomOperation) 
                 });
             }
         }
-        RandomOperation::Report { pick, outcome, stale } => {
-            let Some(task) = some_task(world, *pick, *stale) else { return };
+        RandomEngineOperation::Report { pick, outcome, stale } => {
+            let Some(task) = some_task(fixture, *pick, *stale) else { return };
             let outcome = outcomes.get(usize::from(*outcome)).copied().unwrap_or(TaskOutcome::Changed);
             let data = [json!(7), json!({ "deep": 0.1 + 0.2 }), Value::Null][usize::from(*pick) % 3].clone();
-            let report = Box::new(world.build_report(outcome, data));
-            world.propose_as(ChangeActor::Agent(task.host.clone()), "", None, LogCommand::ReportTask { task, report });
+            let report = Box::new(fixture.build_report(outcome, data));
+            fixture.propose_as(
+                ChangeActor::Agent(task.host.clone()),
+                "",
+                None,
+                LogCommand::ReportTask { task, report },
+            );
         }
-        RandomOperation::Acknowledge { pick, short } => {
-            let raises = world.due().fences;
+        RandomEngineOperation::Acknowledge { pick, short } => {
+            let raises = fixture.due().fences;
             let Some(raise) = raises.get(usize::from(*pick) % raises.len().max(1)).cloned() else { return };
             let index = raise.index - u64::from(*short);
-            world.propose(LogCommand::AcknowledgeFence { run: raise.run, host: raise.host, index });
+            fixture.propose(LogCommand::AcknowledgeFence { run: raise.run, host: raise.host, index });
         }
-        RandomOperation::Expire => {
-            for task in world.due().expired {
-                world.propose(LogCommand::ExpireTask { task });
+        RandomEngineOperation::Expire => {
+            for task in fixture.due().expired {
+                fixture.propose(LogCommand::ExpireTask { task });
             }
-            // This expiry is premature, or the task is not waiting for a report.
-            if let Some(task) = some_task(world, 0, 0) {
-                world.propose(LogCommand::ExpireTask { task });
+            // Also try to expire an arbitrary task, whose deadline may not have passed or which may not be waiting for
+            // a report.
+            if let Some(task) = some_task(fixture, 0, 0) {
+                fixture.propose(LogCommand::ExpireTask { task });
             }
         }
-        RandomOperation::Later(seconds) => world.advance_clock(u64::from(*seconds)),
-        RandomOperation::Retry(pick) => {
-            let target = baton_engine::command::TaskSelector { step: step_of(world, *pick), host: host_of(*pick) };
-            world.propose(LogCommand::RetryTasks { run, target });
+        RandomEngineOperation::Later(seconds) => fixture.advance_clock(u64::from(*seconds)),
+        RandomEngineOperation::Retry(pick) => {
+            let target = baton_engine::command::TaskSelector { step: step_of(fixture, *pick), host: host_of(*pick) };
+            fixture.propose(LogCommand::RetryTasks { run, target });
         }
-        RandomOperation::Skip(pick) => {
-            let target = baton_engine::command::TaskSelector { step: step_of(world, *pick), host: host_of(*pick) };
-            world.propose(LogCommand::SkipTasks { run, target });
+        RandomEngineOperation::Skip(pick) => {
+            let target = baton_engine::command::TaskSelector { step: step_of(fixture, *pick), host: host_of(*pick) };
+            fixture.propose(LogCommand::SkipTasks { run, target });
         }
-        RandomOperation::Resume => {
-            world.propose(LogCommand::ResumeRun { run });
+        RandomEngineOperation::Resume => {
+            fixture.propose(LogCommand::ResumeRun { run });
         }
-        RandomOperation::Abort => {
-            world.abort(&run);
+        RandomEngineOperation::Abort => {
+            fixture.abort(&run);
         }
-        RandomOperation::Confirm { second } => {
-            let steps = world.state.runs.get(&run).map(|run| run.current_steps()).unwrap_or_default();
+        RandomEngineOperation::Confirm { second } => {
+            let steps = fixture.state.runs.get(&run).map(|run| run.current_steps()).unwrap_or_default();
             for step in steps {
                 let who = operator(if *second { "zoe" } else { "anna" });
-                world.propose_as(who, "", None, LogCommand::ConfirmStep { run: run.clone(), step });
+                fixture.propose_as(who, "", None, LogCommand::ConfirmStep { run: run.clone(), step });
             }
         }
-        RandomOperation::Lost => {
-            world.propose(LogCommand::DeclareLost { group: group(), member: name("db2") });
+        RandomEngineOperation::Lost => {
+            fixture.propose(LogCommand::DeclareLost { group: group(), member: name("db2") });
         }
-        RandomOperation::Decline(pick) => {
-            if let Some(task) = some_task(world, *pick, 2) {
-                world.propose(LogCommand::DeclineTask { task, fault: Fault::new("BTN-0435", "stale.", "") });
+        RandomEngineOperation::Decline(pick) => {
+            if let Some(task) = some_task(fixture, *pick, 2) {
+                fixture.propose(LogCommand::DeclineTask { task, fault: Fault::new("BTN-0435", "stale.", "") });
             }
         }
-        RandomOperation::Unreachable(pick) => {
-            if let Some(task) = some_task(world, *pick, 2) {
+        RandomEngineOperation::Unreachable(pick) => {
+            if let Some(task) = some_task(fixture, *pick, 2) {
                 if pick.is_multiple_of(3) {
-                    world.propose(LogCommand::RecordDispatch { tasks: vec![task.clone()] });
+                    fixture.propose(LogCommand::RecordDispatch { tasks: vec![task.clone()] });
                 }
                 let at_rest = pick.is_multiple_of(2);
-                world.propose(LogCommand::SkipUnreachable { task, evidence: "no session".to_owned(), at_rest });
+                fixture.propose(LogCommand::SkipUnreachable { task, evidence: "no session".to_owned(), at_rest });
             }
         }
-        RandomOperation::Redefine { members } => {
+        RandomEngineOperation::Redefine { members } => {
             let members = [&["db1", "db2"][..], &["db2", "db1", "db3"], &["db1"]][usize::from(*members) % 3];
-            world.propose(LogCommand::DefineGroup { group: group(), definition: definition(members), as_before: None });
+            fixture.propose(LogCommand::DefineGroup {
+                group: group(),
+                definition: definition(members),
+                as_before: None,
+            });
         }
-        RandomOperation::Remove => {
-            world.propose(LogCommand::RemoveGroup { group: group() });
+        RandomEngineOperation::Remove => {
+            fixture.propose(LogCommand::RemoveGroup { group: group() });
         }
-        RandomOperation::Generation(generation) => {
-            world.propose(LogCommand::RaiseGeneration { generation: u64::from(*generation) });
+        RandomEngineOperation::Generation(generation) => {
+            fixture.propose(LogCommand::RaiseGeneration { generation: u64::from(*generation) });
         }
-        RandomOperation::Level(level) => {
-            world.propose(LogCommand::RaiseLevel { level: FeatureLevel(*level) });
+        RandomEngineOperation::Level(level) => {
+            fixture.propose(LogCommand::RaiseLevel { level: FeatureLevel(*level) });
         }
-        RandomOperation::Sample { pick, primary } => {
+        RandomEngineOperation::Sample { pick, primary } => {
             let data = json!({ "role": if *primary { "PRIMARY" } else { "RESOLVING" }, "weight": 0.1 + 0.2 });
             let host = name(["h1", "h2", "h3", "h4"][usize::from(*pick) % 4]);
             // Backdate some query results, as if they arrived late from an earlier leader.
-            let seen = Moment(world.now.0 - u64::from(*pick % 3) * 1000);
+            let seen = Moment(fixture.now.0 - u64::from(*pick % 3) * 1000);
             let sampled = TimestampedHostSample::new(seen, data);
-            world.propose(LogCommand::RecordSample { group: group(), sample: name("ag"), host, sampled });
+            fixture.propose(LogCommand::RecordSample { group: group(), sample: name("ag"), host, sampled });
         }
-        RandomOperation::OpenWindow { clocks, off } => {
-            let stage = world.state.runs.get(&run).map_or(0, |run| run.stage);
-            world.open_window(&run, stage, &vec![i64::from(*off); usize::from(*clocks)]);
+        RandomEngineOperation::OpenWindow { clocks, off } => {
+            let stage = fixture.state.runs.get(&run).map_or(0, |run| run.stage);
+            fixture.open_window(&run, stage, &vec![i64::from(*off); usize::from(*clocks)]);
         }
-        RandomOperation::ConnectionChecks { words, stale } => {
-            let Some(asked) = world.due().probes.first().cloned() else { return };
+        RandomEngineOperation::ConnectionChecks { words, stale } => {
+            let Some(asked) = fixture.due().probes.first().cloned() else { return };
             let words = ["---", "--", "-", "", "--+", "-??", "+"][usize::from(*words) % 7];
-            report(world, &asked.run, &asked.step.0, asked.index - u64::from(*stale), words);
+            report(fixture, &asked.run, &asked.step.0, asked.index - u64::from(*stale), words);
         }
-        RandomOperation::OverrideAlive => {
-            world.propose(LogCommand::OverrideGuard { run, guard: "alive".to_owned() });
+        RandomEngineOperation::OverrideAlive => {
+            fixture.propose(LogCommand::OverrideGuard { run, guard: "alive".to_owned() });
         }
-        RandomOperation::OverrideWindow => {
-            world.propose(LogCommand::OverrideGuard { run, guard: "window".to_owned() });
+        RandomEngineOperation::OverrideWindow => {
+            fixture.propose(LogCommand::OverrideGuard { run, guard: "window".to_owned() });
         }
-        RandomOperation::Drill => {
-            // Coordinators do not propose this command below feature level 5.
-            if world.state.level >= FeatureLevel(5) {
+        RandomEngineOperation::Drill => {
+            // Real coordinators never schedule a drill below feature level 5, so this test does not either.
+            if fixture.state.level >= FeatureLevel(5) {
                 let back = DrillFailback { runbook: name("move"), stay: TimeSpan::from_secs(60) };
-                world.propose(LogCommand::BookDrill { group: group(), at: world.now, there: name("move"), back });
+                fixture.propose(LogCommand::BookDrill { group: group(), at: fixture.now, there: name("move"), back });
             }
         }
-        RandomOperation::StartScheduled(specs) => {
-            let booking = world.state.groups.get(&group()).and_then(|group| group.booking.as_ref());
+        RandomEngineOperation::StartScheduled(specs) => {
+            let booking = fixture.state.groups.get(&group()).and_then(|group| group.booking.as_ref());
             if let Some(booking) = booking.map(|booking| booking.number) {
-                let plan = world.plan(stages(specs));
-                world.propose(LogCommand::StartBooked { booking, digest: plan.digest(), plan: Box::new(plan) });
+                let plan = fixture.plan(stages(specs));
+                fixture.propose(LogCommand::StartBooked { booking, digest: plan.digest(), plan: Box::new(plan) });
             }
         }
-        RandomOperation::Again => {
+        RandomEngineOperation::Again => {
             let command = LogCommand::ResumeRun { run };
-            let first = world.propose_as(operator("anna"), "", Some("r1"), command.clone());
-            assert_eq!(world.propose_as(operator("anna"), "", Some("r1"), command), first);
+            let first = fixture.propose_as(operator("anna"), "", Some("r1"), command.clone());
+            assert_eq!(fixture.propose_as(operator("anna"), "", Some("r1"), command), first);
         }
     }
 }
 
 fn replay(state: &mut ReplicatedState, log: &[(baton_engine::apply::LogPosition, Vec<u8>)]) -> Vec<ProposalResult> {
     log.iter()
-        .map(|(position, bytes)| apply(state, *position, &codec::decode_proposal(bytes).expect("own bytes")))
+        .map(|(position, bytes)| {
+            apply(state, *position, &codec::decode_proposal(bytes).expect("the encoded value decodes"))
+        })
         .collect()
 }
 
@@ -372,33 +387,34 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
 
     #[test]
-    fn random_command_sequences_preserve_invariants(first in prop::collection::vec(prop::collection::vec(step_spec(), 1..3), 1..5), presses in prop::collection::vec(operation(), 1..60)) {
-        let mut world = EngineFixture::new();
-        apply_operation(&mut world, &RandomOperation::Start(first));
-        for operation_kind in &presses {
-            apply_operation(&mut world, operation_kind);
-            let work = world.due();
-            prop_assert_eq!(&pending_work(&world.state, world.now), &work);
+    fn random_command_sequences_preserve_invariants(first in prop::collection::vec(prop::collection::vec(step_spec(), 1..3), 1..5), operations in prop::collection::vec(operation(), 1..60)) {
+        let mut fixture = EngineFixture::new();
+        apply_operation(&mut fixture, &RandomEngineOperation::Start(first));
+        for operation_kind in &operations {
+            apply_operation(&mut fixture, operation_kind);
+            let work = fixture.due();
+            prop_assert_eq!(&pending_work(&fixture.state, fixture.now), &work);
             for order in work.orders {
-                let run = &world.state.runs[&order.task.run];
+                let run = &fixture.state.runs[&order.task.run];
                 prop_assert!(order.index <= run.mark && baton_engine::due::fence_on_host(run, &order.task.host).is_none_or(|mark| mark <= order.index));
             }
         }
-        let whole = codec::encode_state(&world.state);
-        prop_assert_eq!(&codec::decode_state(&whole).expect("own bytes"), &world.state);
+        let whole = codec::encode_state(&fixture.state);
+        prop_assert_eq!(&codec::decode_state(&whole).expect("the encoded value decodes"), &fixture.state);
         let mut again = ReplicatedState::default();
-        let answers = replay(&mut again, &world.log);
+        let answers = replay(&mut again, &fixture.log);
         prop_assert_eq!(&codec::encode_state(&again), &whole);
-        // The log can be cut anywhere and replaced by a snapshot. Test three cut points, which vary with the history.
+        // Restoring a snapshot and replaying the rest of the log must give the same results as replaying the whole log.
+        // Test this with snapshots taken at one, two and three quarters of the log.
         let (mut upto, mut applied) = (ReplicatedState::default(), 0);
         for part in 1..4 {
-            let cut = world.log.len() * part / 4;
-            replay(&mut upto, &world.log[applied..cut]);
+            let cut = fixture.log.len() * part / 4;
+            replay(&mut upto, &fixture.log[applied..cut]);
             applied = cut;
-            let mut restored = codec::decode_state(&codec::encode_state(&upto)).expect("own bytes");
-            prop_assert_eq!(&replay(&mut restored, &world.log[cut..]), &answers[cut..].to_vec());
+            let mut restored = codec::decode_state(&codec::encode_state(&upto)).expect("the encoded value decodes");
+            prop_assert_eq!(&replay(&mut restored, &fixture.log[cut..]), &answers[cut..].to_vec());
             prop_assert_eq!(&codec::encode_state(&restored), &whole, "cut at {}", cut);
         }
-        prop_assert!(world.run_to_completion(), "stuck: {:#?}", world.state.runs.values().last());
+        prop_assert!(fixture.run_to_completion(), "stuck: {:#?}", fixture.state.runs.values().last());
     }
 }

@@ -1,7 +1,9 @@
-//! Pins everything that the engine stores at the released feature levels: states, answers and audit lines.
+//! Checks that the bytes which the engine stores at released feature levels never change: states, command results and
+//! audit lines.
 //!
-//! The digests were recorded with the released wording, and must never change. The commands are generated here as
-//! JSON, in their on-disk format, so that no change to a shared fixture or to a library can move the digests.
+//! The expected digests were recorded with the released message wording and must never be updated. The commands are
+//! generated here as JSON in their on-disk format, so that changing a shared fixture or a library cannot affect the
+//! digests.
 
 use baton_engine::{
     apply::{LogPosition, apply_with_audit},
@@ -13,7 +15,8 @@ use baton_engine::{
 use baton_model::{digest::Digest, plan::ExecutionPlan, time::Moment};
 use serde_json::{Value, json};
 
-/// The feature level, the number of command sequences, and the digest of everything that they store.
+/// For each released feature level: its number, how many command sequences are generated, and the expected digest of
+/// everything those sequences store.
 const RECORDED: [(u32, u64, &str); 6] = [
     (1, 20, "06821167adcaad865959f9ce6457cff011eecf1a2689f224156945f7fbdc9b2f"),
     (2, 20, "4ca75747708bab1b87046abfe833102fecca700013011e83be78eb2b40eb5813"),
@@ -37,14 +40,14 @@ const EXPRESSIONS: [&str; 26] = [
     "1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1",
 ];
 
-struct CommandSequenceGenerator {
+struct RandomLogCommandGenerator {
     seed: u64,
     now: u64,
     state: ReplicatedState,
     stored: Vec<u8>,
 }
 
-impl CommandSequenceGenerator {
+impl RandomLogCommandGenerator {
     fn below(&mut self, limit: usize) -> usize {
         self.seed = self.seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.seed >> 33) as usize % limit.max(1)
@@ -211,7 +214,8 @@ impl CommandSequenceGenerator {
         json!({ "command": "start_run", "plan": plan, "digest": digest, "acceptance": acceptance, "cause": cause })
     }
 
-    /// A command that the open run is waiting for, if there is one.
+    /// Generates a command that the unfinished run is waiting for, such as a task report. Returns `None` if there is
+    /// none.
     fn awaited(&mut self) -> Option<Value> {
         let duties = pending_work(&self.state, Moment(self.now));
         if let Some(run) = self.pick_any(&duties.rechecks) {
@@ -344,9 +348,10 @@ impl CommandSequenceGenerator {
     }
 }
 
-/// The audit lines and the snapshots of one command sequence. A snapshot includes the answer to every command.
+/// Applies one generated command sequence, and returns the audit lines and state snapshots that it produces. The
+/// snapshots include the result of every command.
 fn stored_bytes(level: u32, seed: u64) -> Vec<u8> {
-    let mut sequence = CommandSequenceGenerator {
+    let mut sequence = RandomLogCommandGenerator {
         seed: seed * 7 + u64::from(level),
         now: START,
         state: ReplicatedState::default(),

@@ -1,4 +1,4 @@
-//! Steps with `on_failure: rollback`.
+//! Tests the automatic rollback of a run when a step with `on_failure: rollback` fails.
 
 use baton_engine::command::{AutomaticFailoverAction, LogCommand};
 use baton_model::{
@@ -14,36 +14,36 @@ fn rolling_back(step: PlanStep) -> PlanStep {
 
 #[test]
 fn failed_step_with_rollback_setting_rolls_back_the_run() {
-    let mut world = EngineFixture::at_level(7);
+    let mut fixture = EngineFixture::at_level(7);
     let stages = vec![
         vec![undoable("1", &["h1"])],
         vec![rolling_back(undoable("2", &["h2", "h3"]))],
         vec![transfer("3", false)],
     ];
-    let run = world.start(stages);
-    world.report(&run, "1@h1#1", Changed);
-    world.report(&run, "2@h2#1", Failed);
-    assert_eq!((world.phase(&run), world.orders().as_str()), ("aborting", ""), "h3 may still be running");
-    world.acknowledge(&run, "h3");
+    let run = fixture.start(stages);
+    fixture.report(&run, "1@h1#1", Changed);
+    fixture.report(&run, "2@h2#1", Failed);
+    assert_eq!((fixture.phase(&run), fixture.orders().as_str()), ("aborting", ""), "h3 may still be running");
+    fixture.acknowledge(&run, "h3");
     for task in ["2/undo@h2#1", "2/undo@h3#1", "1/undo@h1#1"] {
-        world.report(&run, task, Changed);
+        fixture.report(&run, task, Changed);
     }
-    assert_eq!(world.phase(&run), "rolled back");
-    assert!(world.state.groups[&group()].rollback.as_ref().is_some_and(|rollback| rollback.cause.contains("h2")));
+    assert_eq!(fixture.phase(&run), "rolled back");
+    assert!(fixture.state.groups[&group()].rollback.as_ref().is_some_and(|rollback| rollback.cause.contains("h2")));
     let rearm = LogCommand::SetAutomatic { group: group(), word: AutomaticFailoverAction::Rearm };
-    world.propose_as(crate::fixture::operator("ana"), "checked", None, rearm);
-    assert_eq!(world.state.groups[&group()].rollback, None);
+    fixture.propose_as(crate::fixture::operator("ana"), "checked", None, rearm);
+    assert_eq!(fixture.state.groups[&group()].rollback, None);
 }
 
 #[test]
-fn automatic_rollback_is_refused_after_unknown_outcome_or_role_transfer() {
+fn run_halts_without_rollback_after_unknown_outcome_or_role_transfer() {
     for (stages, outcome) in [
         (vec![vec![rolling_back(action_step("1", &["h1"]))], vec![transfer("2", false)]], Unknown),
         (vec![vec![transfer("0", false)], vec![rolling_back(action_step("1", &["h1"]))]], Failed),
     ] {
-        let mut world = EngineFixture::at_level(7);
-        let run = world.start(stages);
-        world.report(&run, "1@h1#1", outcome);
-        assert_eq!(world.phase(&run), "halted");
+        let mut fixture = EngineFixture::at_level(7);
+        let run = fixture.start(stages);
+        fixture.report(&run, "1@h1#1", outcome);
+        assert_eq!(fixture.phase(&run), "halted");
     }
 }

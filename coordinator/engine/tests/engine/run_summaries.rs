@@ -21,20 +21,20 @@ use crate::{
     golden::assert_golden,
 };
 
-fn record_outage(world: &mut EngineFixture, run: &RunId, from: u64, to: Option<u64>) -> ProposalResult {
+fn record_outage(fixture: &mut EngineFixture, run: &RunId, from: u64, to: Option<u64>) -> ProposalResult {
     let outage = Outage { from: Moment(from), to: to.map(Moment), within: TimeSpan::from_secs(10) };
     let command = LogCommand::RecordServing { run: run.clone(), outage };
-    world.propose_as(ChangeActor::Coordinator("c1".to_owned()), "", None, command)
+    fixture.propose_as(ChangeActor::Coordinator("c1".to_owned()), "", None, command)
 }
 
 #[test]
 fn run_summaries_and_counters_outlive_pruned_runs() {
-    let mut world = EngineFixture::at_level(5);
+    let mut fixture = EngineFixture::at_level(5);
     for _ in 0..RUN_SUMMARIES_MAX + 5 {
-        world.start(vec![vec![transfer("1", false)]]);
+        fixture.start(vec![vec![transfer("1", false)]]);
     }
-    assert_eq!(world.state.runs.len(), ENDED_RUNS_MAX);
-    let group = &world.state.groups[&group()];
+    assert_eq!(fixture.state.runs.len(), ENDED_RUNS_MAX);
+    let group = &fixture.state.groups[&group()];
     assert_eq!((group.ended.len(), group.ended[0].number), (RUN_SUMMARIES_MAX, 6));
     assert_eq!(group.ends["move"], RunResultCounts { succeeded: 125, ..RunResultCounts::default() });
     let last = group.ended.back().expect("a line");
@@ -44,30 +44,30 @@ fn run_summaries_and_counters_outlive_pruned_runs() {
 
 #[test]
 fn rolled_back_run_summary_shows_no_role_transfer() {
-    let mut world = EngineFixture::at_level(5);
+    let mut fixture = EngineFixture::at_level(5);
     let asked = step_with("2", StepOperation::Confirm { text: "ready?".to_owned() });
-    let run = world.start(vec![vec![undoable("1", &["h1"])], vec![asked], vec![transfer("3", false)]]);
-    world.report(&run, "1@h1#1", TaskOutcome::Changed);
-    world.abort(&run);
-    assert!(world.run_to_completion());
-    let line = world.state.groups[&group()].ended.back().cloned().expect("a line");
+    let run = fixture.start(vec![vec![undoable("1", &["h1"])], vec![asked], vec![transfer("3", false)]]);
+    fixture.report(&run, "1@h1#1", TaskOutcome::Changed);
+    fixture.abort(&run);
+    assert!(fixture.run_to_completion());
+    let line = fixture.state.groups[&group()].ended.back().cloned().expect("a line");
     assert_eq!((line.end, line.moved_to.clone(), line.loss), (RunResult::RolledBack, None, None));
     assert!(!line.is_successful_transfer());
 }
 
 #[test]
-fn outage_keeps_first_reported_start_and_end() {
-    let mut world = EngineFixture::at_level(5);
-    let run = world.start(vec![vec![transfer("1", false)]]);
+fn client_outage_record_keeps_first_reported_start_and_end_times() {
+    let mut fixture = EngineFixture::at_level(5);
+    let run = fixture.start(vec![vec![transfer("1", false)]]);
     let known = |state: &ReplicatedState| state.groups[&group()].ended.back().and_then(|line| line.outage);
-    assert_eq!(record_outage(&mut world, &run, 5_000, None), ProposalResult::Done);
-    assert_eq!(record_outage(&mut world, &run, 6_000, None), ProposalResult::Already);
-    // A later leader knows the start less precisely, so the first entry's start is kept.
-    assert_eq!(record_outage(&mut world, &run, 7_000, Some(9_000)), ProposalResult::Done);
-    assert_eq!(record_outage(&mut world, &run, 7_000, Some(9_500)), ProposalResult::Already);
+    assert_eq!(record_outage(&mut fixture, &run, 5_000, None), ProposalResult::Done);
+    assert_eq!(record_outage(&mut fixture, &run, 6_000, None), ProposalResult::Already);
+    // A newly elected leader knows the outage's start time less precisely, so the start time recorded first is kept.
+    assert_eq!(record_outage(&mut fixture, &run, 7_000, Some(9_000)), ProposalResult::Done);
+    assert_eq!(record_outage(&mut fixture, &run, 7_000, Some(9_500)), ProposalResult::Already);
     let expected = Outage { from: Moment(5_000), to: Some(Moment(9_000)), within: TimeSpan::from_secs(10) };
-    assert_eq!((known(&world.state), world.run(&run).outage), (Some(expected), Some(expected)));
-    assert_eq!(record_outage(&mut world, &name("pom-9"), 1, None), ProposalResult::Already, "there is no such run");
+    assert_eq!((known(&fixture.state), fixture.run(&run).outage), (Some(expected), Some(expected)));
+    assert_eq!(record_outage(&mut fixture, &name("pom-9"), 1, None), ProposalResult::Already, "there is no such run");
 
     let mut old = EngineFixture::at_level(4);
     let run = old.start(vec![vec![transfer("1", false)]]);
@@ -76,28 +76,28 @@ fn outage_keeps_first_reported_start_and_end() {
 }
 
 #[test]
-fn primary_is_attributed_to_last_role_transfer_unless_adopted() {
-    let mut world = EngineFixture::at_level(5);
-    let mover = |world: &EngineFixture| world.state.promoting_run(&group()).map(|run| run.id.number);
-    assert_eq!(mover(&world), None);
-    world.start(vec![vec![transfer("1", false)]]);
-    world.start(vec![]);
-    assert_eq!(mover(&world), Some(1));
-    let mut plan = world.plan(vec![vec![transfer("1", false)]]);
+fn promoting_run_lookup_returns_last_transfer_but_not_adopt_run() {
+    let mut fixture = EngineFixture::at_level(5);
+    let mover = |fixture: &EngineFixture| fixture.state.promoting_run(&group()).map(|run| run.id.number);
+    assert_eq!(mover(&fixture), None);
+    fixture.start(vec![vec![transfer("1", false)]]);
+    fixture.start(vec![]);
+    assert_eq!(mover(&fixture), Some(1));
+    let mut plan = fixture.plan(vec![vec![transfer("1", false)]]);
     plan.runbook = name(ADOPT);
     let digest = plan.digest();
-    world.propose(LogCommand::StartRun { plan: Box::new(plan), digest, acceptance: None, cause: None });
-    assert_eq!((mover(&world), world.primary().1.0), (None, 3));
+    fixture.propose(LogCommand::StartRun { plan: Box::new(plan), digest, acceptance: None, cause: None });
+    assert_eq!((mover(&fixture), fixture.primary().1.0), (None, 3));
 }
 
 #[test]
 fn run_summary_encoding_matches_golden_files() {
-    let mut world = EngineFixture::at_level(5);
-    let run = world.start(vec![vec![transfer("1", false)]]);
-    let now = world.now.0;
-    assert_eq!(record_outage(&mut world, &run, now - 5_000, Some(now + 9_000)), ProposalResult::Done);
-    assert_golden("record_serving.json", &world.log.last().expect("an entry").1);
-    let bytes = codec::encode_state(&world.state);
+    let mut fixture = EngineFixture::at_level(5);
+    let run = fixture.start(vec![vec![transfer("1", false)]]);
+    let now = fixture.now.0;
+    assert_eq!(record_outage(&mut fixture, &run, now - 5_000, Some(now + 9_000)), ProposalResult::Done);
+    assert_golden("record_serving.json", &fixture.log.last().expect("an entry").1);
+    let bytes = codec::encode_state(&fixture.state);
     assert_golden("state_ended.json", &bytes);
-    assert_eq!(codec::decode_state(&bytes).expect("own bytes"), world.state);
+    assert_eq!(codec::decode_state(&bytes).expect("the encoded value decodes"), fixture.state);
 }

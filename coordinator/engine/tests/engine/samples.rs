@@ -17,90 +17,95 @@ use crate::{
     golden::assert_golden,
 };
 
-fn sample(world: &mut EngineFixture, sample: &str, host: &str, role: &str) -> ProposalResult {
+fn sample(fixture: &mut EngineFixture, sample: &str, host: &str, role: &str) -> ProposalResult {
     let data = json!({ "role": role, "taken_ms": 1, "databases": [], "weight": 0.1 });
-    let sampled = TimestampedHostSample::new(world.now, data);
-    world.propose(LogCommand::RecordSample { group: group(), sample: name(sample), host: name(host), sampled })
+    let sampled = TimestampedHostSample::new(fixture.now, data);
+    fixture.propose(LogCommand::RecordSample { group: group(), sample: name(sample), host: name(host), sampled })
 }
 
-fn data_loss_estimate(world: &EngineFixture) -> DataLossEstimate {
+fn data_loss_estimate(fixture: &EngineFixture) -> DataLossEstimate {
     let parties = FailoverHosts {
         sampled_hosts: [(name("ag"), vec![name("h1")])].into(),
         old: [name("h1")].into(),
         target: [name("h2")].into(),
     };
-    DataLossEstimate::from_samples(&world.state.groups[&group()].samples, &parties, world.now)
+    DataLossEstimate::from_samples(&fixture.state.groups[&group()].samples, &parties, fixture.now)
 }
 
 #[test]
-fn latest_replication_sample_and_last_one_as_primary_are_stored() {
-    let mut world = EngineFixture::new();
-    let revision = world.state.groups[&group()].revision;
-    assert_eq!(sample(&mut world, "ag", "h1", "PRIMARY"), ProposalResult::Done);
-    let first = world.now;
-    // The same timestamp can arrive twice, from a second leader or from a retry.
-    assert_eq!(sample(&mut world, "ag", "h1", "RESOLVING"), ProposalResult::Already);
+fn group_stores_hosts_latest_sample_and_last_sample_as_primary() {
+    let mut fixture = EngineFixture::new();
+    let revision = fixture.state.groups[&group()].revision;
+    assert_eq!(sample(&mut fixture, "ag", "h1", "PRIMARY"), ProposalResult::Done);
+    let first = fixture.now;
+    // A sample with the same timestamp as the stored one is ignored. Such duplicates come from a retry or from a new
+    // leader.
+    assert_eq!(sample(&mut fixture, "ag", "h1", "RESOLVING"), ProposalResult::Already);
     for role in ["RESOLVING", "RESOLVING"] {
-        world.advance_clock(10);
-        assert_eq!(sample(&mut world, "ag", "h1", role), ProposalResult::Done);
+        fixture.advance_clock(10);
+        assert_eq!(sample(&mut fixture, "ag", "h1", role), ProposalResult::Done);
     }
-    assert_eq!(sample(&mut world, "ag", "h2", "SECONDARY"), ProposalResult::Done);
-    let stored = &world.state.groups[&group()].samples[&name::<baton_model::ids::SampleName>("ag")];
+    assert_eq!(sample(&mut fixture, "ag", "h2", "SECONDARY"), ProposalResult::Done);
+    let stored = &fixture.state.groups[&group()].samples[&name::<baton_model::ids::SampleName>("ag")];
     let h1 = &stored[&name::<baton_model::ids::HostName>("h1")];
-    assert_eq!((h1.latest.seen, h1.as_primary.as_ref().map(|stored| stored.seen)), (world.now, Some(first)));
-    assert_eq!(world.state.groups[&group()].revision, revision, "existing plans stay valid");
+    assert_eq!((h1.latest.seen, h1.as_primary.as_ref().map(|stored| stored.seen)), (fixture.now, Some(first)));
+    assert_eq!(fixture.state.groups[&group()].revision, revision, "existing plans stay valid");
     // A replication sample is ignored if its timestamp is older than the stored one.
-    world.now = first;
-    assert_eq!(sample(&mut world, "ag", "h1", "PRIMARY"), ProposalResult::Already);
+    fixture.now = first;
+    assert_eq!(sample(&mut fixture, "ag", "h1", "PRIMARY"), ProposalResult::Already);
 }
 
 #[test]
 fn new_replication_samples_do_not_invalidate_plans() {
-    let mut world = EngineFixture::new();
-    let plan = world.plan(vec![vec![action_step("1", &["h1"])]]);
-    sample(&mut world, "ag", "h1", "PRIMARY");
+    let mut fixture = EngineFixture::new();
+    let plan = fixture.plan(vec![vec![action_step("1", &["h1"])]]);
+    sample(&mut fixture, "ag", "h1", "PRIMARY");
     let start = LogCommand::StartRun { digest: plan.digest(), plan: Box::new(plan), acceptance: None, cause: None };
-    assert_eq!(code(&world.propose(start)), "started");
+    assert_eq!(code(&fixture.propose(start)), "started");
 }
 
 #[test]
 fn invalid_replication_samples_are_rejected() {
-    let mut world = EngineFixture::new();
-    assert_eq!(code(&sample(&mut world, "ag", "elsewhere", "PRIMARY")), "BTN-0173");
-    let big = TimestampedHostSample::new(world.now, Value::String("x".repeat(SAMPLE_BYTES_MAX)));
+    let mut fixture = EngineFixture::new();
+    assert_eq!(code(&sample(&mut fixture, "ag", "elsewhere", "PRIMARY")), "BTN-0173");
+    let big = TimestampedHostSample::new(fixture.now, Value::String("x".repeat(SAMPLE_BYTES_MAX)));
     let big = LogCommand::RecordSample { group: group(), sample: name("ag"), host: name("h1"), sampled: big };
-    assert_eq!(code(&world.propose(big)), "BTN-0173");
+    assert_eq!(code(&fixture.propose(big)), "BTN-0173");
     let nowhere = LogCommand::RecordSample {
         group: name("no"),
         sample: name("ag"),
         host: name("h1"),
         sampled: TimestampedHostSample::new(Moment(1), Value::Null),
     };
-    assert_eq!(code(&world.propose(nowhere)), "BTN-0110");
+    assert_eq!(code(&fixture.propose(nowhere)), "BTN-0110");
     for number in 0..SAMPLED_HOSTS_MAX + 3 {
-        world.advance_clock(1);
-        assert_eq!(sample(&mut world, &format!("ag{number}"), "h1", "PRIMARY"), ProposalResult::Done);
+        fixture.advance_clock(1);
+        assert_eq!(sample(&mut fixture, &format!("ag{number}"), "h1", "PRIMARY"), ProposalResult::Done);
     }
-    let stored = &world.state.groups[&group()].samples;
+    let stored = &fixture.state.groups[&group()].samples;
     assert_eq!(stored.len(), SAMPLED_HOSTS_MAX);
     assert!(!stored.contains_key("ag2") && stored.contains_key("ag3"), "the oldest samples were evicted");
 }
 
 #[test]
 fn replication_samples_are_dropped_when_host_leaves_group() {
-    let mut world = EngineFixture::new();
-    sample(&mut world, "ag", "h1", "PRIMARY");
-    sample(&mut world, "ag", "h3", "SECONDARY");
+    let mut fixture = EngineFixture::new();
+    sample(&mut fixture, "ag", "h1", "PRIMARY");
+    sample(&mut fixture, "ag", "h3", "SECONDARY");
     let mut smaller = definition(&["db1", "db2"]);
     smaller.hosts.remove("h3");
-    world.propose(LogCommand::DefineGroup { group: group(), definition: smaller, as_before: None });
-    assert_eq!(world.state.groups[&group()].samples["ag"].len(), 1);
-    world.propose(LogCommand::RemoveGroup { group: group() });
-    world.propose(LogCommand::DefineGroup { group: group(), definition: definition(&["db1", "db2"]), as_before: None });
-    assert!(world.state.groups[&group()].samples.is_empty());
+    fixture.propose(LogCommand::DefineGroup { group: group(), definition: smaller, as_before: None });
+    assert_eq!(fixture.state.groups[&group()].samples["ag"].len(), 1);
+    fixture.propose(LogCommand::RemoveGroup { group: group() });
+    fixture.propose(LogCommand::DefineGroup {
+        group: group(),
+        definition: definition(&["db1", "db2"]),
+        as_before: None,
+    });
+    assert!(fixture.state.groups[&group()].samples.is_empty());
 }
 
-fn data_loss_plan(world: &EngineFixture) -> ExecutionPlan {
+fn data_loss_plan(fixture: &EngineFixture) -> ExecutionPlan {
     let mut step = action_step("1", &["h2"]);
     if let baton_model::plan::StepOperation::Act { tasks } = &mut step.work {
         tasks[0].action = "mssql.ag.force_failover".to_owned();
@@ -108,72 +113,73 @@ fn data_loss_plan(world: &EngineFixture) -> ExecutionPlan {
     ExecutionPlan {
         kind: RunbookKind::Forced,
         loses_data: true,
-        ..world.plan(vec![vec![step], vec![transfer("2", true)]])
+        ..fixture.plan(vec![vec![step], vec![transfer("2", true)]])
     }
 }
 
-fn start(world: &mut EngineFixture, typed: Option<&str>) -> ProposalResult {
-    let plan = data_loss_plan(world);
+fn start(fixture: &mut EngineFixture, typed: Option<&str>) -> ProposalResult {
+    let plan = data_loss_plan(fixture);
     let acceptance =
-        typed.map(|typed| Box::new(DataLossAcceptance { typed: typed.to_owned(), bill: data_loss_estimate(world) }));
-    world.propose(LogCommand::StartRun { digest: plan.digest(), plan: Box::new(plan), acceptance, cause: None })
+        typed.map(|typed| Box::new(DataLossAcceptance { typed: typed.to_owned(), bill: data_loss_estimate(fixture) }));
+    fixture.propose(LogCommand::StartRun { digest: plan.digest(), plan: Box::new(plan), acceptance, cause: None })
 }
 
 #[test]
 fn each_run_that_may_lose_data_requires_operator_acceptance() {
-    let mut world = EngineFixture::new();
-    sample(&mut world, "ag", "h1", "PRIMARY");
-    assert_eq!(code(&start(&mut world, None)), "BTN-0170");
+    let mut fixture = EngineFixture::new();
+    sample(&mut fixture, "ag", "h1", "PRIMARY");
+    assert_eq!(code(&start(&mut fixture, None)), "BTN-0170");
     for wrong in ["", "POM", "pom ", "yes"] {
-        let ProposalResult::Refused { fault } = start(&mut world, Some(wrong)) else { panic!("{wrong:?} was taken") };
+        let ProposalResult::Refused { fault } = start(&mut fixture, Some(wrong)) else { panic!("{wrong:?} was taken") };
         assert_eq!(fault.code, "BTN-0171");
         assert!(fault.message.contains(&format!("{wrong:?}")) && fault.message.contains("\"pom\""), "{fault}");
     }
-    let ProposalResult::Started { run } = start(&mut world, Some("pom")) else { panic!("not started") };
-    let stored = world.run(&run).accepted_loss.clone().expect("kept");
-    assert_eq!((stored.typed.as_str(), stored.bill), ("pom", data_loss_estimate(&world)));
-    assert_eq!(world.run(&run).started.who, crate::fixture::operator("anna"));
-    let event = &world.run(&run).history[1];
-    assert_eq!(event.author, world.run(&run).started);
+    let ProposalResult::Started { run } = start(&mut fixture, Some("pom")) else { panic!("not started") };
+    let stored = fixture.run(&run).accepted_loss.clone().expect("the acceptance is stored");
+    assert_eq!((stored.typed.as_str(), stored.bill), ("pom", data_loss_estimate(&fixture)));
+    assert_eq!(fixture.run(&run).started.who, crate::fixture::operator("anna"));
+    let event = &fixture.run(&run).history[1];
+    assert_eq!(event.author, fixture.run(&run).started);
     assert!(event.what.starts_with("accepted the loss of data by typing \"pom\": unknown: "), "{}", event.what);
-    // The acceptance was for this run only.
-    world.abort(&run);
-    world.report(&run, "1@h2#1", baton_model::outcome::TaskOutcome::Failed);
-    assert!(world.run_to_completion());
-    assert_eq!(code(&start(&mut world, None)), "BTN-0170");
+    // Accepting data loss is valid for one run only, so the next run needs a new acceptance.
+    fixture.abort(&run);
+    fixture.report(&run, "1@h2#1", baton_model::outcome::TaskOutcome::Failed);
+    assert!(fixture.run_to_completion());
+    assert_eq!(code(&start(&mut fixture, None)), "BTN-0170");
 }
 
 #[test]
 fn data_loss_acceptance_is_not_stored_for_lossless_plan() {
-    let mut world = EngineFixture::new();
-    let plan = world.plan(vec![vec![action_step("1", &["h1"])]]);
-    let acceptance = Some(Box::new(DataLossAcceptance { typed: "pom".to_owned(), bill: data_loss_estimate(&world) }));
+    let mut fixture = EngineFixture::new();
+    let plan = fixture.plan(vec![vec![action_step("1", &["h1"])]]);
+    let acceptance = Some(Box::new(DataLossAcceptance { typed: "pom".to_owned(), bill: data_loss_estimate(&fixture) }));
     let started =
-        world.propose(LogCommand::StartRun { digest: plan.digest(), plan: Box::new(plan), acceptance, cause: None });
+        fixture.propose(LogCommand::StartRun { digest: plan.digest(), plan: Box::new(plan), acceptance, cause: None });
     let ProposalResult::Started { run } = started else { panic!("{started:?}") };
-    assert_eq!(world.run(&run).accepted_loss, None);
+    assert_eq!(fixture.run(&run).accepted_loss, None);
 }
 
 /// Query results and data-loss acceptance have their own golden files, so that the older golden files stay unchanged.
 #[test]
 fn replication_sample_and_loss_acceptance_encodings_match_golden_files() {
-    let mut world = EngineFixture::new();
-    sample(&mut world, "ag", "h1", "PRIMARY");
-    assert_golden("record_sample.json", &world.log.last().expect("an entry").1);
-    world.advance_clock(10);
-    sample(&mut world, "ag", "h1", "RESOLVING");
-    // The leader words the cautions before it proposes the entry, so their text is data and not part of the format.
-    let mut bill = data_loss_estimate(&world);
+    let mut fixture = EngineFixture::new();
+    sample(&mut fixture, "ag", "h1", "PRIMARY");
+    assert_golden("record_sample.json", &fixture.log.last().expect("an entry").1);
+    fixture.advance_clock(10);
+    sample(&mut fixture, "ag", "h1", "RESOLVING");
+    // The leader writes the estimate's warnings before it proposes the log entry. Their wording is therefore not part
+    // of the format, and is fixed here to keep the golden file stable.
+    let mut bill = data_loss_estimate(&fixture);
     bill.cautions = vec![
         "sample ag asks no host that would take over".to_owned(),
         "h1 was RESOLVING when it was last seen, 0 s ago; what it had as PRIMARY is older".to_owned(),
     ];
-    let plan = data_loss_plan(&world);
+    let plan = data_loss_plan(&fixture);
     let acceptance = Some(Box::new(DataLossAcceptance { typed: "pom".to_owned(), bill }));
     let start = LogCommand::StartRun { digest: plan.digest(), plan: Box::new(plan), acceptance, cause: None };
-    assert_eq!(code(&world.propose(start)), "started");
-    assert_golden("start_run_accepted.json", &world.log.last().expect("an entry").1);
-    let bytes = codec::encode_state(&world.state);
+    assert_eq!(code(&fixture.propose(start)), "started");
+    assert_golden("start_run_accepted.json", &fixture.log.last().expect("an entry").1);
+    let bytes = codec::encode_state(&fixture.state);
     assert_golden("state_samples.json", &bytes);
-    assert_eq!(codec::decode_state(&bytes).expect("own bytes"), world.state);
+    assert_eq!(codec::decode_state(&bytes).expect("the encoded value decodes"), fixture.state);
 }

@@ -20,213 +20,215 @@ use crate::fixture::{
     EngineFixture, action_step, code, definition, group, name, operator, step_with, transfer, undoable,
 };
 
-fn confirm(world: &mut EngineFixture, run: &baton_model::ids::RunId, who: &str, step: &str) -> ProposalResult {
+fn confirm(fixture: &mut EngineFixture, run: &baton_model::ids::RunId, who: &str, step: &str) -> ProposalResult {
     let command = LogCommand::ConfirmStep { run: run.clone(), step: StepId(step.to_owned()) };
-    world.propose_as(operator(who), "", None, command)
+    fixture.propose_as(operator(who), "", None, command)
 }
 
 #[test]
 fn switchover_runs_stages_in_order_and_transfers_role_once() {
-    let mut world = EngineFixture::new();
-    let run = world.start(vec![
+    let mut fixture = EngineFixture::new();
+    let run = fixture.start(vec![
         vec![action_step("1", &["h1", "h2"])],
         vec![transfer("2", false)],
         vec![action_step("3", &["h3"])],
     ]);
-    assert_eq!(world.orders(), "1@h1#1 1@h2#1");
-    world.report(&run, "1@h1#1", Changed);
-    assert_eq!((world.orders().as_str(), world.primary()), ("1@h2#1", ("db1".to_owned(), Epoch(1))));
-    world.report(&run, "1@h2#1", Unchanged);
-    assert_eq!((world.orders().as_str(), world.primary()), ("3@h3#1", ("db2".to_owned(), Epoch(2))));
-    assert_eq!(world.report(&run, "3@h3#1", Changed), ProposalResult::Done);
-    assert_eq!(world.phase(&run), "succeeded");
-    assert_eq!(world.report(&run, "3@h3#1", Changed), ProposalResult::Already);
-    assert!(world.state.groups[&group()].open_run.is_none());
-    assert_eq!(world.state.run_number_floor(&group()), 2);
+    assert_eq!(fixture.orders(), "1@h1#1 1@h2#1");
+    fixture.report(&run, "1@h1#1", Changed);
+    assert_eq!((fixture.orders().as_str(), fixture.primary()), ("1@h2#1", ("db1".to_owned(), Epoch(1))));
+    fixture.report(&run, "1@h2#1", Unchanged);
+    assert_eq!((fixture.orders().as_str(), fixture.primary()), ("3@h3#1", ("db2".to_owned(), Epoch(2))));
+    assert_eq!(fixture.report(&run, "3@h3#1", Changed), ProposalResult::Done);
+    assert_eq!(fixture.phase(&run), "succeeded");
+    assert_eq!(fixture.report(&run, "3@h3#1", Changed), ProposalResult::Already);
+    assert!(fixture.state.groups[&group()].open_run.is_none());
+    assert_eq!(fixture.state.run_number_floor(&group()), 2);
 }
 
-/// [`EngineFixture::propose`] checks that a command which changes the state is never classified as redundant.
+/// Tests that reports which cannot change the state are classified as redundant. The converse is checked on every
+/// command by [`EngineFixture::propose`].
 #[test]
-fn report_for_unexpected_task_is_redundant() {
-    let mut world = EngineFixture::new();
-    let run = world.start(vec![vec![action_step("1", &["h1", "h2"])], vec![action_step("2", &["h1"])]]);
-    let is_ignored = |world: &EngineFixture, run: &baton_model::ids::RunId, task: &str| {
-        let (task, fault) = (world.task(run, task), Fault::new("BTN-0430", "no", ""));
-        is_redundant(&world.state, &LogCommand::DeclineTask { task, fault })
+fn report_for_unknown_or_finished_task_is_classified_as_redundant() {
+    let mut fixture = EngineFixture::new();
+    let run = fixture.start(vec![vec![action_step("1", &["h1", "h2"])], vec![action_step("2", &["h1"])]]);
+    let is_ignored = |fixture: &EngineFixture, run: &baton_model::ids::RunId, task: &str| {
+        let (task, fault) = (fixture.task(run, task), Fault::new("BTN-0430", "no", ""));
+        is_redundant(&fixture.state, &LogCommand::DeclineTask { task, fault })
     };
-    assert!(!is_ignored(&world, &run, "1@h1#1"));
+    assert!(!is_ignored(&fixture, &run, "1@h1#1"));
     for task in ["1@h1#2", "1@h3#1", "2@h1#1", "9@h1#1"] {
-        assert!(is_ignored(&world, &run, task), "{task}");
+        assert!(is_ignored(&fixture, &run, task), "{task}");
     }
-    assert!(is_ignored(&world, &name("pom-99"), "1@h1#1"), "there is no such run");
-    world.report(&run, "1@h1#1", Changed);
-    assert!(is_ignored(&world, &run, "1@h1#1"), "it has reported");
-    assert_eq!(world.abort(&run), ProposalResult::Done);
-    world.report(&run, "1@h2#1", Changed);
-    assert!(is_ignored(&world, &run, "1@h2#1"), "{} is over", world.phase(&run));
+    assert!(is_ignored(&fixture, &name("pom-99"), "1@h1#1"), "there is no such run");
+    fixture.report(&run, "1@h1#1", Changed);
+    assert!(is_ignored(&fixture, &run, "1@h1#1"), "it has reported");
+    assert_eq!(fixture.abort(&run), ProposalResult::Done);
+    fixture.report(&run, "1@h2#1", Changed);
+    assert!(is_ignored(&fixture, &run, "1@h2#1"), "{} is over", fixture.phase(&run));
 }
 
 #[test]
 fn failed_task_halts_run_until_retry() {
-    let mut world = EngineFixture::new();
+    let mut fixture = EngineFixture::new();
     let mut step = action_step("1", &["h1", "h2", "h3"]);
     step.parallel = Some(1);
-    let run = world.start(vec![vec![step], vec![action_step("2", &["h1"])]]);
-    assert_eq!(world.orders(), "1@h1#1");
-    world.report(&run, "1@h1#1", Failed);
-    assert_eq!((world.phase(&run), world.orders().as_str(), world.due().wake), ("halted", "", None));
-    assert_eq!(world.halt_reason(&run), "step 1 \"step 1\" failed on h1: BTN-0400 it did not go well.");
-    assert_eq!(code(&world.propose(LogCommand::ResumeRun { run: run.clone() })), "BTN-0123");
-    assert_eq!(world.retry(&run, None, None), ProposalResult::Done);
-    assert_eq!((world.phase(&run), world.orders().as_str()), ("running", "1@h1#2"));
-    assert_eq!(world.report(&run, "1@h1#1", Changed), ProposalResult::Already, "the first attempt is over");
-    world.report(&run, "1@h1#2", Changed);
-    assert_eq!(world.orders(), "1@h2#1");
+    let run = fixture.start(vec![vec![step], vec![action_step("2", &["h1"])]]);
+    assert_eq!(fixture.orders(), "1@h1#1");
+    fixture.report(&run, "1@h1#1", Failed);
+    assert_eq!((fixture.phase(&run), fixture.orders().as_str(), fixture.due().wake), ("halted", "", None));
+    assert_eq!(fixture.halt_reason(&run), "step 1 \"step 1\" failed on h1: BTN-0400 it did not go well.");
+    assert_eq!(code(&fixture.propose(LogCommand::ResumeRun { run: run.clone() })), "BTN-0123");
+    assert_eq!(fixture.retry(&run, None, None), ProposalResult::Done);
+    assert_eq!((fixture.phase(&run), fixture.orders().as_str()), ("running", "1@h1#2"));
+    assert_eq!(fixture.report(&run, "1@h1#1", Changed), ProposalResult::Already, "the first attempt is over");
+    fixture.report(&run, "1@h1#2", Changed);
+    assert_eq!(fixture.orders(), "1@h2#1");
 }
 
 #[test]
 fn single_host_retry_waits_until_other_failures_are_resolved() {
-    let mut world = EngineFixture::new();
-    let run = world.start(vec![vec![action_step("1", &["h1", "h2"])]]);
-    world.report(&run, "1@h1#1", Failed);
-    world.report(&run, "1@h2#1", Failed);
-    world.retry(&run, Some("1"), Some("h1"));
-    assert_eq!((world.phase(&run), world.orders().as_str(), world.due().wake), ("halted", "", None));
-    world.skip(&run, Some("1"), Some("h2"));
-    assert_eq!((world.phase(&run), world.orders().as_str()), ("running", "1@h1#2"));
-    world.report(&run, "1@h1#2", Changed);
-    assert_eq!(world.phase(&run), "succeeded");
+    let mut fixture = EngineFixture::new();
+    let run = fixture.start(vec![vec![action_step("1", &["h1", "h2"])]]);
+    fixture.report(&run, "1@h1#1", Failed);
+    fixture.report(&run, "1@h2#1", Failed);
+    fixture.retry(&run, Some("1"), Some("h1"));
+    assert_eq!((fixture.phase(&run), fixture.orders().as_str(), fixture.due().wake), ("halted", "", None));
+    fixture.skip(&run, Some("1"), Some("h2"));
+    assert_eq!((fixture.phase(&run), fixture.orders().as_str()), ("running", "1@h1#2"));
+    fixture.report(&run, "1@h1#2", Changed);
+    assert_eq!(fixture.phase(&run), "succeeded");
 }
 
 #[test]
-fn step_retry_waits_for_delay_then_halts_when_exhausted() {
-    let mut world = EngineFixture::new();
+fn automatic_retry_waits_for_delay_and_halts_after_last_attempt() {
+    let mut fixture = EngineFixture::new();
     let mut step = action_step("1", &["h1"]);
     step.retry = RetryPolicy { attempts: 2, delay: TimeSpan::from_secs(5) };
-    let run = world.start(vec![vec![step]]);
-    world.report(&run, "1@h1#1", Failed);
-    assert_eq!((world.phase(&run), world.orders().as_str()), ("running", ""));
-    assert_eq!(world.due().wake, Some(world.now.plus(TimeSpan::from_secs(5))));
-    world.advance_clock(5);
-    assert_eq!(world.orders(), "1@h1#2");
-    world.report(&run, "1@h1#2", Failed);
-    assert_eq!(world.phase(&run), "halted");
+    let run = fixture.start(vec![vec![step]]);
+    fixture.report(&run, "1@h1#1", Failed);
+    assert_eq!((fixture.phase(&run), fixture.orders().as_str()), ("running", ""));
+    assert_eq!(fixture.due().wake, Some(fixture.now.plus(TimeSpan::from_secs(5))));
+    fixture.advance_clock(5);
+    assert_eq!(fixture.orders(), "1@h1#2");
+    fixture.report(&run, "1@h1#2", Failed);
+    assert_eq!(fixture.phase(&run), "halted");
 }
 
 #[test]
 fn run_proceeds_past_failed_step_marked_continue_on_failure() {
-    let mut world = EngineFixture::new();
+    let mut fixture = EngineFixture::new();
     let mut step = action_step("1", &["h1"]);
     step.on_failure = StepFailurePolicy::Continue;
-    let run = world.start(vec![vec![step], vec![action_step("2", &["h1"])]]);
-    world.report(&run, "1@h1#1", Failed);
-    assert_eq!(world.orders(), "2@h1#1");
-    assert!(world.run(&run).history.iter().any(|line| line.what.contains("failed: BTN-0400")));
+    let run = fixture.start(vec![vec![step], vec![action_step("2", &["h1"])]]);
+    fixture.report(&run, "1@h1#1", Failed);
+    assert_eq!(fixture.orders(), "2@h1#1");
+    assert!(fixture.run(&run).history.iter().any(|line| line.what.contains("failed: BTN-0400")));
 }
 
 #[test]
-fn halted_run_resends_only_already_delivered_tasks() {
-    let mut world = EngineFixture::new();
-    let run = world.start(vec![vec![action_step("1", &["h1", "h2", "h3"])]]);
-    world.report(&run, "1@h1#1", Failed);
-    assert_eq!((world.phase(&run), world.orders().as_str()), ("halted", ""), "undelivered tasks do not start");
-    let on_h2 = world.task(&run, "1@h2#1");
-    let due = pending_work_except(&world.state, world.now, |task| (*task == on_h2).then_some(0));
+fn halted_run_resends_delivered_tasks_but_starts_no_new_ones() {
+    let mut fixture = EngineFixture::new();
+    let run = fixture.start(vec![vec![action_step("1", &["h1", "h2", "h3"])]]);
+    fixture.report(&run, "1@h1#1", Failed);
+    assert_eq!((fixture.phase(&run), fixture.orders().as_str()), ("halted", ""), "undelivered tasks do not start");
+    let on_h2 = fixture.task(&run, "1@h2#1");
+    let due = pending_work_except(&fixture.state, fixture.now, |task| (*task == on_h2).then_some(0));
     assert_eq!(due.orders.into_iter().map(|order| order.task).collect::<Vec<_>>(), [on_h2]);
 }
 
-/// This behavior applies since feature level 3. At lower feature levels the run halts, and old logs must replay that
-/// way.
+/// Since feature level 3, a step with `on_failure: continue` also continues after a harmless unknown outcome. At lower
+/// feature levels the run halts, because old Raft logs must replay unchanged.
 #[test]
-fn continue_on_failure_ignores_unknown_outcome_only_when_harmless() {
+fn continue_on_failure_step_tolerates_only_harmless_unknown_outcomes() {
     // `reported` is the error code that the agent reports, or `None` if no report arrives.
     let ends = |level: u32, action: &str, params: &Value, reported: Option<&str>| {
-        let mut world = EngineFixture::new();
-        world.state.level = FeatureLevel(level);
+        let mut fixture = EngineFixture::new();
+        fixture.state.level = FeatureLevel(level);
         let mut step = action_step("1", &["h1"]);
         step.on_failure = StepFailurePolicy::Continue;
         let StepOperation::Act { tasks } = &mut step.work else { unreachable!("an action") };
         (tasks[0].action, tasks[0].params) = (action.to_owned(), params.clone());
-        let run = world.start(vec![vec![step], vec![action_step("2", &["h2"])]]);
-        let task = world.task(&run, "1@h1#1");
+        let run = fixture.start(vec![vec![step], vec![action_step("2", &["h2"])]]);
+        let task = fixture.task(&run, "1@h1#1");
         if let Some(code) = reported {
             let fault = Some(Fault::new(code, "its time was over.", ""));
-            let report = Box::new(TaskReport { fault, ..world.build_report(Unknown, Value::Null) });
-            world.propose(LogCommand::ReportTask { task, report });
+            let report = Box::new(TaskReport { fault, ..fixture.build_report(Unknown, Value::Null) });
+            fixture.propose(LogCommand::ReportTask { task, report });
         } else {
-            world.advance_clock(91);
-            world.propose(LogCommand::ExpireTask { task });
+            fixture.advance_clock(91);
+            fixture.propose(LogCommand::ExpireTask { task });
         }
-        world.phase(&run)
+        fixture.phase(&run)
     };
-    let twice = json!({ "argv": ["/bin/tell"], "repeatable": true });
+    let repeatable = json!({ "argv": ["/bin/tell"], "repeatable": true });
     let killed = Some("BTN-0442");
-    assert_eq!(ends(3, "exec.run", &twice, killed), "running");
-    assert_eq!(ends(3, "exec.run", &twice, None), "halted", "it may still be running");
-    // The task timed out, a child process could not be killed, the agent failed, or the code is from a later version.
+    assert_eq!(ends(3, "exec.run", &repeatable, killed), "running");
+    assert_eq!(ends(3, "exec.run", &repeatable, None), "halted", "it may still be running");
+    // None of these error codes proves that the command was killed, so the run halts. They cover a task timeout, a
+    // child process that could not be killed, agent failures and a code from a later version.
     for code in ["BTN-0461", "BTN-0462", "BTN-0469", "BTN-0491", "BTN-0492", "BTN-0494", "BTN-9999"] {
-        assert_eq!(ends(3, "exec.run", &twice, Some(code)), "halted", "{code}");
+        assert_eq!(ends(3, "exec.run", &repeatable, Some(code)), "halted", "{code}");
     }
     assert_eq!(ends(3, "exec.run", &json!({ "argv": ["/bin/tell"] }), killed), "halted");
     let port = json!({ "host": "h2", "port": 80 });
     assert_eq!(ends(3, "wait.tcp", &port, None), "running", "it changes nothing");
-    assert_eq!(ends(2, "exec.run", &twice, killed), "halted");
+    assert_eq!(ends(2, "exec.run", &repeatable, killed), "halted");
 }
 
 #[test]
 fn skipping_running_task_takes_effect_after_fence_acknowledgment() {
-    let mut world = EngineFixture::new();
-    let run =
-        world.start(vec![vec![action_step("1", &["h1"]), action_step("2", &["h1"])], vec![action_step("3", &["h2"])]]);
-    assert_eq!(code(&world.skip(&run, None, None)), "BTN-0118");
-    world.skip(&run, Some("1"), None);
-    assert_eq!(world.orders(), "2@h1#1");
-    let fence = world.due().fences[0].index;
-    assert_eq!(world.due().orders[0].index, fence, "the other order on the host is still wanted");
-    world.report(&run, "2@h1#1", Changed);
-    assert_eq!(world.orders(), "");
-    world.acknowledge(&run, "h1");
-    assert_eq!(world.orders(), "3@h2#1");
+    let mut fixture = EngineFixture::new();
+    let run = fixture
+        .start(vec![vec![action_step("1", &["h1"]), action_step("2", &["h1"])], vec![action_step("3", &["h2"])]]);
+    assert_eq!(code(&fixture.skip(&run, None, None)), "BTN-0118");
+    fixture.skip(&run, Some("1"), None);
+    assert_eq!(fixture.orders(), "2@h1#1");
+    let fence = fixture.due().fences[0].index;
+    assert_eq!(fixture.due().orders[0].index, fence, "the host's other task is resent with the new fence index");
+    fixture.report(&run, "2@h1#1", Changed);
+    assert_eq!(fixture.orders(), "");
+    fixture.acknowledge(&run, "h1");
+    assert_eq!(fixture.orders(), "3@h2#1");
 }
 
 #[test]
 fn approval_step_requires_a_second_operator() {
-    let mut world = EngineFixture::new();
+    let mut fixture = EngineFixture::new();
     let confirmation = step_with("1", StepOperation::Confirm { text: "logged off?".to_owned() });
     let approval = step_with("2", StepOperation::Approval { text: "sure?".to_owned() });
-    let run = world.start(vec![vec![confirmation], vec![approval], vec![action_step("3", &["h1"])]]);
-    assert_eq!(code(&confirm(&mut world, &run, "anna", "2")), "BTN-0117");
-    assert_eq!(confirm(&mut world, &run, "anna", "1"), ProposalResult::Done);
-    assert_eq!(code(&confirm(&mut world, &run, "anna", "2")), "BTN-0117");
-    assert_eq!(code(&world.skip(&run, Some("2"), None)), "BTN-0117", "leaving it out is not a way around");
-    assert_eq!(world.orders(), "");
-    assert_eq!(confirm(&mut world, &run, "ben", "2"), ProposalResult::Done);
-    assert_eq!(confirm(&mut world, &run, "ben", "2"), ProposalResult::Already);
-    assert_eq!(world.orders(), "3@h1#1");
-    assert_eq!(code(&confirm(&mut world, &run, "ben", "3")), "BTN-0116");
+    let run = fixture.start(vec![vec![confirmation], vec![approval], vec![action_step("3", &["h1"])]]);
+    assert_eq!(code(&confirm(&mut fixture, &run, "anna", "2")), "BTN-0117");
+    assert_eq!(confirm(&mut fixture, &run, "anna", "1"), ProposalResult::Done);
+    assert_eq!(code(&confirm(&mut fixture, &run, "anna", "2")), "BTN-0117");
+    assert_eq!(code(&fixture.skip(&run, Some("2"), None)), "BTN-0117", "skipping cannot bypass the approval");
+    assert_eq!(fixture.orders(), "");
+    assert_eq!(confirm(&mut fixture, &run, "ben", "2"), ProposalResult::Done);
+    assert_eq!(confirm(&mut fixture, &run, "ben", "2"), ProposalResult::Already);
+    assert_eq!(fixture.orders(), "3@h1#1");
+    assert_eq!(code(&confirm(&mut fixture, &run, "ben", "3")), "BTN-0116");
 }
 
 #[test]
 fn failed_role_transfer_cannot_be_skipped() {
-    let mut world = EngineFixture::new();
+    let mut fixture = EngineFixture::new();
     let mut step = transfer("1", false);
     step.condition = StepCondition::Deferred("missing.thing".to_owned());
     step.on_failure = StepFailurePolicy::Continue;
-    let run = world.start(vec![vec![step], vec![action_step("2", &["h2"])]]);
-    assert_eq!((world.phase(&run), world.orders().as_str()), ("halted", ""));
-    assert_eq!(code(&world.skip(&run, None, None)), "BTN-0128");
-    assert_eq!(code(&world.skip(&run, Some("1"), None)), "BTN-0128");
-    world.abort(&run);
-    assert_eq!((world.phase(&run), world.primary().1), ("aborted", Epoch(1)));
+    let run = fixture.start(vec![vec![step], vec![action_step("2", &["h2"])]]);
+    assert_eq!((fixture.phase(&run), fixture.orders().as_str()), ("halted", ""));
+    assert_eq!(code(&fixture.skip(&run, None, None)), "BTN-0128");
+    assert_eq!(code(&fixture.skip(&run, Some("1"), None)), "BTN-0128");
+    fixture.abort(&run);
+    assert_eq!((fixture.phase(&run), fixture.primary().1), ("aborted", Epoch(1)));
 }
 
 #[test]
-fn second_role_transfer_is_blocked_until_old_primary_is_resolved() {
-    let mut world = EngineFixture::new();
-    world.start(vec![vec![transfer("1", true)]]);
-    let back = |world: &mut EngineFixture| {
-        let plan = world.plan(vec![vec![transfer("1", false)]]);
-        code(&world.propose(LogCommand::StartRun {
+fn second_role_transfer_is_rejected_until_old_primary_rejoins() {
+    let mut fixture = EngineFixture::new();
+    fixture.start(vec![vec![transfer("1", true)]]);
+    let back = |fixture: &mut EngineFixture| {
+        let plan = fixture.plan(vec![vec![transfer("1", false)]]);
+        code(&fixture.propose(LogCommand::StartRun {
             digest: plan.digest(),
             plan: Box::new(plan),
             acceptance: None,
@@ -234,25 +236,28 @@ fn second_role_transfer_is_blocked_until_old_primary_is_resolved() {
         }))
         .to_owned()
     };
-    assert!(matches!(world.state.groups[&group()].standings["db1"], MemberUnavailability::Detached { .. }));
-    assert_eq!(back(&mut world), "BTN-0103");
-    assert_eq!(world.propose(LogCommand::DeclareLost { group: group(), member: name("db1") }), ProposalResult::Done);
-    assert_eq!(world.propose(LogCommand::DeclareLost { group: group(), member: name("db1") }), ProposalResult::Already);
-    assert_eq!(back(&mut world), "BTN-0104", "a lost member is no target");
-    world.start(vec![vec![step_with("1", StepOperation::Rejoin { member: name("db1") })]]);
-    assert_eq!(back(&mut world), "started");
-    assert_eq!(world.primary(), ("db1".to_owned(), Epoch(3)));
-    assert_eq!(code(&world.propose(LogCommand::DeclareLost { group: group(), member: name("db1") })), "BTN-0124");
+    assert!(matches!(fixture.state.groups[&group()].standings["db1"], MemberUnavailability::Detached { .. }));
+    assert_eq!(back(&mut fixture), "BTN-0103");
+    assert_eq!(fixture.propose(LogCommand::DeclareLost { group: group(), member: name("db1") }), ProposalResult::Done);
+    assert_eq!(
+        fixture.propose(LogCommand::DeclareLost { group: group(), member: name("db1") }),
+        ProposalResult::Already
+    );
+    assert_eq!(back(&mut fixture), "BTN-0104", "a lost member is no target");
+    fixture.start(vec![vec![step_with("1", StepOperation::Rejoin { member: name("db1") })]]);
+    assert_eq!(back(&mut fixture), "started");
+    assert_eq!(fixture.primary(), ("db1".to_owned(), Epoch(3)));
+    assert_eq!(code(&fixture.propose(LogCommand::DeclareLost { group: group(), member: name("db1") })), "BTN-0124");
 }
 
 #[test]
 fn stale_plan_is_rejected_with_description_of_the_difference() {
-    let mut world = EngineFixture::new();
-    let good = world.plan(vec![vec![action_step("1", &["h1"])]]);
+    let mut fixture = EngineFixture::new();
+    let good = fixture.plan(vec![vec![action_step("1", &["h1"])]]);
     let mut refused = |change: &dyn Fn(&mut baton_model::plan::ExecutionPlan)| {
         let mut plan = good.clone();
         change(&mut plan);
-        match world.propose(LogCommand::StartRun {
+        match fixture.propose(LogCommand::StartRun {
             digest: plan.digest(),
             plan: Box::new(plan),
             acceptance: None,
@@ -280,7 +285,7 @@ fn stale_plan_is_rejected_with_description_of_the_difference() {
     );
     let plan = Box::new(good.clone());
     assert_eq!(
-        code(&world.propose(LogCommand::StartRun {
+        code(&fixture.propose(LogCommand::StartRun {
             plan,
             digest: Digest::of_bytes(b"shown"),
             acceptance: None,
@@ -288,101 +293,106 @@ fn stale_plan_is_rejected_with_description_of_the_difference() {
         })),
         "BTN-0102"
     );
-    world.start(vec![vec![action_step("1", &["h1"])]]);
+    fixture.start(vec![vec![action_step("1", &["h1"])]]);
     let plan = Box::new(good.clone());
     assert_eq!(
-        code(&world.propose(LogCommand::StartRun { plan, digest: good.digest(), acceptance: None, cause: None })),
+        code(&fixture.propose(LogCommand::StartRun { plan, digest: good.digest(), acceptance: None, cause: None })),
         "BTN-0101"
     );
-    assert_eq!(code(&world.propose(LogCommand::RemoveGroup { group: group() })), "BTN-0101");
+    assert_eq!(code(&fixture.propose(LogCommand::RemoveGroup { group: group() })), "BTN-0101");
 }
 
 #[test]
 fn repeated_request_returns_cached_result() {
-    let mut world = EngineFixture::new();
-    let plan = world.plan(vec![]);
+    let mut fixture = EngineFixture::new();
+    let plan = fixture.plan(vec![]);
     let command = LogCommand::StartRun { digest: plan.digest(), plan: Box::new(plan), acceptance: None, cause: None };
-    let first = world.propose_as(operator("anna"), "", Some("r1"), command.clone());
+    let first = fixture.propose_as(operator("anna"), "", Some("r1"), command.clone());
     assert_eq!(first, ProposalResult::Started { run: name("pom-1") });
-    assert_eq!(world.propose_as(operator("anna"), "", Some("r1"), command.clone()), first);
+    assert_eq!(fixture.propose_as(operator("anna"), "", Some("r1"), command.clone()), first);
     assert_eq!(
-        world.propose_as(operator("anna"), "", Some("r2"), command),
+        fixture.propose_as(operator("anna"), "", Some("r2"), command),
         ProposalResult::Started { run: name("pom-2") }
     );
-    assert_eq!(world.state.audit.entries, 3);
+    assert_eq!(fixture.state.audit.entries, 3);
 }
 
 #[test]
 fn epoch_and_run_numbers_survive_group_removal() {
-    let mut world = EngineFixture::new();
+    let mut fixture = EngineFixture::new();
     for _ in 0..ENDED_RUNS_MAX + 5 {
-        world.start(vec![]);
+        fixture.start(vec![]);
     }
-    assert_eq!(world.state.runs.len(), ENDED_RUNS_MAX);
-    assert_eq!(world.state.runs.keys().next(), Some(&name("pom-6")));
-    world.start(vec![vec![transfer("1", false)]]);
-    world.propose(LogCommand::RemoveGroup { group: group() });
-    // The recreated group must name its last primary. A file that names another member is rejected.
-    world.propose(LogCommand::DefineGroup { group: group(), definition: definition(&["db2", "db1"]), as_before: None });
-    assert_eq!(world.primary().1, Epoch(3));
-    assert_eq!(world.start(vec![]), name(&format!("pom-{}", ENDED_RUNS_MAX + 7)));
+    assert_eq!(fixture.state.runs.len(), ENDED_RUNS_MAX);
+    assert_eq!(fixture.state.runs.keys().next(), Some(&name("pom-6")));
+    fixture.start(vec![vec![transfer("1", false)]]);
+    fixture.propose(LogCommand::RemoveGroup { group: group() });
+    // Recreate the group with db2 as its primary, because a group file must name the member that was primary when the
+    // group was removed.
+    fixture.propose(LogCommand::DefineGroup {
+        group: group(),
+        definition: definition(&["db2", "db1"]),
+        as_before: None,
+    });
+    assert_eq!(fixture.primary().1, Epoch(3));
+    assert_eq!(fixture.start(vec![]), name(&format!("pom-{}", ENDED_RUNS_MAX + 7)));
 }
 
 #[test]
 fn cluster_generation_only_increases() {
-    let mut world = EngineFixture::new();
-    assert_eq!(world.propose(LogCommand::RaiseGeneration { generation: 2 }), ProposalResult::Done);
-    assert_eq!(code(&world.propose(LogCommand::RaiseGeneration { generation: 2 })), "BTN-0125");
+    let mut fixture = EngineFixture::new();
+    assert_eq!(fixture.propose(LogCommand::RaiseGeneration { generation: 2 }), ProposalResult::Done);
+    assert_eq!(code(&fixture.propose(LogCommand::RaiseGeneration { generation: 2 })), "BTN-0125");
 }
 
 #[test]
 fn group_update_never_moves_primary_role() {
-    let mut world = EngineFixture::new();
-    let define = |world: &mut EngineFixture, members: &[&str]| {
-        code(&world.propose(LogCommand::DefineGroup {
+    let mut fixture = EngineFixture::new();
+    let define = |fixture: &mut EngineFixture, members: &[&str]| {
+        code(&fixture.propose(LogCommand::DefineGroup {
             group: group(),
             definition: definition(members),
             as_before: None,
         }))
         .to_owned()
     };
-    assert_eq!(define(&mut world, &["db2", "db1"]), "defined");
-    assert_eq!(define(&mut world, &["db2", "db1"]), "already");
-    assert_eq!(world.primary(), ("db1".to_owned(), Epoch(1)));
-    assert_eq!(define(&mut world, &["db2"]), "BTN-0113");
-    world.start(vec![vec![action_step("1", &["h1"])]]);
-    assert_eq!(define(&mut world, &["db1"]), "BTN-0101");
+    assert_eq!(define(&mut fixture, &["db2", "db1"]), "defined");
+    assert_eq!(define(&mut fixture, &["db2", "db1"]), "already");
+    assert_eq!(fixture.primary(), ("db1".to_owned(), Epoch(1)));
+    assert_eq!(define(&mut fixture, &["db2"]), "BTN-0113");
+    fixture.start(vec![vec![action_step("1", &["h1"])]]);
+    assert_eq!(define(&mut fixture, &["db1"]), "BTN-0101");
 }
 
 #[test]
 fn run_halts_when_agent_declines_task() {
-    let mut world = EngineFixture::new();
-    let run = world.start(vec![vec![action_step("1", &["h1"])]]);
-    let task = world.task(&run, "1@h1#1");
+    let mut fixture = EngineFixture::new();
+    let run = fixture.start(vec![vec![action_step("1", &["h1"])]]);
+    let task = fixture.task(&run, "1@h1#1");
     let fault = baton_model::outcome::Fault::new("BTN-0435", "stale.", "");
-    world.propose(LogCommand::DeclineTask { task, fault });
-    assert_eq!(world.phase(&run), "halted");
-    world.abort(&run);
-    assert_eq!(code(&world.abort(&run)), "BTN-0127");
-    assert_eq!(code(&world.skip(&run, Some("1"), None)), "BTN-0127");
-    assert_eq!(code(&world.retry(&run, None, None)), "BTN-0118");
-    assert_eq!(code(&confirm(&mut world, &run, "ben", "1")), "BTN-0116");
-    assert_eq!(code(&world.abort(&name("pom-9"))), "BTN-0111");
+    fixture.propose(LogCommand::DeclineTask { task, fault });
+    assert_eq!(fixture.phase(&run), "halted");
+    fixture.abort(&run);
+    assert_eq!(code(&fixture.abort(&run)), "BTN-0127");
+    assert_eq!(code(&fixture.skip(&run, Some("1"), None)), "BTN-0127");
+    assert_eq!(code(&fixture.retry(&run, None, None)), "BTN-0118");
+    assert_eq!(code(&confirm(&mut fixture, &run, "ben", "1")), "BTN-0116");
+    assert_eq!(code(&fixture.abort(&name("pom-9"))), "BTN-0111");
 }
 
 #[test]
-fn engine_rejects_data_loss_action_in_unforced_run() {
-    let mut world = EngineFixture::new();
+fn data_loss_action_is_rejected_unless_run_is_forced() {
+    let mut fixture = EngineFixture::new();
     let force = |step: &mut baton_model::plan::PlanStep, undo: bool| {
-        let StepOperation::Act { tasks } = &mut step.work else { panic!("act makes tasks") };
+        let StepOperation::Act { tasks } = &mut step.work else { panic!("the step is an action step") };
         let tasks = if undo { &mut step.undo } else { tasks };
         tasks.iter_mut().for_each(|task| task.action = "mssql.ag.force_failover".to_owned());
     };
     for undo in [false, true] {
         let mut step = undoable("1", &["h1"]);
         force(&mut step, undo);
-        let mut plan = world.plan(vec![vec![step]]);
-        let refused = world.propose(LogCommand::StartRun {
+        let mut plan = fixture.plan(vec![vec![step]]);
+        let refused = fixture.propose(LogCommand::StartRun {
             digest: plan.digest(),
             plan: Box::new(plan.clone()),
             acceptance: None,
@@ -390,13 +400,13 @@ fn engine_rejects_data_loss_action_in_unforced_run() {
         });
         assert_eq!(code(&refused), "BTN-0126");
         plan.kind = RunbookKind::Forced;
-        let started = world.propose(LogCommand::StartRun {
+        let started = fixture.propose(LogCommand::StartRun {
             digest: plan.digest(),
             plan: Box::new(plan),
             acceptance: None,
             cause: None,
         });
         let ProposalResult::Started { run } = started else { panic!("{started:?}") };
-        world.report(&run, "1@h1#1", Changed);
+        fixture.report(&run, "1@h1#1", Changed);
     }
 }

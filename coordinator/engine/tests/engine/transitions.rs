@@ -19,7 +19,7 @@ fn all() -> Vec<(&'static str, TaskStatus)> {
 }
 
 #[test]
-fn task_status_transitions_match_table() {
+fn only_expected_task_status_transitions_are_allowed() {
     let every_end = "unchanged changed failed refused unknown";
     let table: Vec<(&str, String)> = vec![
         ("pending", "due skipped".to_owned()),

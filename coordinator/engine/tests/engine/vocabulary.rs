@@ -1,8 +1,9 @@
-//! Collects every field and value that a log entry or the state can contain, from the types' JSON schemas. A field that
-//! is newer than the last released feature level and missing from the level table would stop older coordinators.
+//! Checks that every serialized field of a log entry or of the replicated state has a feature level. The fields are
+//! collected from the types' JSON schemas. A new field without a feature level would stop older coordinators.
 //!
-//! `tests/golden/vocabulary/1.txt` lists the fields of the first release. At release time, `BATON_CLOSE_LEVEL=1` writes
-//! the file for [`FeatureLevel::SUPPORTED`]. Later additions belong to the next level.
+//! `tests/golden/vocabulary/1.txt` lists the fields of the first release. At release time, run with
+//! `BATON_CLOSE_LEVEL=1` to write the file for [`FeatureLevel::SUPPORTED`]. Fields added after that belong to the next
+//! feature level.
 
 use std::{collections::BTreeSet, fs, path::PathBuf};
 
@@ -32,7 +33,8 @@ const IGNORED_KEYWORDS: [&str; 14] = [
     "uniqueItems",
 ];
 
-/// Collects paths in the syntax of [`FEATURES_BY_LEVEL`], with `:type` at the leaves and `?` after optional fields.
+/// Walks a JSON schema and collects the path of every field, in the syntax of [`FEATURES_BY_LEVEL`]. Each path ends
+/// with `:type`, and optional fields are marked with `?`.
 struct SchemaPathCollector<'a> {
     definitions: &'a Map<String, Value>,
     /// The types on the current path, for cycle detection.
@@ -113,9 +115,10 @@ impl SchemaPathCollector<'_> {
         let several = kinds.as_array().map_or_else(|| vec![kinds], |kinds| kinds.iter().collect());
         for kind in several.into_iter().map(|kind| kind.as_str().expect("a type")) {
             let entry = match kind {
-                // Objects and arrays are described by their field and item keywords.
+                // Add no path for an object or array itself. Its `properties` or `items` keyword produces the paths.
                 "object" | "array" => continue,
-                // An older coordinator may not be able to read a wider number.
+                // Record the number format, such as `uint32`, because an older coordinator may be unable to read a
+                // wider number type.
                 "integer" | "number" => schema.get("format").and_then(Value::as_str).unwrap_or(kind),
                 kind if schema.contains_key("const") || schema.contains_key("enum") => match kind {
                     "null" => kind,
@@ -155,11 +158,11 @@ fn file(level: FeatureLevel) -> PathBuf {
 /// Returns the last released feature level and its schema paths.
 fn released() -> (FeatureLevel, BTreeSet<String>) {
     let level = (1..).map(FeatureLevel).take_while(|level| file(*level).exists()).last().expect("a vocabulary");
-    let text = fs::read_to_string(file(level)).expect("it is there");
+    let text = fs::read_to_string(file(level)).expect("the field list is readable");
     (level, text.lines().map(str::to_owned).collect())
 }
 
-/// Returns whether a path from the feature level table equals or is a prefix of this schema path.
+/// Returns whether `path`, taken from `FEATURES_BY_LEVEL`, equals the schema path `entry` or is one of its ancestors.
 fn covers(path: &str, entry: &str) -> bool {
     let entry = entry.replace('?', "");
     entry.strip_prefix(path).is_some_and(|below| below.is_empty() || below.starts_with(['.', '[', '=', ':']))
@@ -197,5 +200,6 @@ fn feature_level_table_lists_only_existing_fields_and_levels() {
         assert!(current.iter().any(|entry| covers(path, entry)), "nothing is at {path}");
         assert!(*level > FeatureLevel::FIRST && *level <= FeatureLevel::SUPPORTED, "{path} is of level {level}");
     }
-    // A level may add no field at all: changes to group files or to the results of `apply` can need one too.
+    // Do not require every feature level to appear in the table. A feature level may change only the group file syntax
+    // or the behaviour of `apply`, without adding a field.
 }

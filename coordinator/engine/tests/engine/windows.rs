@@ -19,7 +19,7 @@ use crate::fixture::{EngineFixture, action_step, code, operator, step_with, tran
 /// The test clock's start time, in Unix seconds.
 pub const BEGIN: u64 = 1_700_000_000;
 
-/// Builds a window that is open between the given offsets, in seconds from the start time.
+/// Builds a maintenance window with the given opening and closing times, in seconds after `BEGIN`.
 pub fn window(name: &str, openings: &[(u64, u64)]) -> StepMaintenanceWindow {
     let opening = |(from, to): &(u64, u64)| {
         let opens = Moment((BEGIN + from) * 1000);
@@ -37,12 +37,12 @@ fn within(mut step: PlanStep, openings: &[(u64, u64)]) -> PlanStep {
     step
 }
 
-fn verdict(world: &EngineFixture, run: &RunId, step: &str) -> StepVerdict {
-    world.run(run).steps[&StepId(step.to_owned())].verdict.clone()
+fn verdict(fixture: &EngineFixture, run: &RunId, step: &str) -> StepVerdict {
+    fixture.run(run).steps[&StepId(step.to_owned())].verdict.clone()
 }
 
-fn override_window(world: &mut EngineFixture, run: &RunId, why: &str) -> ProposalResult {
-    world.propose_as(
+fn override_window(fixture: &mut EngineFixture, run: &RunId, why: &str) -> ProposalResult {
+    fixture.propose_as(
         operator("ana"),
         why,
         None,
@@ -51,74 +51,79 @@ fn override_window(world: &mut EngineFixture, run: &RunId, why: &str) -> Proposa
 }
 
 #[test]
-fn step_waits_until_log_entry_opens_its_window() {
-    let mut world = EngineFixture::new();
+fn step_waits_until_coordinators_confirm_maintenance_window_is_open() {
+    let mut fixture = EngineFixture::new();
     let night = within(action_step("2", &["h1"]), &[(100, 200)]);
-    let run = world.start(vec![vec![action_step("1", &["h1"])], vec![night, action_step("3", &["h2"])]]);
-    world.report(&run, "1@h1#1", Changed);
-    // No step of the stage begins, not even one without a window.
-    assert_eq!((world.orders().as_str(), world.phase(&run)), ("", "running"));
-    assert_eq!(verdict(&world, &run, "2"), StepVerdict::AwaitsWindow);
-    assert_eq!(world.due().wake, Some(Moment((BEGIN + 100) * 1000)));
-    let last = world.run(&run).history.back().expect("a line").what.clone();
+    let run = fixture.start(vec![vec![action_step("1", &["h1"])], vec![night, action_step("3", &["h2"])]]);
+    fixture.report(&run, "1@h1#1", Changed);
+    // No step of the stage starts, not even step 3, which has no maintenance window.
+    assert_eq!((fixture.orders().as_str(), fixture.phase(&run)), ("", "running"));
+    assert_eq!(verdict(&fixture, &run, "2"), StepVerdict::AwaitsWindow);
+    assert_eq!(fixture.due().wake, Some(Moment((BEGIN + 100) * 1000)));
+    let last = fixture.run(&run).history.back().expect("a line").what.clone();
     assert_eq!(last, "step 2 waits for window night, which opens 2023-11-14 22:15 UTC");
-    world.advance_clock(99);
-    assert_eq!((world.due().openings, world.open_window(&run, 1, &[0, 0, 0])), (vec![], ProposalResult::Already));
-    world.advance_clock(1);
-    assert_eq!(world.due().openings, [PendingMaintenanceWindowOpening { run: run.clone(), stage: 1 }]);
-    assert_eq!(world.orders(), "", "the clock alone lets nothing go");
-    world.advance_clock(50);
-    assert_eq!(world.open_window(&run, 0, &[0, 0, 0]), ProposalResult::Already, "another stage's");
-    assert_eq!(world.open_window(&run, 1, &[0, 0, 0]), ProposalResult::Done);
-    assert_eq!((world.orders().as_str(), world.due().openings), ("2@h1#1 3@h2#1", vec![]));
-    assert_eq!(world.open_window(&run, 1, &[0, 0, 0]), ProposalResult::Already);
-    // The window closes while the step is running. A started step continues.
-    world.advance_clock(60);
-    world.report(&run, "2@h1#1", Failed);
-    world.retry(&run, None, None);
-    assert_eq!(world.orders(), "3@h2#1 2@h1#2");
+    fixture.advance_clock(99);
+    assert_eq!((fixture.due().openings, fixture.open_window(&run, 1, &[0, 0, 0])), (vec![], ProposalResult::Already));
+    fixture.advance_clock(1);
+    assert_eq!(fixture.due().openings, [PendingMaintenanceWindowOpening { run: run.clone(), stage: 1 }]);
+    assert_eq!(fixture.orders(), "", "no task is sent without an OpenWindow entry");
+    fixture.advance_clock(50);
+    assert_eq!(
+        fixture.open_window(&run, 0, &[0, 0, 0]),
+        ProposalResult::Already,
+        "an entry for another stage is ignored"
+    );
+    assert_eq!(fixture.open_window(&run, 1, &[0, 0, 0]), ProposalResult::Done);
+    assert_eq!((fixture.orders().as_str(), fixture.due().openings), ("2@h1#1 3@h2#1", vec![]));
+    assert_eq!(fixture.open_window(&run, 1, &[0, 0, 0]), ProposalResult::Already);
+    // The maintenance window closes while step 2 is running. A step that has started can still be retried.
+    fixture.advance_clock(60);
+    fixture.report(&run, "2@h1#1", Failed);
+    fixture.retry(&run, None, None);
+    assert_eq!(fixture.orders(), "3@h2#1 2@h1#2");
 }
 
 #[test]
-fn skipping_host_keeps_other_hosts_waiting_for_window() {
-    let mut world = EngineFixture::new();
-    world.propose(LogCommand::RaiseLevel { level: FeatureLevel(2) });
-    let run = world
+fn skipping_one_host_leaves_others_waiting_for_maintenance_window() {
+    let mut fixture = EngineFixture::new();
+    fixture.propose(LogCommand::RaiseLevel { level: FeatureLevel(2) });
+    let run = fixture
         .start(vec![vec![within(action_step("1", &["h1", "h2"]), &[(100, 200)])], vec![action_step("2", &["h3"])]]);
-    assert_eq!(world.skip(&run, Some("1"), Some("h1")), ProposalResult::Done);
-    assert_eq!((verdict(&world, &run, "1"), world.orders().as_str()), (StepVerdict::AwaitsWindow, ""));
-    world.advance_clock(100);
-    world.open_window(&run, 0, &[0, 0, 0]);
-    assert_eq!(world.orders(), "1@h2#1");
-    // If no host is left, nothing waits for the window.
+    assert_eq!(fixture.skip(&run, Some("1"), Some("h1")), ProposalResult::Done);
+    assert_eq!((verdict(&fixture, &run, "1"), fixture.orders().as_str()), (StepVerdict::AwaitsWindow, ""));
+    fixture.advance_clock(100);
+    fixture.open_window(&run, 0, &[0, 0, 0]);
+    assert_eq!(fixture.orders(), "1@h2#1");
+    // Once all hosts of a step are skipped, the run continues without waiting for the maintenance window.
     let run = {
-        world.report(&run, "1@h2#1", Changed);
-        world.report(&run, "2@h3#1", Changed);
-        world.start(vec![vec![within(action_step("1", &["h1", "h2"]), &[(500, 600)])], vec![action_step("2", &["h3"])]])
+        fixture.report(&run, "1@h2#1", Changed);
+        fixture.report(&run, "2@h3#1", Changed);
+        fixture
+            .start(vec![vec![within(action_step("1", &["h1", "h2"]), &[(500, 600)])], vec![action_step("2", &["h3"])]])
     };
-    world.skip(&run, Some("1"), Some("h1"));
-    world.skip(&run, Some("1"), Some("h2"));
-    assert_eq!(world.orders(), "2@h3#1");
+    fixture.skip(&run, Some("1"), Some("h1"));
+    fixture.skip(&run, Some("1"), Some("h2"));
+    assert_eq!(fixture.orders(), "2@h3#1");
 }
 
 #[test]
 fn skipping_host_in_one_step_leaves_other_steps_unchanged() {
-    let mut world = EngineFixture::new();
-    world.propose(LogCommand::RaiseLevel { level: FeatureLevel(2) });
+    let mut fixture = EngineFixture::new();
+    fixture.propose(LogCommand::RaiseLevel { level: FeatureLevel(2) });
     let night = |id| within(action_step(id, &["h1", "h2"]), &[(100, 200)]);
-    let run = world.start(vec![vec![night("1"), night("2")], vec![action_step("3", &["h3"])]]);
-    world.skip(&run, Some("1"), None);
-    let skipped = world.run(&run).steps[&StepId("1".to_owned())].clone();
-    world.advance_clock(1);
-    assert_eq!(code(&world.skip(&run, Some("1"), Some("h1"))), "BTN-0119");
-    assert_eq!(world.skip(&run, Some("2"), Some("h1")), ProposalResult::Done);
-    assert_eq!(world.run(&run).steps[&StepId("1".to_owned())], skipped, "who left it out, when and why stays");
+    let run = fixture.start(vec![vec![night("1"), night("2")], vec![action_step("3", &["h3"])]]);
+    fixture.skip(&run, Some("1"), None);
+    let skipped = fixture.run(&run).steps[&StepId("1".to_owned())].clone();
+    fixture.advance_clock(1);
+    assert_eq!(code(&fixture.skip(&run, Some("1"), Some("h1"))), "BTN-0119");
+    assert_eq!(fixture.skip(&run, Some("2"), Some("h1")), ProposalResult::Done);
+    assert_eq!(fixture.run(&run).steps[&StepId("1".to_owned())], skipped, "the earlier skip is unchanged");
 }
 
 #[test]
-fn step_skipped_on_all_hosts_needs_no_further_window() {
-    let mut world = EngineFixture::new();
-    world.propose(LogCommand::RaiseLevel { level: FeatureLevel(2) });
+fn step_skipped_on_all_hosts_stops_waiting_for_maintenance_window() {
+    let mut fixture = EngineFixture::new();
+    fixture.propose(LogCommand::RaiseLevel { level: FeatureLevel(2) });
     let without_a_value = |id| {
         let mut step = within(action_step(id, &["h1", "h2"]), &[(0, 50), (500, 600)]);
         let StepOperation::Act { tasks } = &mut step.work else { unreachable!("an action") };
@@ -128,19 +133,20 @@ fn step_skipped_on_all_hosts_needs_no_further_window() {
         }
         step
     };
-    let run = world.start(vec![vec![without_a_value("1"), without_a_value("2")], vec![action_step("3", &["h3"])]]);
-    world.open_window(&run, 0, &[0, 0, 0]);
-    assert_eq!(world.phase(&run), "halted");
-    world.advance_clock(100);
-    world.skip(&run, Some("1"), Some("h1"));
-    world.skip(&run, Some("1"), None);
-    world.skip(&run, Some("2"), None);
-    assert_eq!(world.orders(), "3@h3#1");
+    let run = fixture.start(vec![vec![without_a_value("1"), without_a_value("2")], vec![action_step("3", &["h3"])]]);
+    fixture.open_window(&run, 0, &[0, 0, 0]);
+    assert_eq!(fixture.phase(&run), "halted");
+    fixture.advance_clock(100);
+    fixture.skip(&run, Some("1"), Some("h1"));
+    fixture.skip(&run, Some("1"), None);
+    fixture.skip(&run, Some("2"), None);
+    assert_eq!(fixture.orders(), "3@h3#1");
 }
 
-/// Each case gives the entry's timestamp, each coordinator's clock offset, and whether the step starts.
+/// Each test case gives the log entry's timestamp, each coordinator's clock offset, and whether the step should start.
+/// The maintenance window is open from second 100 to second 200.
 #[test]
-fn window_opens_only_when_majority_of_clocks_agree() {
+fn maintenance_window_opens_only_when_majority_of_coordinator_clocks_agree() {
     for (at, off, opens) in [
         (150, &[0, 0, 0][..], true),
         (100, &[0, 0, 0], true),
@@ -154,133 +160,136 @@ fn window_opens_only_when_majority_of_clocks_agree() {
         (150, &[0], false),
         (150, &[0, 0], true),
         (150, &[], false),
-        // The other clocks are inside the window, but the entry's timestamp is not.
+        // The coordinators' clocks are inside the maintenance window, but the log entry's timestamp is not.
         (99, &[20, 20, 20], false),
     ] {
-        let mut world = EngineFixture::new();
-        let run = world.start(vec![vec![within(action_step("1", &["h1"]), &[(100, 200)])]]);
-        world.advance_clock(at);
-        let answer = world.open_window(&run, 0, off);
-        assert_eq!((answer == ProposalResult::Done, world.orders() == "1@h1#1"), (opens, opens), "{at} {off:?}");
+        let mut fixture = EngineFixture::new();
+        let run = fixture.start(vec![vec![within(action_step("1", &["h1"]), &[(100, 200)])]]);
+        fixture.advance_clock(at);
+        let answer = fixture.open_window(&run, 0, off);
+        assert_eq!((answer == ProposalResult::Done, fixture.orders() == "1@h1#1"), (opens, opens), "{at} {off:?}");
     }
 }
 
 #[test]
-fn parallel_steps_start_only_when_all_windows_are_open() {
-    let mut world = EngineFixture::new();
+fn parallel_steps_start_only_when_all_maintenance_windows_are_open() {
+    let mut fixture = EngineFixture::new();
     let early = within(action_step("1", &["h1"]), &[(100, 200), (400, 500)]);
     let late = within(action_step("2", &["h2"]), &[(150, 300)]);
-    let run = world.start(vec![vec![early, late]]);
-    world.advance_clock(120);
-    assert_eq!((world.due().openings, world.open_window(&run, 0, &[0, 0, 0])), (vec![], ProposalResult::Already));
-    assert_eq!(world.due().wake, Some(Moment((BEGIN + 150) * 1000)));
-    world.advance_clock(130);
-    assert_eq!(world.open_window(&run, 0, &[0, 0, 0]), ProposalResult::Already, "the first has closed again");
+    let run = fixture.start(vec![vec![early, late]]);
+    fixture.advance_clock(120);
+    assert_eq!((fixture.due().openings, fixture.open_window(&run, 0, &[0, 0, 0])), (vec![], ProposalResult::Already));
+    assert_eq!(fixture.due().wake, Some(Moment((BEGIN + 150) * 1000)));
+    fixture.advance_clock(130);
+    assert_eq!(fixture.open_window(&run, 0, &[0, 0, 0]), ProposalResult::Already, "the first has closed again");
     assert_eq!(
-        (verdict(&world, &run, "1"), verdict(&world, &run, "2")),
+        (verdict(&fixture, &run, "1"), verdict(&fixture, &run, "2")),
         (StepVerdict::AwaitsWindow, StepVerdict::AwaitsWindow)
     );
 }
 
 #[test]
-fn window_override_applies_to_all_steps_of_run() {
-    let mut world = EngineFixture::new();
+fn maintenance_window_override_applies_to_all_steps_of_run() {
+    let mut fixture = EngineFixture::new();
     let steps = || {
         vec![
             vec![within(action_step("1", &["h1"]), &[(100, 200)])],
             vec![within(action_step("2", &["h1"]), &[(100, 200)])],
         ]
     };
-    let mut plan = world.plan(steps());
+    let mut plan = fixture.plan(steps());
     plan.overrides.insert("window".to_owned(), "the manager said so".to_owned());
     let command = LogCommand::StartRun { digest: plan.digest(), plan: Box::new(plan), acceptance: None, cause: None };
-    let ProposalResult::Started { run } = world.propose(command) else { panic!("not started") };
-    assert_eq!(world.orders(), "1@h1#1");
-    world.report(&run, "1@h1#1", Changed);
-    world.report(&run, "2@h1#1", Changed);
-    assert_eq!(world.phase(&run), "succeeded");
-    let run = world.start(steps());
-    assert_eq!(world.orders(), "");
-    assert_eq!(code(&override_window(&mut world, &run, " ")), "BTN-0122");
+    let ProposalResult::Started { run } = fixture.propose(command) else { panic!("not started") };
+    assert_eq!(fixture.orders(), "1@h1#1");
+    fixture.report(&run, "1@h1#1", Changed);
+    fixture.report(&run, "2@h1#1", Changed);
+    assert_eq!(fixture.phase(&run), "succeeded");
+    let run = fixture.start(steps());
+    assert_eq!(fixture.orders(), "");
+    assert_eq!(code(&override_window(&mut fixture, &run, " ")), "BTN-0122");
     let guard = |guard: &str| LogCommand::OverrideGuard { run: run.clone(), guard: guard.to_owned() };
-    assert_eq!(code(&world.propose(guard("windwo"))), "BTN-0138");
-    assert_eq!(override_window(&mut world, &run, "the manager said so"), ProposalResult::Done);
-    assert_eq!(world.orders(), "1@h1#1");
-    assert_eq!(override_window(&mut world, &run, "again"), ProposalResult::Already);
-    world.report(&run, "1@h1#1", Changed);
-    assert_eq!(world.orders(), "2@h1#1");
-    let event = world.run(&run).history.iter().find(|line| line.what == "override of window").expect("on the record");
+    assert_eq!(code(&fixture.propose(guard("windwo"))), "BTN-0138");
+    assert_eq!(override_window(&mut fixture, &run, "the manager said so"), ProposalResult::Done);
+    assert_eq!(fixture.orders(), "1@h1#1");
+    assert_eq!(override_window(&mut fixture, &run, "again"), ProposalResult::Already);
+    fixture.report(&run, "1@h1#1", Changed);
+    assert_eq!(fixture.orders(), "2@h1#1");
+    let event = fixture.run(&run).history.iter().find(|line| line.what == "override of window").expect("on the record");
     assert_eq!((event.author.why.as_str(), &event.author.who), ("the manager said so", &operator("ana")));
-    world.report(&run, "2@h1#1", Changed);
-    assert_eq!(code(&override_window(&mut world, &run, "too late")), "BTN-0127");
-    let other = world.start(vec![vec![action_step("1", &["h1"])]]);
-    assert_eq!(code(&override_window(&mut world, &other, "no window")), "BTN-0138");
+    fixture.report(&run, "2@h1#1", Changed);
+    assert_eq!(code(&override_window(&mut fixture, &run, "too late")), "BTN-0127");
+    let other = fixture.start(vec![vec![action_step("1", &["h1"])]]);
+    assert_eq!(code(&override_window(&mut fixture, &other, "no window")), "BTN-0138");
 }
 
 #[test]
-fn step_waiting_for_window_can_be_skipped_or_aborted() {
-    let mut world = EngineFixture::new();
+fn step_waiting_for_maintenance_window_can_be_skipped_or_aborted() {
+    let mut fixture = EngineFixture::new();
     let mut never = within(action_step("2", &["h1"]), &[(100, 200)]);
     never.condition = StepCondition::Deferred("found == 7".to_owned());
     let mut find = undoable("1", &["h1"]);
     find.register = Some("found".to_owned());
     let confirmation = within(step_with("3", StepOperation::Confirm { text: "ready?".to_owned() }), &[(100, 200)]);
-    let run = world.start(vec![
+    let run = fixture.start(vec![
         vec![find],
         vec![never],
         vec![confirmation],
         vec![within(transfer("4", false), &[(100, 200)])],
     ]);
-    world.report_data(&run, "1@h1#1", Changed, json!(8));
-    assert!(matches!(verdict(&world, &run, "2"), StepVerdict::Skipped { .. }), "left out without waiting");
-    assert_eq!(verdict(&world, &run, "3"), StepVerdict::AwaitsWindow);
+    fixture.report_data(&run, "1@h1#1", Changed, json!(8));
+    assert!(
+        matches!(verdict(&fixture, &run, "2"), StepVerdict::Skipped { .. }),
+        "skipped without waiting for the window"
+    );
+    assert_eq!(verdict(&fixture, &run, "3"), StepVerdict::AwaitsWindow);
     let confirm = LogCommand::ConfirmStep { run: run.clone(), step: StepId("3".to_owned()) };
-    assert_eq!(code(&world.propose(confirm.clone())), "BTN-0116", "a yes to the question does not open the window");
-    assert_eq!(world.skip(&run, Some("3"), None), ProposalResult::Done);
-    assert_eq!((verdict(&world, &run, "4"), world.primary().0.as_str()), (StepVerdict::AwaitsWindow, "db1"));
-    assert_eq!(code(&world.skip(&run, Some("4"), None)), "BTN-0128");
-    world.advance_clock(150);
-    world.abort(&run);
-    assert_eq!(world.orders(), "1/undo@h1#1");
-    assert_eq!((world.due().openings, world.open_window(&run, 3, &[0, 0, 0])), (vec![], ProposalResult::Already));
-    world.report(&run, "1/undo@h1#1", Changed);
-    assert_eq!((world.phase(&run), world.primary().0.as_str()), ("rolled back", "db1"));
+    assert_eq!(code(&fixture.propose(confirm.clone())), "BTN-0116", "confirming the step does not open the window");
+    assert_eq!(fixture.skip(&run, Some("3"), None), ProposalResult::Done);
+    assert_eq!((verdict(&fixture, &run, "4"), fixture.primary().0.as_str()), (StepVerdict::AwaitsWindow, "db1"));
+    assert_eq!(code(&fixture.skip(&run, Some("4"), None)), "BTN-0128");
+    fixture.advance_clock(150);
+    fixture.abort(&run);
+    assert_eq!(fixture.orders(), "1/undo@h1#1");
+    assert_eq!((fixture.due().openings, fixture.open_window(&run, 3, &[0, 0, 0])), (vec![], ProposalResult::Already));
+    fixture.report(&run, "1/undo@h1#1", Changed);
+    assert_eq!((fixture.phase(&run), fixture.primary().0.as_str()), ("rolled back", "db1"));
 }
 
 #[test]
-fn retried_unstarted_step_waits_for_window_again() {
-    let mut world = EngineFixture::new();
+fn retried_step_that_never_started_waits_for_maintenance_window_again() {
+    let mut fixture = EngineFixture::new();
     let mut failing = within(action_step("1", &["h1"]), &[(100, 200), (500, 600)]);
     failing.condition = StepCondition::Deferred("found.deep".to_owned());
     let mut other = action_step("2", &["h2", "h3"]);
     other.parallel = Some(1);
-    let run = world.start(vec![vec![failing, other]]);
-    world.advance_clock(150);
-    assert_eq!(world.open_window(&run, 0, &[0, 0, 0]), ProposalResult::Done);
-    assert_eq!((world.phase(&run), world.orders().as_str()), ("halted", ""));
-    world.advance_clock(100);
-    assert_eq!(world.retry(&run, None, None), ProposalResult::Done);
-    // The condition still cannot be evaluated. That is reported when the step starts, which only happens inside its
-    // window.
-    assert_eq!((world.phase(&run), verdict(&world, &run, "1")), ("running", StepVerdict::AwaitsWindow));
-    assert_eq!(world.orders(), "2@h2#1");
-    world.report(&run, "2@h2#1", Changed);
-    assert_eq!(world.orders(), "2@h3#1");
-    assert_eq!(world.open_window(&run, 0, &[0, 0, 0]), ProposalResult::Already);
-    world.advance_clock(300);
-    assert_eq!(world.open_window(&run, 0, &[0, 0, 0]), ProposalResult::Done);
-    assert_eq!(world.phase(&run), "halted");
+    let run = fixture.start(vec![vec![failing, other]]);
+    fixture.advance_clock(150);
+    assert_eq!(fixture.open_window(&run, 0, &[0, 0, 0]), ProposalResult::Done);
+    assert_eq!((fixture.phase(&run), fixture.orders().as_str()), ("halted", ""));
+    fixture.advance_clock(100);
+    assert_eq!(fixture.retry(&run, None, None), ProposalResult::Done);
+    // Step 1's condition still cannot be evaluated. The error is reported only when the step starts, so the step first
+    // waits for its maintenance window.
+    assert_eq!((fixture.phase(&run), verdict(&fixture, &run, "1")), ("running", StepVerdict::AwaitsWindow));
+    assert_eq!(fixture.orders(), "2@h2#1");
+    fixture.report(&run, "2@h2#1", Changed);
+    assert_eq!(fixture.orders(), "2@h3#1");
+    assert_eq!(fixture.open_window(&run, 0, &[0, 0, 0]), ProposalResult::Already);
+    fixture.advance_clock(300);
+    assert_eq!(fixture.open_window(&run, 0, &[0, 0, 0]), ProposalResult::Done);
+    assert_eq!(fixture.phase(&run), "halted");
 }
 
 #[test]
-fn step_reports_wait_when_window_has_no_further_opening() {
-    let mut world = EngineFixture::new();
-    let run = world.start(vec![vec![within(action_step("1", &["h1"]), &[(100, 200)])]]);
-    world.advance_clock(300);
-    assert_eq!((world.due().openings, world.due().wake), (vec![], None));
-    let plan = &world.run(&run).plan;
+fn waiting_step_reports_when_maintenance_window_never_opens_again() {
+    let mut fixture = EngineFixture::new();
+    let run = fixture.start(vec![vec![within(action_step("1", &["h1"]), &[(100, 200)])]]);
+    fixture.advance_clock(300);
+    assert_eq!((fixture.due().openings, fixture.due().wake), (vec![], None));
+    let plan = &fixture.run(&run).plan;
     let window = plan.stages[0].steps[0].window.as_ref().expect("a window");
-    assert_eq!(window.describe_wait(world.now), "window night, which does not open again in this plan");
+    assert_eq!(window.describe_wait(fixture.now), "window night, which does not open again in this plan");
     assert_eq!(
         window.describe_wait(Moment((BEGIN + 150) * 1000)),
         "window night, which is open: the coordinators compare their clocks"

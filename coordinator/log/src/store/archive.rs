@@ -12,7 +12,7 @@ use openraft::storage::RaftLogStorage;
 use openraft::{LogIdOptionExt, Membership};
 
 use super::committer::LogStoreChange;
-use super::{DiskOrLineageId, LogStore, storage_error};
+use super::{DiskOrClusterId, LogStore, storage_error};
 use crate::error::RaftLogError;
 use crate::options::StorageOptions;
 use crate::raft::{
@@ -21,22 +21,23 @@ use crate::raft::{
 
 type DefaultRaftTypes = RaftTypes<RaftRuntime>;
 
-/// The contents of a node's log.
+/// The contents of a stopped node's Raft log, read for disaster recovery.
 #[derive(Debug, Clone)]
-pub struct LogArchive {
+pub struct OfflineRaftLog {
     /// The application's last snapshot.
     pub snapshot: Option<Bytes>,
     /// Every proposal after the snapshot. The last ones may not have been committed.
-    pub proposals: Vec<ArchivedProposal>,
+    pub proposals: Vec<LoggedProposal>,
     /// The highest term that the node has seen.
     term: u64,
-    /// The lineages of this cluster and its predecessors, used to recognise their coordinators.
-    ids: Vec<DiskOrLineageId>,
+    /// The history ids (lineages) of this cluster and of the clusters that it replaced. They are used to recognise
+    /// coordinators of those clusters.
+    ids: Vec<DiskOrClusterId>,
 }
 
 /// A proposal with its log position.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ArchivedProposal {
+pub struct LoggedProposal {
     /// Log index of the entry.
     pub index: u64,
     /// Term in which the entry was written.
@@ -46,7 +47,7 @@ pub struct ArchivedProposal {
 }
 
 /// Reads the log of a stopped node without changing it, and closes the file.
-pub fn read_archive(storage: StorageOptions) -> Result<LogArchive, RaftLogError> {
+pub fn read_archive(storage: StorageOptions) -> Result<OfflineRaftLog, RaftLogError> {
     let store = LogStore::open(storage.inline_commit())?;
     let snapshot = store.load_snapshot().map_err(storage_error)?;
     let after = snapshot.as_ref().map_or(0, |(meta, _)| meta.last_log_id.next_index());
@@ -56,11 +57,11 @@ pub fn read_archive(storage: StorageOptions) -> Result<LogArchive, RaftLogError>
     let terms = [memory.vote.map(|vote| vote.leader_id.term), memory.last.as_ref().map(term_of)];
     let proposals = entries.into_iter().filter_map(|entry| match entry.payload {
         EntryPayload::Normal(payload) => {
-            Some(ArchivedProposal { index: entry.log_id.index, term: term_of(&entry.log_id), payload: payload.0 })
+            Some(LoggedProposal { index: entry.log_id.index, term: term_of(&entry.log_id), payload: payload.0 })
         }
         EntryPayload::Blank | EntryPayload::Membership(_) => None,
     });
-    Ok(LogArchive {
+    Ok(OfflineRaftLog {
         snapshot: snapshot.map(|(_, snapshot)| snapshot),
         proposals: proposals.collect(),
         term: terms.into_iter().flatten().max().unwrap_or(0),
@@ -70,7 +71,7 @@ pub fn read_archive(storage: StorageOptions) -> Result<LogArchive, RaftLogError>
 
 /// The initial state of a single-node cluster created by disaster recovery.
 #[derive(Debug, Clone)]
-pub struct RecoverySeed {
+pub struct RecoveredClusterSeed {
     /// The cluster's name.
     pub cluster: String,
     /// A new id for the cluster's only node.
@@ -81,25 +82,26 @@ pub struct RecoverySeed {
     pub index: u64,
     /// The application's snapshot.
     pub state: Vec<u8>,
-    /// Disk ids and lineages of the replaced clusters, from [`crate::RaftLog::ids`] of the former cluster.
+    /// The disk ids and history ids (lineages) of the clusters that this recovery replaces. They come from
+    /// [`crate::RaftLog::ids`] of the old cluster.
     pub replaced_ids: Vec<String>,
 }
 
-/// Writes a new log from a recovery seed. The log is unusable until this returns, so write it to a temporary path. The
-/// last argument is the node's former log, if any.
+/// Writes a new single-node Raft log with the initial state in `seed`. The log is unusable until this function returns,
+/// so write it to a temporary path. `previous` is the node's old log, if it had one.
 pub async fn write_recovery_log(
     storage: StorageOptions,
-    seed: RecoverySeed,
-    previous: Option<&LogArchive>,
+    seed: RecoveredClusterSeed,
+    previous: Option<&OfflineRaftLog>,
 ) -> Result<(), RaftLogError> {
-    let RecoverySeed { cluster, node_id, node, index, state, replaced_ids: given_ids } = seed;
+    let RecoveredClusterSeed { cluster, node_id, node, index, state, replaced_ids: given_ids } = seed;
     let mut store = LogStore::open(storage.inline_commit())?;
-    store.claim(&cluster, node_id, DiskOrLineageId::new::<RaftRuntime>())?;
+    store.claim(&cluster, node_id, DiskOrClusterId::new::<RaftRuntime>())?;
     let members =
         Membership::new(vec![BTreeSet::from([node_id])], BTreeMap::from([(node_id, node)])).map_err(storage_error)?;
     let last = LogId::new(CommittedLeaderId::new(previous.map_or(0, |previous| previous.term) + 1), index);
     let known = previous.into_iter().flat_map(|previous| previous.ids.iter().copied());
-    let ids = given_ids.iter().filter_map(|id| id.parse::<DiskOrLineageId>().ok()).chain(known);
+    let ids = given_ids.iter().filter_map(|id| id.parse::<DiskOrClusterId>().ok()).chain(known);
     store.write(LogStoreChange::ReplacedIds(ids.collect())).await.map_err(storage_error)?;
     write(&mut store, Vote::new_committed(last.leader_id.term, node_id), last, members, Bytes::from(state))
         .await
@@ -113,7 +115,7 @@ async fn write(
     members: Membership<u64, RaftNode>,
     state: Bytes,
 ) -> io::Result<()> {
-    store.set_lineage(DiskOrLineageId::recovery_lineage::<RaftRuntime>()).await?;
+    store.set_lineage(DiskOrClusterId::recovery_lineage::<RaftRuntime>()).await?;
     RaftLogStorage::<DefaultRaftTypes>::save_vote(store, &vote).await?;
     let last_membership = StoredMembership::new(Some(last), members);
     store.save_snapshot(&SnapshotMeta { last_log_id: Some(last), last_membership }, &state).await?;

@@ -11,8 +11,8 @@ use openraft::entry::RaftEntry;
 use redb::{ReadableTable, WriteTransaction};
 use tokio::sync::mpsc;
 
-use super::identity::DiskOrLineageId;
-use super::snapshot::SnapshotRecord;
+use super::identity::DiskOrClusterId;
+use super::snapshot::StoredSnapshotMetadata;
 use super::{
     COMMITTED, ENTRIES, LINEAGE, METADATA, PURGED, QUEUE_JOBS, REPLACED_IDS, ROLLED_BACK, SNAPSHOT, SNAPSHOT_PARTS,
     SharedLogStoreState, VOTE,
@@ -24,21 +24,21 @@ use crate::raft::{LogId, RaftLogEntry, Vote};
 pub(super) enum LogStoreChange {
     Vote(Vote),
     Append(Vec<RaftLogEntry>),
-    /// Remove entries from this index on.
+    /// Removes the log entries at and after this index.
     Truncate(u64),
-    /// Remove entries up to this one.
+    /// Removes the log entries up to and including this log id.
     Purge(LogId),
     SnapshotPart {
         generation: u64,
         part: u32,
         bytes: bytes::Bytes,
     },
-    /// All parts of this snapshot are written, so it becomes the current one.
-    Snapshot(SnapshotRecord),
-    Lineage(DiskOrLineageId),
-    /// Disk ids and lineages of the clusters replaced by disaster recovery.
-    ReplacedIds(Vec<DiskOrLineageId>),
-    /// The log lacks entries that it acknowledged.
+    /// Makes this snapshot the current one. It is queued after all of the snapshot's parts are written.
+    Snapshot(StoredSnapshotMetadata),
+    Lineage(DiskOrClusterId),
+    /// Stores the disk ids and history ids (lineages) of the clusters that disaster recovery replaced.
+    ReplacedIds(Vec<DiskOrClusterId>),
+    /// Marks the log as rolled back: it lacks entries that this node had acknowledged.
     RolledBack,
     /// Closes the file.
     Close,
@@ -56,7 +56,7 @@ pub(super) struct LogWriteJob {
 
 pub(super) struct LogWriter {
     shared: Arc<SharedLogStoreState>,
-    /// A new committed index that waits for the next write.
+    /// A new committed log id, which is saved to disk with the next write.
     committed: Option<Option<LogId>>,
     failure: Option<String>,
 }
@@ -66,7 +66,7 @@ impl LogWriter {
         Self { shared, committed: None, failure: None }
     }
 
-    /// Commits until every store is dropped.
+    /// Commits queued writes in batches until every clone of the store is dropped.
     pub(super) fn run(mut self, mut queue: mpsc::Receiver<LogWriteJob>) {
         let mut jobs = Vec::with_capacity(QUEUE_JOBS);
         while queue.blocking_recv_many(&mut jobs, QUEUE_JOBS) > 0 {
@@ -74,7 +74,7 @@ impl LogWriter {
         }
     }
 
-    /// Commits a batch, and calls back for each job.
+    /// Commits a batch of writes, then runs each job's callback with the result.
     pub(super) fn commit(&mut self, jobs: Vec<LogWriteJob>) {
         let result = match &self.failure {
             Some(failure) => Err(failure.clone()),
@@ -146,7 +146,7 @@ impl LogWriter {
 struct LogCacheUpdate {
     /// Entries below this index are on disk.
     durable_end: Option<u64>,
-    snapshot: Option<SnapshotRecord>,
+    snapshot: Option<StoredSnapshotMetadata>,
 }
 
 fn apply(
@@ -167,8 +167,8 @@ fn apply(
         }
         LogStoreChange::Truncate(end) => {
             transaction.open_table(ENTRIES)?.retain_in(*end.., |_, _| false)?;
-            // No entry is appended until this change is durable, so the change cannot make an unwritten entry look
-            // durable.
+            // No entry is appended until the truncation is durable, so the truncation cannot make an unwritten entry
+            // look durable.
         }
         LogStoreChange::Purge(log_id) => {
             transaction.open_table(ENTRIES)?.retain_in(..=log_id.index, |_, _| false)?;
@@ -180,14 +180,16 @@ fn apply(
         LogStoreChange::Snapshot(record) => {
             let mut metadata = transaction.open_table(METADATA)?;
             let mut parts = transaction.open_table(SNAPSHOT_PARTS)?;
-            let current: Option<SnapshotRecord> = match metadata.get(SNAPSHOT)? {
+            let current: Option<StoredSnapshotMetadata> = match metadata.get(SNAPSHOT)? {
                 Some(value) => Some(decode(value.value()).map_err(redb::Error::Io)?),
                 None => None,
             };
-            // If a newer snapshot came from the leader while this one was built, this one is dropped.
+            // If the leader sent a newer snapshot while this node was building its own, keep the newer one and drop
+            // this one.
             let newer = current.as_ref().is_some_and(|c| c.meta.last_log_id > record.meta.last_log_id);
             let retained = if newer { current.map(|c| c.generation) } else { Some(record.generation) };
-            // Parts of a higher generation belong to a snapshot that is being written now.
+            // Keep the parts with a higher generation number too. They belong to a snapshot that is still being
+            // written.
             parts.retain(|(generation, _), _| Some(generation) == retained || generation > record.generation)?;
             if !newer {
                 metadata.insert(SNAPSHOT, encode(record).as_slice())?;

@@ -11,7 +11,7 @@ use redb::{Builder, DatabaseError};
 /// Creates the file atomically if it does not exist.
 pub(super) fn create(builder: &Builder, path: &Path) -> Result<(), DatabaseError> {
     let temporary = temporary_path(path);
-    // An interrupted creation may have left this file.
+    // Remove any temporary file that was left by an interrupted attempt to create the log.
     ignore_not_found(fs::remove_file(&temporary))?;
     if path.exists() {
         return Ok(());
@@ -34,7 +34,7 @@ pub(crate) fn temporary_path(path: &Path) -> PathBuf {
     name.into()
 }
 
-/// A file that did not exist counts as removed.
+/// Treats a `NotFound` error from removing a file as success.
 fn ignore_not_found(removed: io::Result<()>) -> io::Result<()> {
     match removed {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),

@@ -18,9 +18,9 @@ const RECOVERY_PREFIX: &[u8] = b"anew";
 
 /// A unique 16-byte random id for a disk or for a cluster's history (its lineage).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct DiskOrLineageId([u8; 16]);
+pub(crate) struct DiskOrClusterId([u8; 16]);
 
-impl DiskOrLineageId {
+impl DiskOrClusterId {
     /// The placeholder lineage (cluster history id) of a cluster created before lineages existed.
     pub(crate) const NO_LINEAGE: Self = Self([0; 16]);
 
@@ -30,7 +30,7 @@ impl DiskOrLineageId {
         Self(bytes)
     }
 
-    /// Generates the lineage for a cluster created by disaster recovery.
+    /// Generates the history id (lineage) for a cluster that is created by disaster recovery.
     pub(crate) fn recovery_lineage<R: AsyncRuntime>() -> Self {
         let Self(mut bytes) = Self::new::<R>();
         bytes[..RECOVERY_PREFIX.len()].copy_from_slice(RECOVERY_PREFIX);
@@ -52,13 +52,13 @@ impl DiskOrLineageId {
 }
 
 /// Formats the id as text for storage outside the log, for example in a backup.
-impl fmt::Display for DiskOrLineageId {
+impl fmt::Display for DiskOrClusterId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:032x}", u128::from_be_bytes(self.0))
     }
 }
 
-impl FromStr for DiskOrLineageId {
+impl FromStr for DiskOrClusterId {
     type Err = ParseIntError;
 
     fn from_str(text: &str) -> Result<Self, ParseIntError> {
@@ -69,18 +69,19 @@ impl FromStr for DiskOrLineageId {
 /// The ids stored in the log file.
 #[derive(Debug, Default)]
 pub(super) struct LogIdentity {
-    pub(super) disk: Option<DiskOrLineageId>,
-    pub(super) lineage: Option<DiskOrLineageId>,
-    /// Lineages of the clusters that this one has replaced. Older versions also listed their disks.
-    pub(super) replaced_ids: Vec<DiskOrLineageId>,
-    /// A leader has found that this log lacks entries that it acknowledged.
+    pub(super) disk: Option<DiskOrClusterId>,
+    pub(super) lineage: Option<DiskOrClusterId>,
+    /// The history ids (lineages) of the clusters that this one replaced through disaster recovery. Older versions also
+    /// stored the disk ids of those clusters here.
+    pub(super) replaced_ids: Vec<DiskOrClusterId>,
+    /// Whether a leader has detected that this log lacks entries that this node had acknowledged.
     pub(super) is_rolled_back: bool,
 }
 
 impl LogIdentity {
-    /// The lineages that identify coordinators of this cluster and of its predecessors.
-    pub(super) fn ids(&self) -> Vec<DiskOrLineageId> {
-        [self.lineage.unwrap_or(DiskOrLineageId::NO_LINEAGE)]
+    /// Returns the history ids (lineages) of this cluster and of the clusters that it replaced.
+    pub(super) fn ids(&self) -> Vec<DiskOrClusterId> {
+        [self.lineage.unwrap_or(DiskOrClusterId::NO_LINEAGE)]
             .into_iter()
             .chain(self.replaced_ids.iter().copied())
             .collect()
@@ -89,23 +90,23 @@ impl LogIdentity {
 
 impl LogStore {
     /// Returns this disk's id, or `None` before [`LogStore::claim`] has been called.
-    pub(crate) fn disk_id(&self) -> Option<DiskOrLineageId> {
+    pub(crate) fn disk_id(&self) -> Option<DiskOrClusterId> {
         self.cache().identity.disk
     }
 
     /// Returns the lineage (history id) of this log's cluster, or `None` if the log was created before lineages
     /// existed.
-    pub(crate) fn lineage(&self) -> Option<DiskOrLineageId> {
+    pub(crate) fn lineage(&self) -> Option<DiskOrClusterId> {
         self.cache().identity.lineage
     }
 
     /// See [`LogIdentity::ids`].
-    pub(crate) fn ids(&self) -> Vec<DiskOrLineageId> {
+    pub(crate) fn ids(&self) -> Vec<DiskOrClusterId> {
         self.cache().identity.ids()
     }
 
-    /// Whether this disk id or lineage belongs to a cluster replaced by disaster recovery.
-    pub(crate) fn was_replaced(&self, id: DiskOrLineageId) -> bool {
+    /// Returns whether `id`, a disk id or a cluster history id, belongs to a cluster that disaster recovery replaced.
+    pub(crate) fn was_replaced(&self, id: DiskOrClusterId) -> bool {
         self.cache().identity.replaced_ids.contains(&id)
     }
 
@@ -125,7 +126,7 @@ impl LogStore {
     }
 
     /// Stores the cluster's lineage (history id). The write is durable on return.
-    pub(crate) async fn set_lineage(&self, lineage: DiskOrLineageId) -> io::Result<()> {
+    pub(crate) async fn set_lineage(&self, lineage: DiskOrClusterId) -> io::Result<()> {
         self.write(LogStoreChange::Lineage(lineage)).await?;
         self.cache().identity.lineage = Some(lineage);
         Ok(())

@@ -44,7 +44,8 @@ impl<R: AsyncRuntime> RaftLogReader<RaftTypes<R>> for LogStore {
 }
 
 impl LogStore {
-    /// Entries of `range`, from its start, until about `bytes_max` bytes are found; at least one if there is one.
+    /// Reads entries from the start of `range` until about `bytes_max` bytes are collected. Returns at least one entry
+    /// if the range contains any.
     pub(super) fn read(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<RaftLogEntry>> {
         let (on_disk, in_memory) = {
             let memory = self.cache();
@@ -64,7 +65,8 @@ impl LogStore {
         // If the disk has none of the requested entries, the log begins later, in the in-memory cache.
         let reached = entries.last().map_or(on_disk.end, |last| last.index() + 1);
         if reached == on_disk.end {
-            // Returning a few extra entries is harmless, but a gap is not.
+            // Append the cached entries only if they directly follow those read from disk. Exceeding `bytes_max` is
+            // harmless, but a gap is not.
             entries.extend(in_memory);
         } else if bytes_max == usize::MAX {
             // The entries were purged during the read. openraft does not purge what it is about to read.
@@ -95,7 +97,7 @@ impl LogStore {
     }
 }
 
-/// Copies entries as long as they fit, but at least one.
+/// Copies entries until their total size would exceed `bytes_max`. The first entry is always copied.
 fn take_up_to_bytes<'a>(entries: impl Iterator<Item = &'a RaftLogEntry>, bytes_max: usize) -> Vec<RaftLogEntry> {
     let mut bytes = 0;
     let mut filled = Vec::new();

@@ -17,9 +17,9 @@ use crate::raft::SnapshotMeta;
 
 const PART_BYTES: usize = 1024 * 1024;
 
-/// The current snapshot, without its bytes.
+/// The stored metadata of the current snapshot. The snapshot's data is stored separately, in parts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SnapshotRecord {
+pub(crate) struct StoredSnapshotMetadata {
     /// The generation number under which this snapshot's parts are stored.
     pub(crate) generation: u64,
     pub(crate) meta: SnapshotMeta,
@@ -46,18 +46,18 @@ impl LogStore {
             self.write(LogStoreChange::SnapshotPart { generation, part: parts, bytes }).await?;
             parts += 1;
         }
-        let record = SnapshotRecord { generation, meta: meta.clone(), parts, bytes: snapshot.len() as u64 };
+        let record = StoredSnapshotMetadata { generation, meta: meta.clone(), parts, bytes: snapshot.len() as u64 };
         self.write(LogStoreChange::Snapshot(record)).await
     }
 
-    /// The current snapshot.
+    /// Reads the current snapshot from disk, if there is one.
     pub(crate) fn load_snapshot(&self) -> io::Result<Option<(SnapshotMeta, Bytes)>> {
         let found = self.shared.with_database(|database| {
             let transaction = database.begin_read()?;
             // Record and parts are read in one transaction, because a newer snapshot may be replacing them.
-            let facts = transaction.open_table(super::METADATA)?;
-            let Some(value) = facts.get(super::SNAPSHOT)? else { return Ok(None) };
-            let record: SnapshotRecord = decode(value.value()).map_err(redb::Error::Io)?;
+            let metadata = transaction.open_table(super::METADATA)?;
+            let Some(value) = metadata.get(super::SNAPSHOT)? else { return Ok(None) };
+            let record: StoredSnapshotMetadata = decode(value.value()).map_err(redb::Error::Io)?;
             let parts = transaction.open_table(SNAPSHOT_PARTS)?;
             let mut bytes = Vec::with_capacity(record.bytes as usize);
             for part in parts.range((record.generation, 0)..(record.generation, record.parts))? {

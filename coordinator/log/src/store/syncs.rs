@@ -17,7 +17,7 @@ pub(super) struct FsyncHistogram {
 
 /// Fsync latency statistics since this node started.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct FsyncTimes {
+pub struct FsyncLatencyStats {
     /// Cumulative buckets in ascending order: an upper bound and the number of commits within it.
     pub buckets: Vec<(Duration, u64)>,
     /// Total number of commits.
@@ -36,7 +36,7 @@ impl FsyncHistogram {
         self.total_us.fetch_add(u64::try_from(time.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
-    pub(super) fn snapshot(&self) -> FsyncTimes {
+    pub(super) fn snapshot(&self) -> FsyncLatencyStats {
         let mut count = 0;
         let mut up_to = |slot: &AtomicU64| {
             count += slot.load(Ordering::Relaxed);
@@ -45,7 +45,11 @@ impl FsyncHistogram {
         let bounds = BUCKET_BOUNDS_MS.iter().map(|bound| Duration::from_millis(*bound));
         let within = bounds.zip(&self.counts).map(|(bound, slot)| (bound, up_to(slot))).collect();
         let count = up_to(&self.counts[BUCKET_BOUNDS_MS.len()]);
-        FsyncTimes { buckets: within, count, total: Duration::from_micros(self.total_us.load(Ordering::Relaxed)) }
+        FsyncLatencyStats {
+            buckets: within,
+            count,
+            total: Duration::from_micros(self.total_us.load(Ordering::Relaxed)),
+        }
     }
 }
 

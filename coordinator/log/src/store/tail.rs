@@ -35,7 +35,7 @@ impl RecentLogEntryCache {
     pub(super) fn push(&mut self, entries: &[RaftLogEntry]) {
         let Some(first) = entries.first() else { return };
         if self.entries.is_empty() {
-            // The first entry of a log, or the first one after a snapshot, may begin anywhere.
+            // The first entry of a log, or the first one after a snapshot, may have any index.
             self.start = first.index();
         }
         assert_eq!(first.index(), self.end(), "openraft appends without gaps");
@@ -78,7 +78,8 @@ impl RecentLogEntryCache {
         }
     }
 
-    /// Everything below `durable_end` is on disk. Drops the oldest entries from memory if there are too many.
+    /// Evicts the oldest entries while the cache exceeds its size limit. Only entries below `durable_end` are evicted,
+    /// because only those are on disk.
     pub(super) fn evict(&mut self, durable_end: u64) {
         while self.bytes > self.bytes_max && self.start < durable_end {
             let Some(entry) = self.entries.pop_front() else { break };

@@ -13,15 +13,15 @@ use tokio_stream::wrappers::TcpListenerStream;
 use tonic::transport::{Channel, Server};
 use tonic::{Code, Request, Status};
 
-use crate::ledger::RecordingApplication;
+use crate::ledger::RecordingRaftApplication;
 
 /// Starts a node that authorizes callers by a metadata token, in place of a certificate.
-async fn start_node() -> (RaftLog<RecordingApplication>, RaftPeerClient<Channel>) {
+async fn start_node() -> (RaftLog<RecordingRaftApplication>, RaftPeerClient<Channel>) {
     let options = RaftOptions { snapshot_bytes_max: 1_000, ..RaftOptions::new(1, "c1") };
     let storage = StorageOptions::backend(redb::backends::InMemoryBackend::new());
     let no_peers = |_: u64, node: &RaftNode| Err(format!("{node} is not there"));
     let log =
-        RaftLog::open(options, storage, RecordingApplication::default(), no_peers).await.expect("a new node opens");
+        RaftLog::open(options, storage, RecordingRaftApplication::default(), no_peers).await.expect("a new node opens");
     let service = log.raft_service(Arc::new(|request: &Request<()>| match request.metadata().contains_key("word") {
         true => Ok(()),
         false => Err(Status::permission_denied("not a coordinator")),
@@ -29,7 +29,7 @@ async fn start_node() -> (RaftLog<RecordingApplication>, RaftPeerClient<Channel>
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("bound");
     tokio::spawn(Server::builder().add_service(service).serve_with_incoming(TcpListenerStream::new(listener)));
-    let client = RaftPeerClient::connect(format!("http://{address}")).await.expect("it listens");
+    let client = RaftPeerClient::connect(format!("http://{address}")).await.expect("the client connects");
     (log, client)
 }
 
@@ -100,7 +100,7 @@ async fn malformed_raft_request_is_refused_without_stopping_node() {
 }
 
 #[tokio::test]
-async fn raft_calls_for_lost_disk_or_other_cluster_are_refused() {
+async fn raft_request_for_replaced_disk_or_foreign_cluster_is_refused() {
     let (log, mut client) = start_node().await;
     let mut code = async |route: RaftRoute| {
         let message = RaftRequest { route: Some(route), ..RaftRequest::default() };
@@ -108,14 +108,14 @@ async fn raft_calls_for_lost_disk_or_other_cluster_are_refused() {
     };
     let id = |byte: u8| Bytes::from(vec![byte; 16]);
     let of = |disk: u8, lineage: u8| RaftRoute { from_disk: id(disk), lineage: id(lineage), ..route() };
-    // The call is accepted, but its payload cannot be decoded.
+    // `InvalidArgument` shows that the call passed the routing checks and failed only on its empty payload.
     assert_eq!(code(of(1, 1)).await, Code::InvalidArgument);
     assert_eq!(code(of(2, 2)).await, Code::InvalidArgument, "nothing is in the log yet");
     assert_eq!(code(RaftRoute { to: node_id::generate(1), ..route() }).await, Code::FailedPrecondition);
     assert_eq!(*log.quarantined().borrow(), BTreeMap::from([(1, PeerQuarantineReason::DiskReplaced)]));
     let members = [(1, RaftNode { name: "c1".to_owned(), address: "nowhere:1".to_owned() })];
     log.initialize(members.into()).await.expect("a new cluster");
-    log.leadership().wait_for(|l| l.ready).await.expect("it leads");
+    log.leadership().wait_for(|l| l.ready).await.expect("the node becomes leader");
     assert_eq!(code(of(2, 2)).await, Code::FailedPrecondition, "the node now has its own lineage");
     assert_eq!(code(route()).await, Code::InvalidArgument, "an older version sends no disk id or lineage");
     log.shutdown().await;

@@ -47,12 +47,12 @@ fn linearizable_read_sees_all_acknowledged_writes() {
         let payload = i.to_be_bytes();
         cluster.propose(&payload);
         let leader = cluster.read();
-        assert!(leader.log().with(|l| l.has(&payload)), "{i} was acknowledged and is not there");
+        assert!(leader.log().with(|l| l.has(&payload)), "{i} was acknowledged but is missing from the leader's state");
     }
 }
 
 #[test]
-fn payload_is_refused_only_above_size_limit() {
+fn proposal_is_refused_only_when_it_exceeds_size_limit() {
     let cluster = TestCluster::on_files(3, |o| o.payload_bytes_max = 3 * 1024 * 1024);
     let limit = 3 * 1024 * 1024;
     let refusal = propose(cluster.leader().log(), &vec![0; limit + 1]).expect_err("too large");
@@ -67,7 +67,7 @@ fn payload_is_refused_only_above_size_limit() {
     }
 }
 
-/// Proposes to the current leader until stopped, and records the acknowledged payloads.
+/// Sends proposals to the current leader until `stop` is set, and records the payloads that were acknowledged.
 fn write_until(cluster: &Mutex<TestCluster>, stop: &AtomicBool, writer: u8, acknowledged: &Mutex<BTreeSet<Vec<u8>>>) {
     let mut n = 0u32;
     while !stop.load(Ordering::SeqCst) {
@@ -181,12 +181,14 @@ fn follower_with_slow_disk_still_acknowledges_entries() {
     cluster.propose(b"something");
     let (slow, dead) = (cluster.followers()[0].id, cluster.followers()[1].id);
     cluster.member_mut(dead).kill();
-    let TestNodeStorage::Disk(disk) = &cluster.member(slow).location else { panic!("it is on a disk") };
+    let TestNodeStorage::Disk(disk) = &cluster.member(slow).location else {
+        panic!("the node must use a simulated disk")
+    };
     let leader = cluster.leader();
     disk.slow_down(3 * Duration::from_millis(leader.options.heartbeat_ms));
     let before = leader.log().leadership().borrow().term;
     for payload in [b"one", b"two"] {
-        let proposed = propose(leader.log(), payload).expect("the slow one acknowledges it");
+        let proposed = propose(leader.log(), payload).expect("the slow follower acknowledges the entry");
         assert_eq!(proposed.term, before, "a slow disk does not cause an election");
     }
 }
@@ -196,13 +198,14 @@ fn follower_behind_purged_log_receives_snapshot() {
     let mut cluster = TestCluster::on_files(3, |o| {
         o.snapshot_every = 20;
         o.keep_entries = 5;
-        // The transfer exceeds this timeout, as on a slow link. A large snapshot gets extra time for its size.
+        // Use a base timeout that the snapshot transfer will exceed, as on a slow link. The transfer must still
+        // succeed, because a large snapshot gets extra time for its size.
         o.snapshot_deadline_ms = 1;
     });
     let follower = cluster.followers()[0].id;
     cluster.propose(b"before");
     cluster.member_mut(follower).kill();
-    // These entries make a snapshot of several parts.
+    // Write enough data that the snapshot is sent in several parts.
     for i in 0..60u8 {
         cluster.propose(&[i; 100_000]);
     }
@@ -218,7 +221,7 @@ fn follower_behind_purged_log_receives_snapshot() {
     assert!(member.log().status().snapshot_index > 30, "it caught up without a snapshot");
     assert!(member.log().with(|l| l.lines.clone()) == cluster.leader().log().with(|l| l.lines.clone()));
 
-    // The snapshot that the follower received is durable, so it starts from it.
+    // Restart the follower to check that the snapshot it received was saved to disk.
     cluster.member_mut(follower).stop();
     cluster.member_mut(follower).start();
     let last = cluster.propose(b"at the end");
@@ -255,7 +258,11 @@ fn follower_detects_quorum_loss_despite_reachable_leader() {
     }
     for id in [leader, follower] {
         wait_quorum_age(cluster.member(id), "the quorum is lost", |ago| ago > THRESHOLD);
-        assert_eq!(cluster.member(id).log().leadership().borrow().leader_id, Some(leader), "it is still led");
+        assert_eq!(
+            cluster.member(id).log().leadership().borrow().leader_id,
+            Some(leader),
+            "the node still recognizes the same leader"
+        );
     }
 }
 
@@ -304,12 +311,12 @@ fn leadership_transfers_to_requested_node() {
         if leader.id == to {
             continue;
         }
-        // A lagging follower refuses, so retry.
+        // A transfer to a lagging follower is refused, so retry until the follower has caught up.
         let deadline = Instant::now() + TIMEOUT;
         while let Err(e) = block_on(cluster.leader().log().transfer_leadership(Some(to))) {
             assert!(Instant::now() < deadline, "never moved: {e}");
         }
-        wait_leadership(cluster.member(to).log(), "it leads", |l| l.ready);
+        wait_leadership(cluster.member(to).log(), "the target becomes leader", |l| l.ready);
     }
     let follower = cluster.followers()[0];
     wait_leadership(follower.log(), "it knows the leader", |l| l.leader_id.is_some());
@@ -321,9 +328,9 @@ fn leadership_transfers_to_requested_node() {
 fn leadership_transfer_to_learner_is_refused() {
     let mut cluster = TestCluster::on_files(1, long_election_timeouts);
     let spare = cluster.add(2).node.clone();
-    block_on(cluster.leader().log().add_learner(2, spare, TIMEOUT)).expect("it joins");
+    block_on(cluster.leader().log().add_learner(2, spare, TIMEOUT)).expect("the learner is added");
     cluster.propose(b"something");
-    wait_applied(cluster.member(2).log(), "it is as far as the leader", |l| l.has(b"something"));
+    wait_applied(cluster.member(2).log(), "the learner has caught up", |l| l.has(b"something"));
     let refusal = block_on(cluster.leader().log().transfer_leadership(Some(2)));
     assert!(matches!(refusal, Err(RaftLogError::Refused(_))), "{refusal:?}");
     assert_eq!(cluster.leader().id, 1);
@@ -340,13 +347,16 @@ fn leadership_transfer_to_stopped_node_is_refused() {
     let before = leader.log().leadership().borrow().clone();
     let refusal = block_on(leader.log().transfer_leadership(Some(down)));
     assert!(matches!(refusal, Err(RaftLogError::IneligibleLeader(_))), "{refusal:?}");
-    assert_eq!(block_on(leader.log().transfer_leadership(Some(leader.id))).expect("it leads"), before);
-    propose(leader.log(), b"at once").expect("it still leads");
+    assert_eq!(
+        block_on(leader.log().transfer_leadership(Some(leader.id))).expect("a transfer to the current leader succeeds"),
+        before
+    );
+    propose(leader.log(), b"at once").expect("the leader still accepts proposals");
     assert_eq!(*leader.log().leadership().borrow(), before);
 }
 
 #[test]
-fn restarted_leader_leads_in_new_term() {
+fn restarted_leader_is_reelected_in_a_higher_term() {
     let mut cluster = TestCluster::on_disks(1, |_| {});
     cluster.propose(b"something");
     let before = cluster.leader().log().leadership().borrow().term;
@@ -355,13 +365,13 @@ fn restarted_leader_leads_in_new_term() {
     let after = wait_leadership(cluster.member(1).log(), "it leads again", |l| l.ready).term;
     assert!(
         after > before,
-        "term {after} after {before}: an order of the first process would still carry a valid fence"
+        "term {after} after {before}: a command sent before the restart would still have a valid fencing token"
     );
     assert!(cluster.member(1).log().with(|l| l.has(b"something")), "ready before the state is complete");
 }
 
 #[test]
-fn leader_without_quorum_neither_reads_nor_commits() {
+fn leader_without_quorum_cannot_serve_reads_or_commit_writes() {
     let mut cluster = TestCluster::on_files(3, |o| o.read_deadline_ms = 800);
     cluster.propose(b"something");
     let leader = cluster.leader().id;
@@ -374,7 +384,7 @@ fn leader_without_quorum_neither_reads_nor_commits() {
     assert!(matches!(read, ProposeError::NoQuorum | ProposeError::NotLeader { .. }), "{read:?}");
     let write =
         block_on(log.propose(b"lonely".to_vec(), Duration::from_millis(800))).expect_err("no quorum stores the entry");
-    assert_ne!(write, ProposeError::Stopped(String::new()));
+    assert!(!matches!(write, ProposeError::Stopped(_)), "{write:?}");
     assert!(!log.with(|l| l.has(b"lonely")), "applied without a majority");
 }
 
@@ -384,11 +394,11 @@ fn new_node_joins_as_learner_then_replaces_voter() {
     cluster.propose(b"before it came");
     let node = cluster.add(4).node.clone();
     let leader = cluster.leader();
-    block_on(leader.log().add_learner(4, node, TIMEOUT)).expect("it joins");
+    block_on(leader.log().add_learner(4, node, TIMEOUT)).expect("the learner is added");
     wait_applied(cluster.member(4).log(), "it has caught up", |l| l.has(b"before it came"));
     let leaves = cluster.followers().iter().find(|m| m.id != 4).expect("a follower").id;
     let voters: BTreeSet<u64> = [1, 2, 3, 4].into_iter().filter(|id| *id != leaves).collect();
-    block_on(cluster.leader().log().change_members(voters.clone(), TIMEOUT)).expect("it votes");
+    block_on(cluster.leader().log().change_members(voters.clone(), TIMEOUT)).expect("the learner becomes a voter");
     let members = cluster.leader().log().status().members;
     assert_eq!(members.keys().copied().collect::<BTreeSet<_>>(), voters);
     assert!(members.values().all(|m| m.voter));
@@ -400,7 +410,7 @@ fn leader_backs_off_when_reconnecting_to_stopped_node() {
     let down = cluster.followers()[0].id;
     cluster.member_mut(down).kill();
     cluster.propose(b"something");
-    // From now on only the leader connects to this address.
+    // Listen on the stopped node's address to count connection attempts. Only the leader connects to it.
     let address = cluster.member(down).node.address.clone();
     let deadline = Instant::now() + TIMEOUT;
     let listener = loop {
@@ -413,8 +423,8 @@ fn leader_backs_off_when_reconnecting_to_stopped_node() {
     for _ in 0..30 {
         drop(listener.accept().expect("the leader keeps trying"));
     }
-    // With heartbeats and retries there are about fifteen connections a second. A loop without a
-    // pause would make thousands.
+    // With backoff, the leader connects about fifteen times per second. Without backoff it would connect thousands of
+    // times.
     assert!(started.elapsed() > Duration::from_millis(600), "30 connections in {:?}", started.elapsed());
 }
 

@@ -4,15 +4,15 @@ use std::{fs, path::Path, time::Duration};
 
 use baton_log::{RaftLog, RaftLogError, RaftNode, RaftOptions, StorageOptions};
 
-use crate::ledger::RecordingApplication;
+use crate::ledger::RecordingRaftApplication;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 const PAGE: usize = 4096;
 const ENTRIES: u32 = 40;
 
-async fn open(path: &Path) -> Result<RaftLog<RecordingApplication>, RaftLogError> {
+async fn open(path: &Path) -> Result<RaftLog<RecordingRaftApplication>, RaftLogError> {
     let no_peers = |_: u64, node: &RaftNode| Err(format!("{node} is not there"));
-    RaftLog::open(RaftOptions::new(1, "c1"), StorageOptions::file(path), RecordingApplication::default(), no_peers)
+    RaftLog::open(RaftOptions::new(1, "c1"), StorageOptions::file(path), RecordingRaftApplication::default(), no_peers)
         .await
 }
 
@@ -21,7 +21,7 @@ async fn write_log(path: &Path) -> Vec<Vec<u8>> {
     let log = open(path).await.expect("a new node opens");
     let members = [(1, RaftNode { name: "c1".to_owned(), address: "nowhere:1".to_owned() })];
     log.initialize(members.into()).await.expect("a new cluster");
-    log.leadership().wait_for(|l| l.ready).await.expect("it leads");
+    log.leadership().wait_for(|l| l.ready).await.expect("the node becomes leader");
     let mut acknowledged = Vec::new();
     for number in 0..ENTRIES {
         let payload = format!("{number} {}", "x".repeat(300)).into_bytes();
@@ -32,7 +32,8 @@ async fn write_log(path: &Path) -> Vec<Vec<u8>> {
     acknowledged
 }
 
-/// Returns whether the file opened. If so, asserts that it has every entry.
+/// Opens the log file and returns whether it was accepted. An accepted file must contain every acknowledged entry, and
+/// a refused file must be reported as corrupt.
 async fn has_all_or_is_refused(path: &Path, acknowledged: &[Vec<u8>], case: &str) -> bool {
     match open(path).await {
         Err(RaftLogError::Corrupt(_)) => false,
@@ -41,7 +42,7 @@ async fn has_all_or_is_refused(path: &Path, acknowledged: &[Vec<u8>], case: &str
             // A single node becomes leader immediately, and applies its whole log.
             let led =
                 tokio::time::timeout(TIMEOUT, async { log.leadership().wait_for(|l| l.ready).await.map(drop) }).await;
-            led.expect("it leads").expect("it goes on");
+            led.expect("the node becomes leader in time").expect("the node keeps running");
             let lines = log.with(|ledger| ledger.lines.clone());
             let lines: Vec<Vec<u8>> = lines.into_iter().map(|(_, line)| line).collect();
             assert!(lines == acknowledged, "{case}: {} of {} entries, or others", lines.len(), acknowledged.len());
@@ -52,7 +53,7 @@ async fn has_all_or_is_refused(path: &Path, acknowledged: &[Vec<u8>], case: &str
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bit_flip_in_log_file_is_detected_or_harmless() {
+async fn bit_flip_in_log_file_is_detected_or_loses_nothing() {
     let directory = tempfile::tempdir().expect("a directory");
     let (good, bad) = (directory.path().join("good.redb"), directory.path().join("log.redb"));
     let acknowledged = write_log(&good).await;
@@ -84,7 +85,7 @@ async fn bit_flip_in_log_file_is_detected_or_harmless() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn truncated_log_file_is_refused() {
+async fn truncated_log_file_is_refused_unless_all_entries_survive() {
     let directory = tempfile::tempdir().expect("a directory");
     let (good, bad) = (directory.path().join("good.redb"), directory.path().join("log.redb"));
     let acknowledged = write_log(&good).await;

@@ -20,7 +20,7 @@ struct SimulatedDiskState {
     unsynced: Vec<UnsyncedWrite>,
     syncs: u64,
     cut_at_sync: Option<u64>,
-    /// How long every sync takes.
+    /// The simulated duration of each fsync.
     sync_latency: Duration,
     /// Incremented on every power cut and every open, to invalidate earlier file handles.
     openings: u64,
@@ -33,8 +33,8 @@ enum UnsyncedWrite {
 }
 
 impl SimulatedDisk {
-    /// Opens the file like a new process. Earlier handles count as killed and can no longer write, although in a test
-    /// their threads may still run. Their writes remain, synced or not.
+    /// Opens the simulated file as a new process would. Earlier handles are treated as belonging to a killed process:
+    /// they can no longer write, even if their threads still run. The data they wrote remains, whether synced or not.
     pub fn open(&self) -> SimulatedDiskFile {
         let mut state = self.lock();
         state.openings += 1;
@@ -53,7 +53,7 @@ impl SimulatedDisk {
         state.cut_at_sync = Some(state.syncs + n);
     }
 
-    /// The durable contents after the last power cut.
+    /// Returns the bytes that are durable on the simulated disk, excluding unsynced writes.
     #[allow(dead_code, reason = "not every test that includes this file looks at it")]
     pub fn content(&self) -> Vec<u8> {
         self.lock().durable.clone()
@@ -76,8 +76,8 @@ impl SimulatedDisk {
     }
 
     #[allow(dead_code, reason = "not every test that includes this file has a slow disk")]
-    pub fn slow_down(&self, sync_takes: Duration) {
-        self.lock().sync_latency = sync_takes;
+    pub fn slow_down(&self, latency: Duration) {
+        self.lock().sync_latency = latency;
     }
 
     fn lock(&self) -> MutexGuard<'_, SimulatedDiskState> {
@@ -157,9 +157,9 @@ impl StorageBackend for SimulatedDiskFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        let takes = self.lock_state()?.sync_latency;
-        if !takes.is_zero() {
-            std::thread::sleep(takes);
+        let latency = self.lock_state()?.sync_latency;
+        if !latency.is_zero() {
+            std::thread::sleep(latency);
         }
         let mut state = self.lock_state()?;
         state.syncs += 1;

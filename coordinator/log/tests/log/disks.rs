@@ -4,17 +4,18 @@ use std::collections::BTreeSet;
 use std::time::Instant;
 
 use baton_log::{
-    PeerQuarantineReason, RaftApplication as _, RecoverySeed, StorageOptions, node_id, read_archive, write_recovery_log,
+    PeerQuarantineReason, RaftApplication as _, RecoveredClusterSeed, StorageOptions, node_id, read_archive,
+    write_recovery_log,
 };
 
 use crate::disk::SimulatedDisk;
-use crate::ledger::RecordingApplication;
+use crate::ledger::RecordingRaftApplication;
 use crate::members::{
     TIMEOUT, TestCluster, TestNode, TestNodeStorage, block_on, long_election_timeouts, propose, wait_applied,
     wait_leadership,
 };
 
-/// Waits until the node has quarantined exactly these nodes.
+/// Waits until the node's list of quarantined nodes equals `expected`.
 fn wait_quarantined(member: &TestNode, expected: &[(u64, PeerQuarantineReason)]) {
     let mut quarantined = member.log().quarantined();
     let wait =
@@ -23,7 +24,7 @@ fn wait_quarantined(member: &TestNode, expected: &[(u64, PeerQuarantineReason)])
     assert_eq!(outcome, Ok(true), "{}: never {expected:?}", member.node.name);
 }
 
-/// Waits until the leader knows that the node has this entry.
+/// Waits until the leader knows that node `id` has replicated the entry at `index`.
 fn wait_matched(cluster: &TestCluster, id: u64, index: u64) {
     let deadline = Instant::now() + TIMEOUT;
     while cluster.leader().log().status().members[&id].matched < Some(index) {
@@ -49,7 +50,7 @@ fn node_with_wiped_disk_receives_no_log_entries() {
 }
 
 #[test]
-fn log_keeps_its_node_id_across_restarts() {
+fn raft_node_keeps_its_id_across_restarts() {
     let mut cluster = TestCluster::on_disks(1, |_| {});
     cluster.propose(b"something");
     let member = cluster.member_mut(1);
@@ -71,20 +72,20 @@ fn membership_change_based_on_outdated_membership_is_refused() {
     let (leader, spare) = (cluster.leader().id, cluster.add(4).node.clone());
     let log = cluster.member(leader).log();
     let before = log.status().membership_version;
-    block_on(log.add_learner(4, spare, TIMEOUT)).expect("a fourth one joins");
+    block_on(log.add_learner(4, spare, TIMEOUT)).expect("a fourth node is added");
     block_on(log.change_members_if(before, [leader].into(), TIMEOUT)).expect_err("the members have changed");
     assert_eq!(log.status().members.values().filter(|member| member.voter).count(), 3);
 }
 
 #[test]
-fn removed_voter_learns_of_its_removal() {
+fn removed_voter_learns_that_it_was_removed() {
     let mut cluster = TestCluster::on_disks(3, |_| {});
     let removed = cluster.followers()[0].id;
     let index = cluster.propose(b"before").index;
     wait_matched(&cluster, removed, index);
     cluster.member_mut(removed).kill();
     let others = [1, 2, 3].into_iter().filter(|id| *id != removed).collect();
-    block_on(cluster.leader().log().change_members(others, TIMEOUT)).expect("it is removed");
+    block_on(cluster.leader().log().change_members(others, TIMEOUT)).expect("the voter is removed");
     cluster.member_mut(removed).start();
     wait_quarantined(cluster.member(removed), &[(removed, PeerQuarantineReason::Removed)]);
 }
@@ -115,19 +116,19 @@ fn node_with_rolled_back_disk_stays_excluded_after_leader_change() {
     wait_quarantined(cluster.member(rolled_back), &[(rolled_back, PeerQuarantineReason::RolledBack)]);
     cluster.member_mut(rolled_back).kill();
     cluster.member_mut(rolled_back).start();
-    let other = cluster.followers().iter().map(|m| m.id).find(|id| *id != rolled_back).expect("a third one");
+    let other = cluster.followers().iter().map(|m| m.id).find(|id| *id != rolled_back).expect("a third node exists");
     wait_matched(&cluster, other, index);
-    block_on(cluster.member(leader).log().transfer_leadership(Some(other))).expect("it leads");
+    block_on(cluster.member(leader).log().transfer_leadership(Some(other))).expect("leadership is transferred");
     wait_quarantined(cluster.member(other), &[(rolled_back, PeerQuarantineReason::RolledBack)]);
     assert!(!cluster.member(rolled_back).log().with(|ledger| ledger.has(b"the others go on")));
 }
 
 #[test]
-fn learner_that_missed_node_replacement_follows_the_new_node() {
+fn learner_offline_during_node_replacement_accepts_replacement_as_leader() {
     let mut cluster = TestCluster::on_disks(3, long_election_timeouts);
     let old = cluster.followers()[0].id;
     let spare = cluster.add(4).node.clone();
-    block_on(cluster.leader().log().add_learner(4, spare, TIMEOUT)).expect("a fourth one joins");
+    block_on(cluster.leader().log().add_learner(4, spare, TIMEOUT)).expect("a fourth node is added");
     let index = cluster.propose(b"before").index;
     wait_matched(&cluster, 4, index);
     cluster.member_mut(4).kill();
@@ -141,10 +142,10 @@ fn learner_that_missed_node_replacement_follows_the_new_node() {
     wait_applied(cluster.member(new).log(), "it has caught up", |l| l.has(b"before"));
     wait_quarantined(cluster.member(new), &[]);
     voters.insert(new);
-    block_on(cluster.leader().log().change_members(voters, TIMEOUT)).expect("it votes");
+    block_on(cluster.leader().log().change_members(voters, TIMEOUT)).expect("the new node becomes a voter");
     let index = cluster.propose(b"meanwhile").index;
     wait_matched(&cluster, new, index);
-    block_on(cluster.leader().log().transfer_leadership(Some(new))).expect("it leads");
+    block_on(cluster.leader().log().transfer_leadership(Some(new))).expect("leadership is transferred");
 
     cluster.member_mut(4).start();
     cluster.propose(b"after");
@@ -161,10 +162,11 @@ fn recovered_node_starts_from_backup_and_refuses_old_peers() {
     let member = cluster.member_mut(1);
     member.kill();
     let disk = SimulatedDisk::default();
-    let state = RecordingApplication { lines: vec![(before, b"before".to_vec())] }.snapshot();
-    let (cluster_name, node, left) = ("baton".to_owned(), member.node.clone(), Vec::new());
-    let seed = RecoverySeed { cluster: cluster_name, node_id: 1, node, index: 1 << 40, state, replaced_ids: left };
-    block_on(write_recovery_log(StorageOptions::backend(disk.open()), seed, None)).expect("it is written");
+    let state = RecordingRaftApplication { lines: vec![(before, b"before".to_vec())] }.snapshot();
+    let (cluster_name, node, replaced_ids) = ("baton".to_owned(), member.node.clone(), Vec::new());
+    let seed = RecoveredClusterSeed { cluster: cluster_name, node_id: 1, node, index: 1 << 40, state, replaced_ids };
+    block_on(write_recovery_log(StorageOptions::backend(disk.open()), seed, None))
+        .expect("the recovery log is written");
     member.location = TestNodeStorage::Disk(disk);
     member.start();
     let log = cluster.member(1).log();
@@ -177,12 +179,13 @@ fn recovered_node_starts_from_backup_and_refuses_old_peers() {
     member.lose_disk();
     let (new, node) = (member.id, member.node.clone());
     let log = cluster.member(1).log();
-    block_on(log.add_learner(new, node, TIMEOUT)).expect("an empty one joins");
-    block_on(log.change_members([1, new].into(), TIMEOUT)).expect("it votes");
+    block_on(log.add_learner(new, node, TIMEOUT)).expect("an empty node is added");
+    block_on(log.change_members([1, new].into(), TIMEOUT)).expect("the new node becomes a voter");
     wait_applied(cluster.member(new).log(), "it has caught up", |ledger| ledger.has(b"before") && ledger.has(b"after"));
 }
 
-/// A cluster after force-quorum on node 2, using its old log. Node 1 was excluded, and still runs.
+/// Returns a two-node cluster in which node 2 was recovered from its own log with force-quorum. The recovery excluded
+/// node 1, which is still running.
 fn cluster_after_force_quorum() -> TestCluster {
     let mut cluster = TestCluster::on_disks(2, |_| {});
     cluster.propose(b"acknowledged by both");
@@ -191,11 +194,12 @@ fn cluster_after_force_quorum() -> TestCluster {
     let TestNodeStorage::Disk(old) = &member.location else { panic!("it has a disk") };
     let archive = read_archive(StorageOptions::backend(old.open())).expect("it is readable");
     let lines = archive.proposals.iter().map(|proposal| (proposal.index, proposal.payload.to_vec())).collect();
-    let state = RecordingApplication { lines }.snapshot();
+    let state = RecordingRaftApplication { lines }.snapshot();
     let (disk, node) = (SimulatedDisk::default(), member.node.clone());
-    let (cluster_name, left) = ("baton".to_owned(), Vec::new());
-    let seed = RecoverySeed { cluster: cluster_name, node_id: 2, node, index: 1 << 40, state, replaced_ids: left };
-    block_on(write_recovery_log(StorageOptions::backend(disk.open()), seed, Some(&archive))).expect("it is written");
+    let (cluster_name, replaced_ids) = ("baton".to_owned(), Vec::new());
+    let seed = RecoveredClusterSeed { cluster: cluster_name, node_id: 2, node, index: 1 << 40, state, replaced_ids };
+    block_on(write_recovery_log(StorageOptions::backend(disk.open()), seed, Some(&archive)))
+        .expect("the recovery log is written");
     member.location = TestNodeStorage::Disk(disk);
     cluster.start_all();
     wait_leadership(cluster.member(2).log(), "it leads alone", |l| l.is_self && l.ready);
@@ -210,14 +214,15 @@ fn force_quorum_recovery_notifies_the_excluded_node() {
     wait_quarantined(cluster.member(1), &[(1, PeerQuarantineReason::LeftBehind)]);
 }
 
-/// The abandoned machine is repaired after a new one has taken its member number.
+/// Disaster recovery excludes a node, and a new node takes over its member number. The excluded node then comes back
+/// with its old disk.
 #[test]
-fn node_excluded_by_recovery_is_notified_even_after_replacement() {
+fn node_excluded_by_recovery_learns_of_exclusion_after_being_replaced() {
     let mut cluster = cluster_after_force_quorum();
     let member = cluster.member_mut(1);
     let old = member.lose_disk();
     let (new, node) = (member.id, member.node.clone());
-    block_on(cluster.member(2).log().add_learner(new, node, TIMEOUT)).expect("an empty one joins");
+    block_on(cluster.member(2).log().add_learner(new, node, TIMEOUT)).expect("an empty node is added");
     wait_applied(cluster.member(new).log(), "it has caught up", |ledger| ledger.has(b"acknowledged by both"));
 
     let member = cluster.member_mut(new);

@@ -11,14 +11,15 @@ use crate::disk::SimulatedDisk;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// An application that panics on request, and rejects entries of newer versions.
+/// A test state machine that panics on the payload `panic`. Unless `is_newer_version` is set, it also rejects a payload
+/// that stands for an entry from a newer version.
 #[derive(Default)]
-struct FailingApplication {
+struct FailingRaftApplication {
     is_newer_version: bool,
     applied: Vec<Vec<u8>>,
 }
 
-impl RaftApplication for FailingApplication {
+impl RaftApplication for FailingRaftApplication {
     fn apply(&mut self, entry: AppliedEntry<'_>) -> Result<Vec<u8>, String> {
         assert_ne!(entry.payload, b"panic", "an invariant is broken");
         if entry.payload == b"of tomorrow" && !self.is_newer_version {
@@ -37,29 +38,33 @@ impl RaftApplication for FailingApplication {
     }
 }
 
-async fn start_single_node(disk: &SimulatedDisk) -> RaftLog<FailingApplication> {
+async fn start_single_node(disk: &SimulatedDisk) -> RaftLog<FailingRaftApplication> {
     let no_peers = |_: u64, node: &RaftNode| Err(format!("{node} is not there"));
     let storage = StorageOptions::backend(disk.open());
-    let log = RaftLog::open(RaftOptions::new(1, "c1"), storage, FailingApplication::default(), no_peers)
+    let log = RaftLog::open(RaftOptions::new(1, "c1"), storage, FailingRaftApplication::default(), no_peers)
         .await
         .expect("a new node opens");
     let members = [(1, RaftNode { name: "c1".to_owned(), address: "nowhere:1".to_owned() })];
     log.initialize(members.into()).await.expect("a new cluster");
-    log.leadership().wait_for(|l| l.ready).await.expect("it leads");
+    log.leadership().wait_for(|l| l.ready).await.expect("the node becomes leader");
     let fine = log.propose(b"fine".to_vec(), TIMEOUT).await.expect("committed");
     assert_eq!(fine.response, b"fine");
     log
 }
 
-async fn assert_stopped(log: &RaftLog<FailingApplication>, result: Result<baton_log::CommittedProposal, ProposeError>) {
+async fn assert_stopped(
+    log: &RaftLog<FailingRaftApplication>,
+    result: Result<baton_log::CommittedProposal, ProposeError>,
+) {
     let error = result.expect_err("it cannot have been applied");
     assert!(error.outcome_unknown(), "{error:?}");
     let mut leadership = log.leadership();
     let stopped = tokio::time::timeout(TIMEOUT, leadership.wait_for(|l| !l.is_self)).await.expect("it stops leading");
     let stopped = stopped.expect("the last value is retained").clone();
     assert!(!stopped.ready && stopped.leader.is_none(), "{stopped:?}");
-    let later =
-        tokio::time::timeout(TIMEOUT, log.propose(b"later".to_vec(), TIMEOUT)).await.expect("an answer at once");
+    let later = tokio::time::timeout(TIMEOUT, log.propose(b"later".to_vec(), TIMEOUT))
+        .await
+        .expect("the proposal returns promptly");
     assert!(matches!(later, Err(ProposeError::Stopped(_))), "{later:?}");
     let status = log.status();
     assert_eq!(status.role, RaftRole::Stopped);
@@ -73,13 +78,13 @@ async fn disk_failure_stops_raft_node() {
     let log = start_single_node(&disk).await;
     disk.cut_power(|| false);
     let result = log.propose(b"too late".to_vec(), TIMEOUT).await;
-    let failure = tokio::time::timeout(TIMEOUT, log.failed()).await.expect("it says that it has stopped");
+    let failure = tokio::time::timeout(TIMEOUT, log.failed()).await.expect("the node reports its failure");
     assert!(matches!(&failure, RaftNodeFailure::Broken(reason) if reason.contains("the power is gone")), "{failure:?}");
     assert_stopped(&log, result).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn application_panic_stops_raft_node() {
+async fn state_machine_panic_stops_raft_node() {
     let disk = SimulatedDisk::default();
     let log = start_single_node(&disk).await;
     let result = log.propose(b"panic".to_vec(), Duration::from_secs(5)).await;
@@ -91,12 +96,12 @@ async fn panic_in_raft_core_is_reported_as_failure() {
     // openraft's core calls the connector when it starts to replicate to a new member.
     let connector = |_: u64, _: &RaftNode| panic!("a bug in the Raft core");
     let storage = StorageOptions::backend(SimulatedDisk::default().open());
-    let log = RaftLog::open(RaftOptions::new(1, "c1"), storage, FailingApplication::default(), connector)
+    let log = RaftLog::open(RaftOptions::new(1, "c1"), storage, FailingRaftApplication::default(), connector)
         .await
         .expect("a new node opens");
     let node = |name: &str| RaftNode { name: name.to_owned(), address: "nowhere:1".to_owned() };
     log.initialize([(1, node("c1"))].into()).await.expect("a new cluster");
-    log.leadership().wait_for(|l| l.ready).await.expect("it leads");
+    log.leadership().wait_for(|l| l.ready).await.expect("the node becomes leader");
     log.add_learner(2, node("c2"), TIMEOUT).await.expect_err("the core panics");
     let failure = tokio::time::timeout(TIMEOUT, log.failed()).await.expect("the failure is reported");
     assert_eq!(failure, RaftNodeFailure::Panicked);
@@ -107,22 +112,23 @@ async fn log_file_belonging_to_another_node_or_cluster_is_refused() {
     let disk = SimulatedDisk::default();
     start_single_node(&disk).await.shutdown().await;
     let no_peers = |_: u64, node: &RaftNode| Err(format!("{node} is not there"));
-    let other =
-        |options| RaftLog::open(options, StorageOptions::backend(disk.open()), FailingApplication::default(), no_peers);
+    let other = |options| {
+        RaftLog::open(options, StorageOptions::backend(disk.open()), FailingRaftApplication::default(), no_peers)
+    };
     let refused = other(RaftOptions::new(2, "c2")).await.err().expect("refused").to_string();
     assert!(refused.contains("node 1") && refused.contains("node 2"), "{refused}");
     let refused =
         other(RaftOptions { cluster: "other".to_owned(), ..RaftOptions::new(1, "c1") }).await.err().expect("refused");
     assert!(refused.to_string().contains("\"baton\""), "{refused}");
-    other(RaftOptions::new(1, "c1")).await.expect("its own").shutdown().await;
+    other(RaftOptions::new(1, "c1")).await.expect("the owning node can open the log").shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn unknown_entry_stops_node_until_upgrade() {
+async fn unsupported_log_entry_stops_node_until_it_is_upgraded() {
     let disk = SimulatedDisk::default();
     let log = start_single_node(&disk).await;
     let result = log.propose(b"of tomorrow".to_vec(), Duration::from_secs(5)).await;
-    let failure = tokio::time::timeout(TIMEOUT, log.failed()).await.expect("it says that it has stopped");
+    let failure = tokio::time::timeout(TIMEOUT, log.failed()).await.expect("the node reports its failure");
     assert_eq!(failure, RaftNodeFailure::NotUnderstood("nobody knows this word".to_owned()));
     let applied = *log.applied().borrow();
     assert_stopped(&log, result).await;
@@ -133,7 +139,7 @@ async fn unknown_entry_stops_node_until_upgrade() {
         let opened = RaftLog::open(
             RaftOptions::new(1, "c1"),
             StorageOptions::backend(disk.open()),
-            FailingApplication::default(),
+            FailingRaftApplication::default(),
             no_peers,
         )
         .await;
@@ -142,7 +148,7 @@ async fn unknown_entry_stops_node_until_upgrade() {
             Err(other) => panic!("{other}"),
             Ok(log) => {
                 let failure = tokio::time::timeout(TIMEOUT, log.failed()).await.expect("it stops again");
-                assert!(*log.applied().borrow() <= applied, "nothing beyond what it knew");
+                assert!(*log.applied().borrow() <= applied, "no entry after the unsupported one is applied");
                 log.shutdown().await;
                 let RaftNodeFailure::NotUnderstood(reason) = failure else { panic!("{failure:?}") };
                 reason
@@ -150,13 +156,13 @@ async fn unknown_entry_stops_node_until_upgrade() {
         };
         assert_eq!(failure, "nobody knows this word");
     }
-    // A newer binary resumes at that entry.
+    // After an upgrade, the node applies the entry that the older version rejected.
     let no_peers = |_: u64, node: &RaftNode| Err(format!("{node} is not there"));
-    let newer = FailingApplication { is_newer_version: true, ..FailingApplication::default() };
+    let newer = FailingRaftApplication { is_newer_version: true, ..FailingRaftApplication::default() };
     let log = RaftLog::open(RaftOptions::new(1, "c1"), StorageOptions::backend(disk.open()), newer, no_peers)
         .await
         .expect("opened");
-    log.leadership().wait_for(|l| l.ready).await.expect("it leads");
+    log.leadership().wait_for(|l| l.ready).await.expect("the node becomes leader");
     assert_eq!(log.with(|newer| newer.applied.clone()), [b"fine".to_vec(), b"of tomorrow".to_vec()]);
     log.shutdown().await;
 }

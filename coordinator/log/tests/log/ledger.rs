@@ -2,19 +2,19 @@
 
 use baton_log::{AppliedEntry, RaftApplication};
 
-/// The applied entries, in order.
+/// A test state machine that records the index and payload of every applied entry, in order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct RecordingApplication {
+pub struct RecordingRaftApplication {
     pub lines: Vec<(u64, Vec<u8>)>,
 }
 
-impl RecordingApplication {
+impl RecordingRaftApplication {
     pub fn has(&self, payload: &[u8]) -> bool {
         self.lines.iter().any(|(_, line)| line == payload)
     }
 }
 
-impl RaftApplication for RecordingApplication {
+impl RaftApplication for RecordingRaftApplication {
     fn apply(&mut self, entry: AppliedEntry<'_>) -> Result<Vec<u8>, String> {
         self.lines.push((entry.index, entry.payload.to_vec()));
         Ok((self.lines.len() as u64).to_be_bytes().to_vec())

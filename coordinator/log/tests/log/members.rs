@@ -17,7 +17,7 @@ use tokio_stream::wrappers::TcpListenerStream;
 use tonic::transport::{Channel, Endpoint, Server};
 
 use crate::disk::SimulatedDisk;
-use crate::ledger::RecordingApplication;
+use crate::ledger::RecordingRaftApplication;
 
 /// Sets long election timeouts, so that the leader stays even if a node gets no CPU for a second.
 pub fn long_election_timeouts(options: &mut RaftOptions) {
@@ -37,10 +37,11 @@ pub struct TestNode {
     pub node: RaftNode,
     pub location: TestNodeStorage,
     pub options: RaftOptions,
-    /// This node's addresses for its peers. Falls back to the address in the log.
-    pub address_book: AddressBook,
+    /// The addresses that this node uses for its peers. If a peer is not listed, its address from the Raft membership
+    /// is used.
+    pub address_book: PeerAddressBook,
     runtime: Option<Runtime>,
-    log: Option<RaftLog<RecordingApplication>>,
+    log: Option<RaftLog<RecordingRaftApplication>>,
 }
 
 pub struct TestCluster {
@@ -58,13 +59,13 @@ impl TestNode {
             node: RaftNode { name: format!("c{id}"), address },
             location,
             options: chosen,
-            address_book: AddressBook::default(),
+            address_book: PeerAddressBook::default(),
             runtime: None,
             log: None,
         }
     }
 
-    pub fn log(&self) -> &RaftLog<RecordingApplication> {
+    pub fn log(&self) -> &RaftLog<RecordingRaftApplication> {
         self.log.as_ref().expect("the node runs")
     }
 
@@ -98,7 +99,7 @@ impl TestNode {
             let opened = runtime.block_on(RaftLog::open(
                 self.options.clone(),
                 storage,
-                RecordingApplication::default(),
+                RecordingRaftApplication::default(),
                 self.address_book.clone(),
             ));
             match opened {
@@ -146,23 +147,23 @@ impl TestNode {
     }
 }
 
-/// Returns an address that a node can keep across restarts, because no other process allocates ports on that IP
-/// address.
+/// Returns a free port on a loopback IP address derived from this process's id. No other process allocates ports on
+/// that IP address, so a node can keep the port across restarts.
 fn free_address() -> String {
     let [.., high, low] = std::process::id().to_be_bytes();
     let listener = Listener::bind((Ipv4Addr::new(127, 230, high, low.clamp(1, 254)), 0)).expect("a free port");
     listener.local_addr().expect("bound").to_string()
 }
 
-/// The addresses of nodes. Clones share them.
+/// Maps node ids to addresses for one test node, and can block calls to chosen peers. Clones share state.
 #[derive(Clone, Default)]
-pub struct AddressBook {
+pub struct PeerAddressBook {
     nodes: Arc<Mutex<BTreeMap<u64, RaftNode>>>,
-    /// The nodes that cannot be called.
+    /// The ids of the peers to which all calls fail, to simulate a network partition.
     blocked: Arc<Mutex<BTreeSet<u64>>>,
 }
 
-impl AddressBook {
+impl PeerAddressBook {
     pub fn write(&self, nodes: BTreeMap<u64, RaftNode>) {
         *self.nodes.lock().expect("no panic") = nodes;
     }
@@ -173,7 +174,7 @@ impl AddressBook {
     }
 }
 
-impl PeerConnector for AddressBook {
+impl PeerConnector for PeerAddressBook {
     fn channel(&self, _: u64, node: &RaftNode) -> Result<Channel, String> {
         let endpoint = Endpoint::from_shared(format!("http://{}", node.address)).map_err(|e| e.to_string())?;
         Ok(endpoint.connect_timeout(Duration::from_millis(500)).tcp_nodelay(true).connect_lazy())
@@ -216,7 +217,7 @@ impl TestCluster {
         Self { members: members.collect(), _directory: directory }
     }
 
-    /// Starts one more node, which belongs to no cluster yet.
+    /// Starts an additional node that has not joined the Raft cluster yet.
     pub fn add(&mut self, id: u64) -> &mut TestNode {
         let mut member = TestNode::new(id, TestNodeStorage::Disk(SimulatedDisk::default()), |_| {});
         member.start();
@@ -259,7 +260,7 @@ impl TestCluster {
         self.members.iter().filter(|m| m.is_running())
     }
 
-    /// Waits for a leader that is ready.
+    /// Waits until a node is leader and has applied all entries from earlier terms, and returns that node.
     pub fn leader(&self) -> &TestNode {
         let deadline = Instant::now() + TIMEOUT;
         loop {
@@ -308,15 +309,15 @@ impl TestCluster {
     }
 }
 
-pub fn propose(log: &RaftLog<RecordingApplication>, payload: &[u8]) -> Result<CommittedProposal, ProposeError> {
+pub fn propose(log: &RaftLog<RecordingRaftApplication>, payload: &[u8]) -> Result<CommittedProposal, ProposeError> {
     block_on(log.propose(payload.to_vec(), Duration::from_secs(5)))
 }
 
 /// Waits until the node's state satisfies `condition`.
 pub fn wait_applied(
-    log: &RaftLog<RecordingApplication>,
+    log: &RaftLog<RecordingRaftApplication>,
     description: &str,
-    condition: impl Fn(&RecordingApplication) -> bool,
+    condition: impl Fn(&RecordingRaftApplication) -> bool,
 ) {
     let mut applied = log.applied();
     let wait = async {
@@ -333,7 +334,7 @@ pub fn wait_applied(
 
 /// Waits until the node sees a leadership that satisfies `condition`.
 pub fn wait_leadership(
-    log: &RaftLog<RecordingApplication>,
+    log: &RaftLog<RecordingRaftApplication>,
     description: &str,
     condition: impl Fn(&LeadershipState) -> bool,
 ) -> LeadershipState {

@@ -4,7 +4,8 @@ use std::time::{Duration, Instant};
 
 use crate::members::{TIMEOUT, TestCluster, block_on, propose};
 
-/// One of five nodes is down, and the leader reaches only one of the other three, which all reach each other.
+/// One of five nodes is down. The leader can reach only one of the three remaining followers, but those three can all
+/// reach each other.
 #[test]
 fn majority_elects_new_leader_when_old_leader_reaches_one_follower() {
     let mut cluster = TestCluster::on_disks(5, |_| {});
@@ -20,7 +21,8 @@ fn majority_elects_new_leader_when_old_leader_reaches_one_follower() {
     let deadline = Instant::now() + TIMEOUT;
     while !majority.iter().any(|id| propose(cluster.member(*id).log(), b"during the partition").is_ok()) {
         assert!(Instant::now() < deadline, "nodes {majority:?} reach each other, but elected no leader");
-        // Reads and writes on the old leader must not keep its last follower from voting.
+        // Keep sending reads and writes to the old leader. They must not prevent its one reachable follower from voting
+        // for a new leader.
         let log = cluster.member(old).log();
         let requests = async { tokio::join!(log.read_index(), log.propose(b"to the old leader".to_vec(), TIMEOUT)) };
         let _ = block_on(async { tokio::time::timeout(Duration::from_millis(50), requests).await });

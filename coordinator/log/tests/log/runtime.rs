@@ -7,16 +7,16 @@ use baton_log::{RaftLog, RaftNode, RaftOptions, RaftRuntime, StorageOptions};
 use openraft_rt::deterministic_rng::DeterministicRng;
 
 use crate::disk::SimulatedDisk;
-use crate::ledger::RecordingApplication;
+use crate::ledger::RecordingRaftApplication;
 
-type Deterministic = DeterministicRng<RaftRuntime>;
+type DeterministicRuntime = DeterministicRng<RaftRuntime>;
 
-/// Starts the only node, uses it and stops it.
+/// Starts a single-node cluster, commits one entry and stops the node. Returns the total number of applied entries.
 async fn run_node_once(disk: &SimulatedDisk) -> u64 {
     let no_peers = |_: u64, node: &RaftNode| Err(format!("{node} is not there"));
     let storage = StorageOptions::backend(disk.open()).inline_commit();
-    let log: RaftLog<RecordingApplication, Deterministic> =
-        RaftLog::open_on(RaftOptions::new(1, "c1"), storage, RecordingApplication::default(), no_peers)
+    let log: RaftLog<RecordingRaftApplication, DeterministicRuntime> =
+        RaftLog::open_on(RaftOptions::new(1, "c1"), storage, RecordingRaftApplication::default(), no_peers)
             .await
             .expect("the node opens");
     if !log.is_initialized().await.expect("it runs") {
@@ -36,9 +36,9 @@ async fn run_node_once(disk: &SimulatedDisk) -> u64 {
 #[test]
 fn log_runs_single_threaded_on_injected_runtime() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-    // The runtime's random generator panics outside this scope. The scope is needed only because the log takes its
-    // randomness from the injected runtime.
-    let lines = runtime.block_on(Deterministic::scope(7, async {
+    // The Raft log takes its randomness from the injected runtime, whose random generator panics outside this seeded
+    // scope.
+    let lines = runtime.block_on(DeterministicRuntime::scope(7, async {
         let disk = SimulatedDisk::default();
         [run_node_once(&disk).await, run_node_once(&disk).await, run_node_once(&disk).await]
     }));

@@ -12,7 +12,7 @@ use crate::disk::SimulatedDisk;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// An application whose first snapshot is only finished once a later entry has been applied.
+/// A test state machine whose first snapshot does not finish until a later entry has been applied.
 struct SlowSnapshotApplication {
     entries: Arc<(Mutex<u64>, Condvar)>,
     written: Arc<watch::Sender<bool>>,
@@ -58,7 +58,7 @@ async fn snapshot_serialization_does_not_block_applying_entries() {
         .expect("it opens");
     let members = [(1, RaftNode { name: "c1".to_owned(), address: "nowhere:1".to_owned() })];
     log.initialize(members.into()).await.expect("a new cluster");
-    log.leadership().wait_for(|leadership| leadership.ready).await.expect("it leads");
+    log.leadership().wait_for(|leadership| leadership.ready).await.expect("the node becomes leader");
     while !*written.borrow() {
         log.propose(b"one more".to_vec(), TIMEOUT).await.expect("it is applied");
     }

@@ -16,7 +16,7 @@ pub(crate) enum StepBindingError {
         subject: String,
         remedy: Option<&'static str>,
     },
-    /// An error that is not specific to one step. Its message names the locations.
+    /// An error in the runbook as a whole. The fault's message already says where the problem is.
     Runbook(Fault),
 }
 

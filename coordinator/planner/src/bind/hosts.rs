@@ -8,19 +8,20 @@ use baton_model::{
 };
 use serde_json::Value;
 
-use super::{StepBinder, StepBindingError, value::value_to_string};
+use super::{RunbookStepBinder, StepBindingError, value::value_to_string};
 
-/// During validation, all hosts of a step are checked if there are at most this many.
+/// If a step has at most this many hosts, validation checks all of them. Above that, it checks only representative
+/// hosts.
 pub(crate) const VALIDATE_ALL_HOSTS_MAX: usize = 8;
 
-impl StepBinder<'_> {
+impl RunbookStepBinder<'_> {
     pub(super) fn resolve_hosts(&mut self, step: &StepDefinition) -> Result<Vec<HostName>, StepBindingError> {
         let mut hosts: Vec<HostName> = Vec::new();
         for selector in &step.on {
             let bind_error = |message: String| StepBindingError::in_step(step, message, &selector.to_string());
             let found: Vec<HostName> = match selector {
                 HostSelector::Role(role) => self.group.hosts_with_role(role).into_iter().cloned().collect(),
-                HostSelector::Old(role) => self.group.hosts_of(&self.situation.primary, role).to_vec(),
+                HostSelector::Old(role) => self.group.hosts_of(&self.group_state.primary, role).to_vec(),
                 HostSelector::New(role) => {
                     let new = self.new.ok_or_else(|| {
                         bind_error(format!("\"{selector}\" needs a target member; name one with --to"))
@@ -31,7 +32,7 @@ impl StepBinder<'_> {
                     .group
                     .members
                     .keys()
-                    .filter(|member| **member != self.situation.primary && Some(*member) != self.new)
+                    .filter(|member| **member != self.group_state.primary && Some(*member) != self.new)
                     .flat_map(|member| self.group.hosts_of(member, role).to_vec())
                     .collect(),
                 HostSelector::Host(name) => match self.evaluate_now(step, &Value::String(name.clone()), "on")? {
@@ -75,7 +76,7 @@ impl StepBinder<'_> {
         self.group.hosts.keys().take(1).cloned().collect()
     }
 
-    /// During validation, reduces a long host list to one host per class.
+    /// During validation, reduces a long host list to one host from each class of identically structured hosts.
     pub(super) fn representative_hosts(&self, mut hosts: Vec<HostName>) -> Vec<HostName> {
         if let Some(host_classes) = self.host_classes.filter(|_| hosts.len() > VALIDATE_ALL_HOSTS_MAX) {
             let mut seen = BTreeSet::new();
@@ -86,7 +87,7 @@ impl StepBinder<'_> {
 
     pub(super) fn resolve_member(&self, step: &StepDefinition, text: &str) -> Result<MemberName, StepBindingError> {
         let named = match self.evaluate_now(step, &Value::String(text.to_owned()), "member")? {
-            None => return Ok(self.situation.primary.clone()),
+            None => return Ok(self.group_state.primary.clone()),
             Some(named) => value_to_string(named),
         };
         let member =

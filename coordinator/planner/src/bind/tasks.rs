@@ -2,16 +2,17 @@
 
 use baton_model::{
     action::Action,
-    expression::{RenderedValue, escape},
+    expression::{RenderedTemplateValue, escape},
     ids::HostName,
+    parse::format_names,
     plan::{PlannedTask, StepOperation},
     runbook::{ActionDefinition, StepDefinition, UnreachableCheckParams},
 };
 use serde_json::Value;
 
-use super::{ENDPOINTS_MAX, StepBinder, StepBindingError, value::render_expectations};
+use super::{ENDPOINTS_MAX, RunbookStepBinder, StepBindingError, value::render_expectations};
 
-impl StepBinder<'_> {
+impl RunbookStepBinder<'_> {
     pub(super) fn bind_tasks(
         &mut self,
         step: &StepDefinition,
@@ -38,7 +39,7 @@ impl StepBinder<'_> {
         Ok(tasks)
     }
 
-    /// Sets the `host` expression variable. It keeps this value until the next call.
+    /// Sets the `host` variable that expressions read to the given host. The value stays until the next call.
     fn set_host(&mut self, host: &HostName) {
         let value = self.scope.get("hosts").and_then(|hosts| hosts.get(host.as_str())).cloned();
         self.scope.extend(value.map(|value| ("host".to_owned(), value)));
@@ -56,8 +57,8 @@ impl StepBinder<'_> {
         match self.host_classes.and_then(|_| read()) {
             None => Ok(()),
             Some((message, remedy)) => {
-                let (line, name, about) = (step.line, step.name.clone(), action.name.clone());
-                Err(StepBindingError::Step { line, name, message, subject: about, remedy: Some(remedy) })
+                let (line, name, subject) = (step.line, step.name.clone(), action.name.clone());
+                Err(StepBindingError::Step { line, name, message, subject, remedy: Some(remedy) })
             }
         }
     }
@@ -67,7 +68,11 @@ impl StepBinder<'_> {
     ///
     /// If some parameters are only evaluated at run time, the values that are already evaluated are escaped so that
     /// they are not evaluated twice.
-    fn resolve_connections(&self, step: &StepDefinition, params: &mut RenderedValue) -> Result<(), StepBindingError> {
+    fn resolve_connections(
+        &self,
+        step: &StepDefinition,
+        params: &mut RenderedTemplateValue,
+    ) -> Result<(), StepBindingError> {
         let find = |slot: &Value| match slot.as_str().filter(|name| !name.contains("${")) {
             Some(name) => self.render(step, self.connection(step, name)?).map(Some),
             None => Ok(None),
@@ -77,10 +82,10 @@ impl StepBinder<'_> {
         let replicas = replicas.iter().map(find).collect::<Result<Vec<_>, StepBindingError>>()?;
         let is_deferred = connection.iter().chain(replicas.iter().flatten()).any(|found| found.deferred);
         if is_deferred && !params.deferred {
-            *params = RenderedValue { value: escape(&params.value), deferred: true };
+            *params = RenderedTemplateValue { value: escape(&params.value), deferred: true };
         }
         let is_deferred = params.deferred;
-        let put = |slot: &mut Value, found: Option<RenderedValue>| match found {
+        let put = |slot: &mut Value, found: Option<RenderedTemplateValue>| match found {
             Some(found) if is_deferred && !found.deferred => *slot = escape(&found.value),
             Some(found) => *slot = found.value,
             None => {}
@@ -100,7 +105,7 @@ impl StepBinder<'_> {
             let message = format!(
                 "group {} has no connection {name:?} (defined connections: {})",
                 self.group.name,
-                known.join(", ")
+                format_names(&known)
             );
             StepBindingError::in_step(step, message, name)
         })

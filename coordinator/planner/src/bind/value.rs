@@ -4,16 +4,20 @@
 use std::collections::BTreeSet;
 
 use baton_model::{
-    expression::{ExpressionError, ExpressionScope, RenderedValue, escape_quoted_values, render},
+    expression::{ExpressionError, ExpressionScope, RenderedTemplateValue, escape_quoted_values, render},
     plan::PlanDisplayText,
     runbook::{StepDefinition, collect_strings, expressions_of},
 };
 use serde_json::Value;
 
-use super::{StepBinder, StepBindingError};
+use super::{RunbookStepBinder, StepBindingError};
 
-impl StepBinder<'_> {
-    pub(super) fn render(&self, step: &StepDefinition, value: &Value) -> Result<RenderedValue, StepBindingError> {
+impl RunbookStepBinder<'_> {
+    pub(super) fn render(
+        &self,
+        step: &StepDefinition,
+        value: &Value,
+    ) -> Result<RenderedTemplateValue, StepBindingError> {
         render(value, &self.scope, &self.deferred).map_err(|error| StepBindingError::unresolved(step, &error))
     }
 
@@ -47,8 +51,8 @@ impl StepBinder<'_> {
         self.registered.keys().find(|name| roots.contains(*name)).map(String::as_str)
     }
 
-    /// Finds expressions that access a missing field of a registered value. A value registered by several hosts is a
-    /// map keyed by host name, with no other fields.
+    /// Reports an expression that reads a nonexistent field of a `register` variable. When a step on several hosts sets
+    /// the variable, its value is a map whose only keys are the host names.
     pub(crate) fn check_registered_fields(&self, step: &StepDefinition) -> Option<StepBindingError> {
         if self.registered.values().all(|hosts| hosts.len() < 2) {
             return None;
@@ -64,13 +68,14 @@ impl StepBinder<'_> {
                 "{name} is registered by {} hosts, so it is keyed by host name and has no field {field}",
                 hosts.len()
             );
-            let (line, about) = (step.line, path.join("."));
+            let (line, subject) = (step.line, path.join("."));
             let remedy = Some("use NAME[host.name], or register the value on a single host");
-            Some(StepBindingError::Step { line, name: step.name.clone(), message, subject: about, remedy })
+            Some(StepBindingError::Step { line, name: step.name.clone(), message, subject, remedy })
         })
     }
 
-    /// Evaluates the known values in a text, and returns a template that is completed when the step starts.
+    /// Substitutes the values known at planning time into `text`. The remaining expressions in the returned template
+    /// are evaluated when the step starts.
     pub(super) fn template(&self, step: &StepDefinition, text: &str) -> Result<String, StepBindingError> {
         self.render_text(step, text).map(PlanDisplayText::into_template)
     }

@@ -12,14 +12,14 @@ use baton_model::{
 };
 use serde_json::Value;
 
-use super::{SourceFile, ValidationFinding};
+use super::{ConfigSourceFile, ConfigValidationFinding};
 use crate::{GroupPlanningState, assign, bind::VALIDATE_ALL_HOSTS_MAX, sample, sample::HostValueResolveError, scope};
 
 pub(super) fn findings(
     group: &Group,
-    file: SourceFile<'_>,
+    file: ConfigSourceFile<'_>,
     host_classes: &BTreeMap<HostName, String>,
-) -> Vec<ValidationFinding> {
+) -> Vec<ConfigValidationFinding> {
     let Some(root) = file.root() else { return Vec::new() };
     let situation = GroupPlanningState {
         primary: group.primary.clone(),
@@ -58,7 +58,7 @@ pub(super) fn findings(
         let at = under_keys(&root, &[key, name], &subject);
         let verdict = if is_fatal { "this is invalid on every host" } else { "this is invalid on some hosts" };
         let diagnostic = file.diagnostic(at, format!("{verdict}: {message}"), remedy);
-        Some(ValidationFinding { diagnostic, is_fatal, key: format!("{key} {name}") })
+        Some(ConfigValidationFinding { diagnostic, is_fatal, key: format!("{key} {name}") })
     };
     components.chain(samples).chain(alike).filter_map(finding).collect()
 }

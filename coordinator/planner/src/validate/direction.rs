@@ -18,17 +18,17 @@ const VALIDATE_ALL_MEMBERS_MAX: usize = 4;
 /// Maximum number of switchover directions to validate: one per ordered pair of members.
 const DIRECTIONS_MAX: usize = VALIDATE_ALL_MEMBERS_MAX * (VALIDATE_ALL_MEMBERS_MAX - 1);
 
-pub(super) type SwitchDirection<'a> = (&'a MemberName, Option<&'a MemberName>);
+pub(super) type SwitchoverDirection<'a> = (&'a MemberName, Option<&'a MemberName>);
 
 /// Returns the pairs of current primary and target member to validate, and the number of pairs that were skipped. The
 /// target is absent if the runbook takes none.
-pub(super) fn directions<'a>(group: &'a Group, runbook: &Runbook) -> (Vec<SwitchDirection<'a>>, usize) {
+pub(super) fn directions<'a>(group: &'a Group, runbook: &Runbook) -> (Vec<SwitchoverDirection<'a>>, usize) {
     let has_target = has_target(runbook);
     let members = || group.members.keys();
     let targets = |old: &'a MemberName| -> Vec<Option<&'a MemberName>> {
         if has_target { members().filter(|new| *new != old).map(Some).collect() } else { vec![None] }
     };
-    let mut all: Vec<SwitchDirection<'a>> =
+    let mut all: Vec<SwitchoverDirection<'a>> =
         members().flat_map(|old| targets(old).into_iter().map(move |new| (old, new))).collect();
     if group.members.len() > VALIDATE_ALL_MEMBERS_MAX {
         let kinds: BTreeMap<&MemberName, String> =

@@ -6,12 +6,12 @@ use baton_model::{
 };
 
 #[derive(Debug, Clone, Copy)]
-pub struct SourceFile<'a> {
+pub struct ConfigSourceFile<'a> {
     pub path: &'a str,
     pub text: &'a str,
 }
 
-impl SourceFile<'_> {
+impl ConfigSourceFile<'_> {
     pub(super) fn root(&self) -> Option<YamlNode> {
         yaml::parse(self.path, self.text).ok()
     }

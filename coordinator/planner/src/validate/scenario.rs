@@ -15,7 +15,7 @@ use serde_json::Value;
 use super::RunbookValidator;
 use crate::{
     GroupPlanningState, PlanRequest,
-    bind::{self, StepBinder, StepBindingError},
+    bind::{self, RunbookStepBinder, StepBindingError},
     scope,
     window_overlap::{DISJOINT_WINDOWS_CODE, check_window_overlap},
 };
@@ -23,13 +23,14 @@ use crate::{
 /// An arbitrary time used for validation. Maintenance windows recur weekly, so any timestamp works.
 const NOW: Moment = Moment(1_790_000_000_000);
 
-/// The facts from earlier runs that a scenario assumes.
+/// What a validation scenario assumes about facts, the values that earlier runs have stored.
 #[derive(Clone, Copy)]
-pub(super) enum ScenarioFacts<'a> {
+pub(super) enum StoredFactsAssumption<'a> {
     Known(&'a BTreeMap<String, Value>),
-    /// The facts are unknown and assumed to be empty, so an error may be spurious.
+    /// The stored facts are not available, so validation assumes that there are none. An error may therefore not occur
+    /// in a real run.
     AssumedEmpty,
-    /// The facts are unknown, and expressions that use them are not evaluated.
+    /// The stored facts are not available, so validation does not evaluate expressions that use them.
     Unknown,
 }
 
@@ -38,24 +39,24 @@ pub(super) struct ValidationScenario<'a> {
     pub(super) validator: &'a RunbookValidator<'a>,
     pub(super) old: &'a MemberName,
     pub(super) new: Option<&'a MemberName>,
-    pub(super) facts: ScenarioFacts<'a>,
+    pub(super) facts: StoredFactsAssumption<'a>,
     /// Whether all inputs are supplied. Otherwise none are, as in an automatic run.
     pub(super) are_inputs_given: bool,
 }
 
 /// A planning error in one step or rule.
-pub(super) struct ScenarioError {
-    /// The first line of the step or rule. `None` if the error involves several.
+pub(super) struct ValidationScenarioError {
+    /// The first line of the runbook step or rule that has the error. `None` if the error involves several steps.
     pub(super) line: Option<u32>,
     pub(super) subject: String,
     pub(super) message: String,
     pub(super) remedy: String,
-    /// The error occurs regardless of inputs and stored facts.
+    /// Whether the error occurs regardless of the run's inputs and stored facts.
     pub(super) is_certain: bool,
     pub(super) code: &'static str,
 }
 
-impl ScenarioError {
+impl ValidationScenarioError {
     fn new(error: StepBindingError, is_certain: bool) -> Self {
         match error {
             StepBindingError::Step { line, message, subject, remedy, .. } => {
@@ -97,8 +98,8 @@ fn remedy_for(subject: &str) -> &'static str {
 }
 
 impl<'a> ValidationScenario<'a> {
-    /// Returns a copy of this scenario with all inputs supplied. Returns `None` unless the runbook has an optional
-    /// input without a default.
+    /// Returns a copy of this scenario in which all inputs are supplied. Returns `None` if that would change nothing,
+    /// because the runbook has no optional input without a default.
     pub(super) fn with_inputs(self) -> Option<Self> {
         let mut inputs = self.validator.runbook.inputs.values();
         let is_new = !self.are_inputs_given && inputs.any(|input| !input.required && input.default.is_none());
@@ -113,7 +114,7 @@ impl<'a> ValidationScenario<'a> {
 
     /// Returns the first error of each step, or `None` if a runbook rule rejects this scenario. `budget` is the number
     /// of tasks that may still be evaluated.
-    pub(super) fn errors(&self, budget: &mut usize) -> Option<Vec<ScenarioError>> {
+    pub(super) fn errors(&self, budget: &mut usize) -> Option<Vec<ValidationScenarioError>> {
         let RunbookValidator { group, runbook, .. } = self.validator;
         let situation = GroupPlanningState {
             primary: self.old.clone(),
@@ -144,17 +145,19 @@ impl<'a> ValidationScenario<'a> {
         let mut scope = scope::runbook_scope(group, runbook, &situation, self.new, &inputs);
         scope.insert("accepted_data_loss".to_owned(), false.into());
         let mut faults = self.check_rules(&scope, &unknown, &guessed)?;
-        let mut binding = StepBinder::new(group, runbook, &situation, self.new, &scope, &request)
+        let mut binding = RunbookStepBinder::new(group, runbook, &situation, self.new, &scope, &request)
             .for_validation(unknown.clone(), self.validator.host_classes);
         for (id, _, block) in bind::blocks(runbook) {
             let mut bound = Vec::new();
             for step in block.steps() {
-                faults.extend(binding.check_registered_fields(step).map(|error| ScenarioError::new(error, false)));
+                faults.extend(
+                    binding.check_registered_fields(step).map(|error| ValidationScenarioError::new(error, false)),
+                );
                 let is_certain = !condition_is_unknown(step, &unknown) && !reads(step, &guessed);
                 let iterations = match binding.iterations(step, &id) {
                     Ok(iterations) => iterations,
                     Err(error) => {
-                        faults.push(ScenarioError::new(error, is_certain));
+                        faults.push(ValidationScenarioError::new(error, is_certain));
                         continue;
                     }
                 };
@@ -165,20 +168,21 @@ impl<'a> ValidationScenario<'a> {
                     match binding.bind_step(step, iteration) {
                         Ok(step) => bound.push(step),
                         Err(error) => {
-                            faults.push(ScenarioError::new(error, is_certain));
+                            faults.push(ValidationScenarioError::new(error, is_certain));
                             break;
                         }
                     }
                 }
             }
-            faults.extend(ScenarioError::from_disjoint_windows(block, &bound));
+            faults.extend(ValidationScenarioError::from_disjoint_windows(block, &bound));
             binding.end_block(block);
         }
         *budget = budget.saturating_sub(binding.evaluated_tasks.max(1));
         Some(faults)
     }
 
-    /// Whether this input will be supplied with a value that is not known yet.
+    /// Returns whether this scenario treats the input as supplied by an operator, with a value that validation cannot
+    /// know.
     fn is_unknown(&self, input: &RunbookInput) -> bool {
         input.default.is_none() && (input.required || self.are_inputs_given)
     }
@@ -190,21 +194,21 @@ impl<'a> ValidationScenario<'a> {
 
     fn known_facts(&self) -> Option<&'a BTreeMap<String, Value>> {
         match self.facts {
-            ScenarioFacts::Known(facts) => Some(facts),
-            ScenarioFacts::AssumedEmpty | ScenarioFacts::Unknown => None,
+            StoredFactsAssumption::Known(facts) => Some(facts),
+            StoredFactsAssumption::AssumedEmpty | StoredFactsAssumption::Unknown => None,
         }
     }
 
     /// Returns the variables that only an operator or another run can supply.
     fn unknown_variables(&self) -> BTreeSet<String> {
         let mut unknown = self.inputs(|input| input.kind != RunbookInputType::Member);
-        if matches!(self.facts, ScenarioFacts::Unknown) {
+        if matches!(self.facts, StoredFactsAssumption::Unknown) {
             unknown.insert("facts".to_owned());
         }
         let known = self.known_facts();
-        let kept =
+        let facts_from_other_runbooks =
             self.validator.stored_facts.iter().filter(|name| known.is_none_or(|facts| !facts.contains_key(**name)));
-        unknown.extend(kept.map(|name| format!("facts.{name}")));
+        unknown.extend(facts_from_other_runbooks.map(|name| format!("facts.{name}")));
         unknown
     }
 
@@ -212,20 +216,20 @@ impl<'a> ValidationScenario<'a> {
     /// arbitrary member, so an error that depends on it may not occur in a real run.
     fn guessed_variables(&self) -> BTreeSet<String> {
         let mut guessed = self.inputs(|input| input.kind == RunbookInputType::Member);
-        if matches!(self.facts, ScenarioFacts::AssumedEmpty) {
+        if matches!(self.facts, StoredFactsAssumption::AssumedEmpty) {
             guessed.insert("facts".to_owned());
         }
         guessed
     }
 
-    /// Returns errors for rules that cannot be evaluated, or `None` if a rule without an override rejects this
-    /// scenario.
+    /// Checks the runbook's `target` and `require` rules. Returns an error for each rule that cannot be evaluated.
+    /// Returns `None` if a rule that cannot be overridden rejects this scenario.
     fn check_rules(
         &self,
         scope: &ExpressionScope,
         unknown: &BTreeSet<String>,
         guessed: &BTreeSet<String>,
-    ) -> Option<Vec<ScenarioError>> {
+    ) -> Option<Vec<ValidationScenarioError>> {
         let mut scope = scope.clone();
         let members = scope.get("group").and_then(|group| group.get("members")).cloned();
         scope.extend(members.map(|members| ("members".to_owned(), members)));
@@ -240,7 +244,7 @@ impl<'a> ValidationScenario<'a> {
             match expression.holds(&scope) {
                 Ok(false) if guard.is_none() => return None,
                 Ok(_) => {}
-                Err(error) => faults.push(ScenarioError {
+                Err(error) => faults.push(ValidationScenarioError {
                     line: Some(*line),
                     subject: error.expression().to_owned(),
                     message: error.to_string(),

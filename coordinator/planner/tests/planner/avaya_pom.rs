@@ -42,13 +42,13 @@ fn tasks(step: &PlanStep) -> &[PlannedTask] {
     }
 }
 
-/// Returns the checks that must pass before the run is created.
+/// Returns the tasks of the steps with `refuse`, which must pass before the run is created.
 fn preflight_tasks(plan: &ExecutionPlan) -> Vec<&PlannedTask> {
     plan.steps().filter(|step| step.refusal.is_some()).flat_map(tasks).collect()
 }
 
-/// Without this precheck, a wrong service name or a disabled server would only be noticed after POM is stopped and its
-/// database has moved.
+/// The switchover first checks every service that it will start. Otherwise a wrong service name or a disabled server
+/// would only be noticed after Avaya POM is stopped and its database has moved.
 #[test]
 fn switchover_checks_all_services_before_stopping_any() {
     let plan = plan_shipped("switchover", &[]);
@@ -68,13 +68,13 @@ fn switchover_checks_all_services_before_stopping_any() {
     assert!(!preflight_actions(&stopped).contains(&"service.running"), "POM is stopped on purpose");
 }
 
-/// The precheck can fail wrongly: a systemd unit may be "active (exited)" while its services run, and ten status
-/// scripts may exceed the timeout.
+/// The service precheck can report a false failure, so the operator must be able to override it. For example, a systemd
+/// unit may be "active (exited)" while its services run, or the ten status scripts may exceed the timeout.
 #[test]
 fn pom_service_precheck_can_be_overridden() {
     let plan = plan_shipped("switchover", &[]);
-    let asks = |step: &&PlanStep| tasks(step).iter().any(|task| task.action == "service.running");
-    let refusals = plan.steps().filter(asks).filter_map(|step| step.refusal.as_ref());
+    let checks_service = |step: &&PlanStep| tasks(step).iter().any(|task| task.action == "service.running");
+    let refusals = plan.steps().filter(checks_service).filter_map(|step| step.refusal.as_ref());
     let guards: Vec<Option<&str>> = refusals.map(|refusal| refusal.guard.as_deref()).collect();
     assert_eq!(guards, [Some("pom-services"); 2]);
 }
@@ -101,14 +101,17 @@ fn switchover_checks_database_access_before_stopping_pom() {
     assert_eq!(logins[1].params["params"], json!(["pom", "${login.rows[0].sid}"]), "compared with the other replica");
 }
 
-/// Without this precheck, a license server outage would only be noticed after POM is stopped and its database has
-/// moved.
+/// The switchover first checks the servers that Avaya POM depends on. Otherwise a license server outage would only be
+/// noticed after POM is stopped and its database has moved.
 #[test]
 fn switchover_checks_pom_dependencies_before_stopping_pom() {
     let needs = "  needs: { licence-server: { host: weblm.example.org, port: 52233 } }\n";
     let text = shipped("group.yaml").replace("connections:\n", &format!("{needs}connections:\n"));
     let plan = plan_for_group(&text, "switchover", &[]);
-    let asked = preflight_tasks(&plan).into_iter().find(|task| task.params["port"] == 52233).expect("it is asked for");
+    let asked = preflight_tasks(&plan)
+        .into_iter()
+        .find(|task| task.params["port"] == 52233)
+        .expect("the plan checks the license server");
     assert_eq!((asked.action.as_str(), asked.host.as_str()), ("wait.tcp", "pom1"));
 }
 
@@ -117,24 +120,25 @@ fn switchover_checks_pom_dependencies_before_stopping_pom() {
 fn prechecks_are_skipped_when_their_group_variables_are_missing() {
     let newer = ["  listener:", "  login:"];
     let text = shipped("group.yaml");
-    let kept: Vec<&str> = text.lines().filter(|line| !newer.iter().any(|key| line.starts_with(key))).collect();
-    assert_eq!(kept.len() + newer.len(), text.lines().count());
-    let plan = plan_for_group(&kept.join("\n"), "switchover", &[]);
+    let remaining_lines: Vec<&str> =
+        text.lines().filter(|line| !newer.iter().any(|key| line.starts_with(key))).collect();
+    assert_eq!(remaining_lines.len() + newer.len(), text.lines().count());
+    let plan = plan_for_group(&remaining_lines.join("\n"), "switchover", &[]);
     let left: Vec<&str> = plan.steps().flat_map(tasks).map(|task| task.action.as_str()).collect();
     assert!(!left.contains(&"wait.tcp") && !left.contains(&"sql.query"), "{left:?}");
 }
 
-/// Returns the named precheck's `expect` expression on the availability group, and its step.
+/// Returns the `expect` expression of the step called `name`, together with the step.
 fn rule<'a>(plan: &'a ExecutionPlan, name: &str) -> (Expression, &'a PlanStep) {
     let step = plan.steps().find(|step| step.name == name).unwrap_or_else(|| panic!("no step {name:?}"));
-    let expect = tasks(step)[0].params["expect"].as_str().expect("it expects something");
+    let expect = tasks(step)[0].params["expect"].as_str().expect("the task has an expect parameter");
     (Expression::parse(expect).expect("an expression"), step)
 }
 
 /// Avaya's documentation says: "Automatic failover of the database is not supported." If SQL Server has automatic
 /// failover enabled anyway, a manual switchover must still work.
 #[test]
-fn sql_server_automatic_failover_mode_only_warns_during_switchover() {
+fn switchover_only_warns_about_sql_server_automatic_failover_mode() {
     let plan = plan_shipped("switchover", &[]);
     let (expect, step) = rule(&plan, "Check that automatic failover is disabled on every replica");
     assert_eq!((step.on_failure, &step.refusal), (StepFailurePolicy::Continue, &None));
@@ -149,13 +153,16 @@ fn sql_server_automatic_failover_mode_only_warns_during_switchover() {
     }
 }
 
-/// Without this precheck, an availability group outside a Windows failover cluster (WSFC) would only be noticed after
-/// POM is stopped. If the availability group has already failed over, only Baton's record needs updating.
+/// The availability group must belong to a Windows failover cluster (WSFC). Without a precheck, a different cluster
+/// type would only be noticed after Avaya POM is stopped.
+///
+/// The precheck passes if the availability group has already failed over, because then only Baton's record needs
+/// updating.
 #[test]
 fn switchover_precheck_rejects_non_wsfc_availability_group() {
     let plan = plan_shipped("switchover", &[]);
     let (expect, step) = rule(&plan, "Check that the availability group supports failover without data loss");
-    let remedy = &step.refusal.as_ref().expect("the start depends on it").remedy;
+    let remedy = &step.refusal.as_ref().expect("the step is a blocking precheck").remedy;
     assert!(remedy.contains("pcs resource move") && !remedy.contains("FAILOVER_MODE"), "{remedy}");
     for (cluster, primary, holds) in [
         ("WSFC", "POMDB1", true),
@@ -169,8 +176,8 @@ fn switchover_precheck_rejects_non_wsfc_availability_group() {
     }
 }
 
-/// A POM campaign may start between the operator's confirmation and the POM shutdown, so no slow step may run between
-/// them.
+/// An Avaya POM campaign could start between the operator's confirmation and the POM shutdown. To keep that interval
+/// short, the confirmations must come after all slow prechecks.
 #[test]
 fn confirmations_and_custom_queries_are_the_last_prechecks() {
     let checks = "  checks: { campaigns: { connection: pomdb1, sql: select 1 as n, expect: 'rows[0].n == 1' } }\n";
@@ -200,16 +207,20 @@ fn rollback_actions(plan: &ExecutionPlan) -> Vec<String> {
     steps.iter().rev().flat_map(|step| step.undo.iter().map(describe)).collect()
 }
 
-/// The database moves back before POM starts, and the primary POM server runs before the others start.
+/// A rollback must fail the database back before it starts Avaya POM, and start the primary POM server before the
+/// others.
 #[test]
-fn switchover_rollback_follows_vendor_order() {
+fn switchover_rollback_fails_database_back_before_starting_pom() {
     let home = ["mssql.ag.resume POMDB1", "mssql.ag.synchronized POMDB1", "mssql.ag.failover POMDB1"];
     let up = ["service.start pom1", "service.start pom2", "service.start pom3"];
     assert_eq!(rollback_actions(&plan_shipped("switchover", &[])), [home, up].concat());
     let stop = plan_shipped("stop", &[]);
     assert_eq!(rollback_actions(&stop), up);
-    let first =
-        stop.steps().flat_map(|step| &step.undo).find(|task| task.host.as_str() == "pom1").expect("it is undone");
+    let first = stop
+        .steps()
+        .flat_map(|step| &step.undo)
+        .find(|task| task.host.as_str() == "pom1")
+        .expect("the step has an undo action");
     assert_eq!(first.params["ready"]["services"].as_array().map(Vec::len), Some(10), "the others wait for all of it");
 }
 
@@ -217,7 +228,7 @@ fn switchover_rollback_follows_vendor_order() {
 #[test]
 fn rollback_suspends_only_previously_suspended_databases() {
     let plan = plan_shipped("resume-data-movement", &[("member", "db2")]);
-    let undo = plan.steps().flat_map(|step| &step.undo).next().expect("it is undone");
+    let undo = plan.steps().flat_map(|step| &step.undo).next().expect("the step has an undo action");
     let paused = |before: Value| {
         let mut scope = plan.scope.clone();
         scope.insert("before".to_owned(), before);
@@ -230,8 +241,8 @@ fn rollback_suspends_only_previously_suspended_databases() {
     assert_eq!(paused(Value::Null), json!([]), "all databases if the earlier state is unknown");
 }
 
-/// The availability group may spell an instance name in a different case than the group file. A mismatch would leave
-/// POM down.
+/// The availability group may spell an instance name in a different case than the group file. Comparing names would
+/// then fail the check and leave Avaya POM stopped.
 #[test]
 fn new_primary_is_verified_by_role_not_instance_name() {
     let plan = plan_shipped("switchover", &[]);
@@ -247,19 +258,20 @@ fn new_primary_is_verified_by_role_not_instance_name() {
 
 /// The old primary's replicas are checked while POM starts, and a failure does not halt the run.
 #[test]
-fn pom_start_does_not_wait_for_old_primary() {
+fn pom_startup_does_not_wait_for_old_primary() {
     let plan = plan_shipped("switchover", &[]);
     let moved = plan.transfer_stage().expect("the role moves");
     let is_start = |step: &PlanStep| tasks(step).iter().any(|task| task.action == "service.start");
     let start = plan.stages.iter().position(|stage| stage.steps.iter().any(is_start)).expect("POM is started");
     let between = plan.stages[moved + 1..start].iter().flat_map(|stage| &stage.steps).flat_map(tasks);
     assert_eq!(between.map(|task| task.action.as_str()).collect::<Vec<_>>(), [""; 0]);
-    let check = plan.stages[start].steps.iter().find(|step| !is_start(step)).expect("it is looked at");
+    let check =
+        plan.stages[start].steps.iter().find(|step| !is_start(step)).expect("the stage also checks the old primary");
     assert_eq!((tasks(check)[0].action.as_str(), check.on_failure), ("mssql.ag.role", StepFailurePolicy::Continue));
 }
 
-/// The old primary may be down for patching while its data movement is resumed. POM's database is online on the new
-/// primary, so POM can start.
+/// The old primary may be down for patching while its data movement is resumed. Avaya POM must still start, because its
+/// database is online on the new primary.
 #[test]
 fn unreachable_old_primary_does_not_block_pom_start() {
     let halting = |plan: &ExecutionPlan, from: usize, host: &str| -> Vec<String> {
@@ -277,7 +289,8 @@ fn unreachable_old_primary_does_not_block_pom_start() {
 
     let plan = plan_shipped("resume-data-movement", &[("member", "db2"), ("give_up", "true")]);
     let is_paused = |step: &PlanStep| tasks(step).iter().any(|task| task.action == "mssql.ag.suspend");
-    let given_up = plan.stages.iter().position(|stage| stage.steps.iter().any(is_paused)).expect("it is given up");
+    let given_up =
+        plan.stages.iter().position(|stage| stage.steps.iter().any(is_paused)).expect("a step suspends data movement");
     assert_eq!(halting(&plan, given_up, "pomdb2"), [""; 0]);
 }
 
@@ -286,7 +299,10 @@ fn unreachable_old_primary_does_not_block_pom_start() {
 #[test]
 fn old_primary_rejoins_only_when_data_movement_is_active() {
     let plan = plan_shipped("switchover", &[]);
-    let rejoined = plan.steps().find(|step| matches!(step.work, StepOperation::Rejoin { .. })).expect("it may rejoin");
+    let rejoined = plan
+        .steps()
+        .find(|step| matches!(step.work, StepOperation::Rejoin { .. }))
+        .expect("the plan has a rejoin step");
     let StepCondition::Deferred(when) = &rejoined.condition else { panic!("{:?}", rejoined.condition) };
     let when = Expression::parse(when).expect("an expression");
     let copies = |old: Value, paused: Value| json!({ "replicas": { "POMDB1": old }, "paused": paused });
@@ -318,14 +334,15 @@ fn data_movement_resumes_before_pom_starts() {
     assert_eq!(actions(&plan_shipped("switchover", &[("resume", "true")]))[..3], resumed);
     let member = ("member", "db2");
     assert_eq!(actions(&plan_shipped("resume-data-movement", &[member, ("give_up", "true")])), resumed);
-    // Without `give_up`, the run halts for the operator to decide.
+    // Without the `give_up` input, the plan has no suspend step. If synchronization fails, the run halts so that the
+    // operator can decide.
     let halting = plan_shipped("resume-data-movement", &[member]);
     assert_eq!(actions(&halting), ["mssql.ag.resume", "mssql.ag.synchronized", "service.start"]);
     assert_eq!(rollback_actions(&halting), ["mssql.ag.suspend POMDB2"]);
 }
 
-/// POM Manager can start services individually. The system service that stops POM does not know about them, so they may
-/// keep running.
+/// POM Manager can start individual Avaya POM services. The system service that stops POM does not know about those
+/// processes, so the runbooks must check that none is left running.
 #[test]
 fn leftover_pom_processes_are_detected_with_configured_pattern() {
     let processes = "  processes: { arguments_contain: /opt/pom }\n";
@@ -345,10 +362,10 @@ fn leftover_pom_processes_are_detected_with_configured_pattern() {
     assert_eq!(checks("resume-data-movement", &[("member", "db2")]), [false; 3]);
 }
 
-/// An operator has already resumed data movement manually. POM is running, and the runbook must not stop it just to
-/// update the group's recorded status.
+/// With `resumed=true`, an operator has already resumed data movement by hand and Avaya POM is running. The runbook
+/// must not stop POM just to update the group's recorded status.
 #[test]
-fn runbook_only_verifies_data_movement_that_operator_already_resumed() {
+fn runbook_only_checks_replica_if_operator_already_resumed_replication() {
     let plan = plan_shipped("resume-data-movement", &[("member", "db2"), ("resumed", "true"), ("start_pom", "false")]);
     let done: Vec<&str> = plan.steps().flat_map(tasks).map(|task| task.action.as_str()).collect();
     assert_eq!(done, ["mssql.ag.role", "mssql.ag.synchronized"]);

@@ -31,7 +31,7 @@ samples:
   service: { on: database, action: { service.running: { name: SQL } } }
 ";
 
-fn the_group() -> Group {
+fn parse_test_group() -> Group {
     parse_group("pom.yaml", GROUP).unwrap_or_else(|faults| panic!("{faults:#?}"))
 }
 
@@ -43,7 +43,7 @@ fn forced_plan(condition: &str, accepted: bool) -> ExecutionPlan {
     );
     let runbook = parse_runbook("move.yaml", &text).unwrap_or_else(|faults| panic!("{faults:#?}"));
     let request = PlanRequest { inputs: BTreeMap::new(), accepted_data_loss: accepted, ..request() };
-    plan(&the_group(), &runbook, &group_state(), &request).unwrap_or_else(|fault| panic!("{fault}"))
+    plan(&parse_test_group(), &runbook, &group_state(), &request).unwrap_or_else(|fault| panic!("{fault}"))
 }
 
 fn params(plan: &ExecutionPlan) -> Vec<&Value> {
@@ -65,21 +65,23 @@ fn forced_plan_passes_data_loss_acceptance_to_step() {
 #[test]
 fn data_loss_estimate_compares_old_primary_with_promoted_hosts() {
     let plan = forced_plan("true", true);
-    let parties = sample::data_loss_hosts_for_plan(&the_group(), &plan);
+    let failover_hosts = sample::data_loss_hosts_for_plan(&parse_test_group(), &plan);
     let names = |hosts: &std::collections::BTreeSet<baton_model::ids::HostName>| {
         hosts.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
     };
-    assert_eq!((names(&parties.old), names(&parties.target)), ("pomdb1".to_owned(), "pomdb2".to_owned()));
-    // Only the `ag` sample is used, because the group's other sample reports no log position.
-    assert_eq!(parties.sampled_hosts.keys().map(|name| name.as_str()).collect::<Vec<_>>(), ["ag"]);
-    assert_eq!(parties.sampled_hosts["ag"].len(), 3);
-    // Without any samples, the new primary's hosts are used as the target of the estimate.
-    let mut elsewhere = the_group();
+    assert_eq!((names(&failover_hosts.old), names(&failover_hosts.target)), ("pomdb1".to_owned(), "pomdb2".to_owned()));
+    // The estimate uses only the availability group status sample (`ag`), because the `service` sample reports no log
+    // position.
+    assert_eq!(failover_hosts.sampled_hosts.keys().map(|name| name.as_str()).collect::<Vec<_>>(), ["ag"]);
+    assert_eq!(failover_hosts.sampled_hosts["ag"].len(), 3);
+    // If the group defines no status samples, the data-loss estimate uses the new primary's hosts as its target.
+    let mut elsewhere = parse_test_group();
     elsewhere.samples.clear();
     assert_eq!(names(&sample::data_loss_hosts_for_plan(&elsewhere, &plan).target), "pomdb2");
 }
 
-/// An unrelated PostgreSQL server would appear as "unknown" and make the whole data-loss estimate unknown.
+/// If an unrelated PostgreSQL server were included in the data-loss estimate, its unknown status would make the whole
+/// estimate unknown.
 #[test]
 fn data_loss_estimate_excludes_unrelated_postgresql_server() {
     let asked = |on: &str| {
@@ -92,7 +94,7 @@ fn data_loss_estimate_excludes_unrelated_postgresql_server() {
 }
 
 #[test]
-fn configuration_drift_queries_use_per_host_values() {
+fn configuration_drift_queries_use_each_hosts_own_variables() {
     let alike = "alike: { logins: { on: database, every: 6h, action: \
                  { sql.query: { connection: \"${host.vars.connection}\", sql: SELECT name FROM sys.server_principals } } } }\n";
     let group = parse_group("pom.yaml", &format!("{GROUP}{alike}")).unwrap_or_else(|faults| panic!("{faults:#?}"));
@@ -108,8 +110,8 @@ fn configuration_drift_queries_use_per_host_values() {
 }
 
 #[test]
-fn sample_queries_use_per_host_values() {
-    let queries = sample::sample_queries(&the_group(), &group_state());
+fn status_sample_queries_use_each_hosts_own_variables() {
+    let queries = sample::sample_queries(&parse_test_group(), &group_state());
     let lines: Vec<String> = queries
         .iter()
         .map(|query| match &query.action {
@@ -127,7 +129,8 @@ fn sample_queries_use_per_host_values() {
             lines[number]
         );
         assert!(lines[number].contains("\"group\":\"POM_AG\""), "{}", lines[number]);
-        // A named replica uses the same connection definition, evaluated for the querying host.
+        // A connection name under `replicas` is also replaced by its definition, evaluated for the host that runs the
+        // query.
         assert!(lines[number].contains(&format!("\"replicas\":[{}]", connection(host))), "{}", lines[number]);
     }
     assert!(

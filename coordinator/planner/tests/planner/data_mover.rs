@@ -23,7 +23,7 @@ fn shipped(file: &str) -> String {
     fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// The sample group, with some of its variables changed.
+/// Parses the shipped Data Mover example group and overrides the given variables.
 fn group(vars: &[(&str, Value)]) -> Group {
     let mut group =
         parse_group("group.yaml", &shipped("group.yaml")).unwrap_or_else(|faults| panic!("group.yaml: {faults:#?}"));
@@ -72,12 +72,12 @@ const NO_ACCEPTED_LOSS: &str = "accepted_data_loss";
 const NO_LOCK_CHECK: &str = "vars.replication.subscription != '' && accepted_data_loss";
 
 #[test]
-fn group_without_newer_variables_skips_optional_steps() {
+fn optional_steps_are_skipped_when_their_variables_are_missing() {
     let mut before = group(&[("daemon_properties", json!("/etc/daemon.properties"))]);
     for new in ["shared_agents", "brokers", "settings", "monitors", "jobs", "replication"] {
         before.vars.remove(new).unwrap_or_else(|| panic!("the sample has no {new}"));
     }
-    before.connections.remove("replication").expect("the sample has it");
+    before.connections.remove("replication").expect("the example group has a replication connection");
     for (runbook, expected) in [
         ("configure", BTreeSet::from([NO_JOBS, NO_BROKERS, NO_REPLICATION])),
         ("failover", BTreeSet::from([NO_REPLICATION, NO_REPLICATION_CHECK, NO_ACCEPTED_LOSS, NO_LOCK_CHECK])),
@@ -88,7 +88,7 @@ fn group_without_newer_variables_skips_optional_steps() {
 }
 
 #[test]
-fn configured_site_checks_are_included_in_plan() {
+fn plan_includes_optional_checks_that_the_group_configures() {
     let jobs = json!({ "argv": ["/usr/bin/list", "jobs"], "expect": "output == '[]'" });
     let site = group(&[("jobs", jobs.clone()), ("monitors", json!(["dma1"]))]);
     let plan = plan_shipped(&site, "configure");
@@ -105,18 +105,19 @@ fn configured_site_checks_are_included_in_plan() {
     assert_eq!(holds("broker.url=dm1"), Ok(false));
 }
 
-/// Nothing replicates without the replication slot. Without the precheck, a missing slot would only be noticed after
-/// Data Mover has restarted.
+/// The Data Mover repository cannot replicate without its replication slot. Without a precheck, a missing slot would
+/// only be noticed after Data Mover has restarted.
 #[test]
 fn missing_replication_slot_is_detected_in_precheck() {
     let plan = plan_shipped(&group(&[]), "configure");
     let name = "Check that the primary repository has a replication slot for the secondary";
-    let step = plan.steps().find(|step| step.name == name).expect("it is asked");
+    let step = plan.steps().find(|step| step.name == name).expect("the plan has the replication slot check");
     assert!(step.id.is_precheck() && step.refusal.is_some());
     assert_eq!(first_task_params(&plan, name)["params"], json!(["datamover_sub"]));
 }
 
-/// Data Mover works with the agents that are available, and a large site always has a server under maintenance.
+/// Teradata Data Mover keeps working when some of its agents are down, and a large site always has a server under
+/// maintenance. An unreachable Data Mover agent must therefore not halt a run.
 #[test]
 fn unreachable_data_mover_agent_does_not_halt_run() {
     for runbook in RUNBOOKS {
@@ -153,7 +154,7 @@ fn rollback_starts_data_mover_services_in_dependency_order() {
 /// If replication were disabled while the Data Mover daemon still writes, the last changes would never reach the
 /// standby repository.
 #[test]
-fn subscription_is_disabled_between_stopping_writes_and_role_transfer() {
+fn subscription_is_disabled_after_writes_stop_and_before_role_transfer() {
     let plan = plan_shipped(&group(&[]), "failover");
     let stage = |name: &str| {
         let position = plan.stages.iter().position(|stage| stage.steps.iter().any(|step| step.name == name));
@@ -172,14 +173,14 @@ fn subscription_is_disabled_between_stopping_writes_and_role_transfer() {
 
 /// An automatic failover has no prompts, so the group's status must list the remaining manual work.
 #[test]
-fn failover_lists_remaining_manual_steps_in_detach_reason() {
+fn failover_records_remaining_manual_steps_in_group_status() {
     let because = |dsa: bool| {
         let plan = plan_shipped(&group(&[("dsa", json!(dsa))]), "failover");
         let transfer = plan.steps().find_map(|step| match &step.work {
             StepOperation::Transfer { because, .. } => because.clone(),
             _ => None,
         });
-        transfer.expect("it says why").text
+        transfer.expect("the transfer step has a reason").text
     };
     let plain = "failed over from primary: repositories are no longer synchronized until switchback";
     assert_eq!(because(false), plain);
@@ -187,7 +188,7 @@ fn failover_lists_remaining_manual_steps_in_detach_reason() {
     assert!(message.starts_with(plain) && message.ends_with("have the broker dm2"), "{message}");
 }
 
-/// A repository that was not kept in sync would start with outdated jobs.
+/// If the standby repository was not kept in sync, Data Mover would start with outdated jobs after the failover.
 #[test]
 fn failover_precheck_requires_enabled_and_synchronized_subscription() {
     let plan = plan_shipped(&group(&[]), "failover");
@@ -196,7 +197,7 @@ fn failover_precheck_requires_enabled_and_synchronized_subscription() {
         plan.steps()
             .any(|step| step.name == name && step.id.is_precheck() && step.on_failure == StepFailurePolicy::Halt)
     );
-    let expect = first_task_params(&plan, name)["expect"].as_str().expect("it expects something");
+    let expect = first_task_params(&plan, name)["expect"].as_str().expect("the task has an expect parameter");
     let expect = Expression::parse(expect).expect("an expression");
     let holds = |rows: Value| expect.holds(&ExpressionScope::from([("rows".to_owned(), rows)]));
     let subscription = |enabled: bool, copying: u32| json!([{ "enabled": enabled, "copying": copying }]);
@@ -206,8 +207,8 @@ fn failover_precheck_requires_enabled_and_synchronized_subscription() {
     assert_eq!(holds(json!([])), Ok(false), "there is none");
 }
 
-/// Without this test dump, a full disk, a missing permission or an outdated pg_dump would only be noticed during the
-/// outage.
+/// The switchback tests the dump and restore while Data Mover is still running. Otherwise a full disk, a missing
+/// permission or an outdated pg_dump would only be noticed during the outage.
 #[test]
 fn switchback_tests_dump_and_restore_before_stopping_services() {
     let plan = plan_shipped(&group(&[]), "switchback");

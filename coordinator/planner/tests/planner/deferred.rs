@@ -19,7 +19,7 @@ steps:
 ";
 
 #[test]
-fn resolved_value_next_to_deferred_value_is_not_reevaluated() {
+fn value_substituted_during_planning_is_not_evaluated_again() {
     let connections = "connections:\n  main: { host: db, database: pom, user: pom, password: '${input.pw}' }\n";
     let group =
         parse_group("pom.yaml", &format!("{GROUP}{connections}")).unwrap_or_else(|faults| panic!("{faults:#?}"));

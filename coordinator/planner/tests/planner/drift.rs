@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use baton_model::{ids::HostName, parse::parse_group, plan::ExecutionPlan, time::Moment};
 use baton_planner::{
     PlanRequest, adoption,
-    drift::{HostRoleHistory, RoleDrift, detect_drift, rejoined_members},
+    drift::{HostRoleHistory, PrimaryRoleDrift, detect_drift, rejoined_members},
     plan, sample, summary,
 };
 use serde_json::{Value, json};
@@ -25,7 +25,7 @@ fn reports_from(sequence: &str) -> HostRoleHistory {
 }
 
 /// Runs drift detection with `db1` recorded as primary. `first` and `second` are the reports of `db1` and `db2`.
-fn detect(last_change: u64, first: &str, second: &str) -> Option<RoleDrift> {
+fn detect(last_change: u64, first: &str, second: &str) -> Option<PrimaryRoleDrift> {
     let hosts = [("pomdb1", first), ("pomdb2", second)];
     let hosts: Vec<(HostName, HostRoleHistory)> =
         hosts.iter().map(|(host, sequence)| (host.parse().expect("a name"), reports_from(sequence))).collect();
@@ -33,7 +33,7 @@ fn detect(last_change: u64, first: &str, second: &str) -> Option<RoleDrift> {
 }
 
 #[test]
-fn role_drift_requires_two_consecutive_primary_reports() {
+fn outside_role_change_is_detected_after_two_consecutive_reports() {
     for (last_change, first, second, expected) in [
         (0, "PPPP", "ssss", None),
         (0, "PPPs", "sssP", None),
@@ -44,7 +44,8 @@ fn role_drift_requires_two_consecutive_primary_reports() {
         (0, "PPPP", "ssPP", Some("db1 and db2 both report being primary")),
         // Both members reported being primary, so it is unknown which one has the newer data.
         (0, "PPPP--", "ssPPPP", Some("db1 and db2 both reported being primary until db1 became unreachable")),
-        // The recorded primary returned before the other member became unreachable.
+        // db2 reported being primary and then became unreachable. db1, the recorded primary, now reports being primary
+        // again, so there is no drift.
         (0, "ssPP", "PP--", None),
         (0, "ssss", "PP--", Some("pomdb2 reports that db2 is primary, and db1 reports that it is not primary")),
         // A run finished after these reports, so they are outdated and show no drift.
@@ -52,23 +53,23 @@ fn role_drift_requires_two_consecutive_primary_reports() {
         (2, "PPss", "ssPP", Some("pomdb2 reports that db2 is primary, and db1 reports that it is not primary")),
     ] {
         let found = detect(last_change, first, second).map(|drift| drift.describe());
-        assert_eq!(found.as_deref(), expected, "{first} {second}, touched at {last_change}");
+        assert_eq!(found.as_deref(), expected, "{first} {second}, last change at {last_change}");
     }
     let since = detect(0, "PPsss", "ssPPP").map(|drift| drift.view().since);
     assert_eq!(since, Some(Moment(3)), "later reports do not change the start time");
 }
 
 #[test]
-fn drift_is_ambiguous_after_split_brain_or_detached_member_returns() {
+fn primary_is_ambiguous_after_split_brain_or_detached_member_returns() {
     for (first, second, is_ambiguous, if_detached) in [
         ("PPss", "ssPP", false, false),
         ("PP--", "ssPP", false, true),
         ("PPPP--", "ssPPPP", true, true),
         ("PPPP", "ssPP", true, true),
     ] {
-        let drift = detect(0, first, second).expect("another one is primary");
+        let drift = detect(0, first, second).expect("drift is detected");
         assert_eq!((drift.is_ambiguous(), drift.view().both), (is_ambiguous, is_ambiguous), "{first} {second}");
-        assert_eq!(RoleDrift { was_detached: true, ..drift }.is_ambiguous(), if_detached, "{first} {second}");
+        assert_eq!(PrimaryRoleDrift { was_detached: true, ..drift }.is_ambiguous(), if_detached, "{first} {second}");
     }
 }
 
@@ -79,7 +80,7 @@ fn detached_member_counts_as_rejoined_after_two_standby_reports() {
         let member = "db2".parse().expect("a name");
         !rejoined_members(&test_group(), [(&member, Moment(since))], &[host]).is_empty()
     };
-    // Here `P` means that the host follows the primary.
+    // In these report sequences, `P` means that the host replicates from the primary.
     let seen = ["ssPP", "sssP", "sPPs", "sPP-", "", "sPPP"].map(|sequence| found(1, sequence));
     assert_eq!(seen, [true, false, false, false, false, true]);
     assert!(!found(3, "ssPP"), "reports from before the detach are ignored");
@@ -88,7 +89,7 @@ fn detached_member_counts_as_rejoined_after_two_standby_reports() {
 /// Builds the plan of `baton adopt`. `first` is the old primary's report sequence, and `status` is the recorded status
 /// of the member that is now primary.
 fn adopt_plan(first: &str, status: Option<&str>) -> ExecutionPlan {
-    let drift = detect(0, first, "ssPP").expect("it has moved");
+    let drift = detect(0, first, "ssPP").expect("drift is detected");
     let mut situation = group_state();
     situation.member_statuses.extend(status.map(|status| (drift.member.clone(), crate::unavailable(status))));
     let runbook = adoption::runbook(&drift, status.is_some());
@@ -106,7 +107,7 @@ fn adopt_command_updates_recorded_primary_without_running_host_tasks() {
         "db2 is already primary of pom and replaces db1 in Baton's record (epoch 4 to 5). No orders are \
          sent to hosts. db1 stays as a standby."
     );
-    // The old primary's state is unknown, and the new primary was recorded as detached.
+    // In this case the old primary is unreachable, and the new primary was recorded as detached.
     let silent = adopt_plan("PP--", Some("detached since pom-3"));
     let summary = summary::summarize(&silent);
     let expected =
@@ -116,7 +117,7 @@ fn adopt_command_updates_recorded_primary_without_running_host_tasks() {
 }
 
 #[test]
-fn sample_result_identifies_primary_when_role_is_defined() {
+fn status_sample_identifies_primary_only_if_it_reports_a_role() {
     let samples = "connections:
   here: { kind: sqlserver, host: 10.0.0.1, database: shop, user: baton }
 samples:
@@ -129,17 +130,21 @@ samples:
 ";
     let group = parse_group("pom.yaml", &format!("{GROUP}{samples}")).unwrap_or_else(|faults| panic!("{faults:#?}"));
     let queries = sample::sample_queries(&group, &group_state());
-    let says = |sample: &str, report: Value| {
-        let query = queries.iter().find(|query| query.sample.as_str() == sample).expect("it is asked");
-        query.is_primary(&report).map(|says| says.ok())
+    let is_primary = |sample: &str, report: Value| {
+        let query = queries.iter().find(|query| query.sample.as_str() == sample).expect("the sample has a query");
+        query.is_primary(&report).map(|is_primary| is_primary.ok())
     };
-    assert_eq!(says("ag", json!({ "role": "PRIMARY", "databases": [] })), Some(Some(true)));
-    assert_eq!(says("ag", json!({ "role": "RESOLVING" })), Some(Some(false)));
-    assert_eq!(says("follows", json!({ "rows": [{ "follows": "0" }] })), Some(Some(true)), "as exact numbers come");
-    assert_eq!(says("follows", json!({ "rows": [] })), Some(None));
-    assert_eq!(says("service", json!({ "role": "PRIMARY" })), None);
+    assert_eq!(is_primary("ag", json!({ "role": "PRIMARY", "databases": [] })), Some(Some(true)));
+    assert_eq!(is_primary("ag", json!({ "role": "RESOLVING" })), Some(Some(false)));
+    assert_eq!(
+        is_primary("follows", json!({ "rows": [{ "follows": "0" }] })),
+        Some(Some(true)),
+        "a number returned as text is coerced"
+    );
+    assert_eq!(is_primary("follows", json!({ "rows": [] })), Some(None));
+    assert_eq!(is_primary("service", json!({ "role": "PRIMARY" })), None);
 
-    let group = queries.iter().find(|query| query.sample.as_str() == "ag").expect("it is asked");
+    let group = queries.iter().find(|query| query.sample.as_str() == "ag").expect("the sample has a query");
     let follows = |role: &str, suspended: Value, state: &str| {
         let copy = json!({ "name": "a", "is_suspended": suspended, "synchronization_state": state });
         group.is_following(&json!({ "role": role, "databases": [copy] }))

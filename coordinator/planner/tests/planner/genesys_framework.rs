@@ -45,7 +45,8 @@ fn check_passes(plan: &ExecutionPlan, name: &str, output: Value) -> bool {
     Expression::parse(expect).expect("an expression").holds(&scope).expect("a value")
 }
 
-/// Data movement may take hours to catch up, and a Configuration Server must be available throughout.
+/// The availability group may take hours to synchronize Node 1. A Genesys Configuration Server must stay available
+/// during that time, so Site 2 is stopped only afterwards.
 #[test]
 fn switchback_stops_site_2_only_after_node_1_is_synchronized() {
     let steps = step_names("switchback.yaml", "site2", &shipped("group.yaml"), &[]);
@@ -65,12 +66,12 @@ fn switchback_stops_site_2_only_after_node_1_is_synchronized() {
 }
 
 #[test]
-fn configuration_selects_scripted_manual_or_no_dns_update() {
+fn dns_update_is_scripted_manual_or_skipped_as_configured() {
     let group = shipped("group.yaml");
     let with_program = group.replace("  # point_name: ", "  point_name: ");
     let without_names: String =
         group.lines().filter(|line| !line.starts_with("  names: ")).collect::<Vec<_>>().join("\n");
-    assert!(with_program != group && without_names.len() + 10 < group.len(), "the sample is another one");
+    assert!(with_program != group && without_names.len() + 10 < group.len(), "the example group file has changed");
     for (runbook, primary, site) in [("failover.yaml", "site1", "Site 2"), ("switchback.yaml", "site2", "Site 1")] {
         let of_names = |group: &str| -> Vec<String> {
             let mut steps = step_names(runbook, primary, group, &[]);
@@ -88,9 +89,10 @@ fn configuration_selects_scripted_manual_or_no_dns_update() {
     }
 }
 
-/// After a power failure, the other site may still be down, so its node is not a connected secondary.
+/// After a power failure, the other site may still be down. With `alone=true`, the start runbook does not require that
+/// site's database node to be a connected secondary.
 #[test]
-fn surviving_site_starts_without_other_site() {
+fn start_runbook_can_start_one_site_while_other_is_down() {
     let group = shipped("group.yaml");
     let databases = |inputs: &[(&str, &str)]| -> Vec<String> {
         let mut steps = step_names("start.yaml", "site2", &group, inputs);
@@ -102,7 +104,8 @@ fn surviving_site_starts_without_other_site() {
     assert_eq!(databases(&[]).len(), 2);
 }
 
-/// A missing login or cluster witness must be found before a site is lost, but neither should prevent a start.
+/// A missing login or cluster witness would break a later failover, so the start runbook checks for them. Neither
+/// problem should prevent the services from starting.
 #[test]
 fn start_runbook_reports_failover_problems_without_halting() {
     let plan = plan_of("start.yaml", "site1", &shipped("group.yaml"), &[]);
@@ -113,15 +116,17 @@ fn start_runbook_reports_failover_problems_without_halting() {
         assert_eq!(check_passes(&plan, name, output), passes, "{cluster}, {mode}");
     }
     let stage = plan.stages.iter().find(|stage| stage.steps.iter().any(|step| step.name == name));
-    let stage = stage.expect("it is asked");
+    let stage = stage.expect("the plan has the check");
     assert!(stage.precheck && stage.steps.iter().all(|step| step.on_failure == StepFailurePolicy::Continue));
     let login = stage.steps.iter().find(|step| step.name == "Check that the login genesys exists at both sites");
-    let StepOperation::Act { tasks } = &login.expect("it is asked").work else { panic!("nobody is asked") };
+    let StepOperation::Act { tasks } = &login.expect("the plan has the login check").work else {
+        panic!("the login check has no tasks")
+    };
     let hosts: Vec<&str> = tasks.iter().map(|task| task.host.as_str()).collect();
     assert_eq!(hosts, ["node1", "node2"]);
 }
 
-/// The DNS server may have been in the lost site.
+/// The DNS server may have been in the lost site, so a failed DNS precheck must not halt the run.
 #[test]
 fn failed_dns_precheck_does_not_halt_failover() {
     for (runbook, primary) in [("failover.yaml", "site1"), ("start.yaml", "site2")] {
@@ -132,7 +137,8 @@ fn failed_dns_precheck_does_not_halt_failover() {
     }
 }
 
-/// Node 2 may go down right after the failover, when no master runs at either site.
+/// Node 2 may go down right after the database fails over, when no Master Configuration Server runs at either site.
+/// Site 1 must still start.
 #[test]
 fn switchback_starts_site_1_even_if_node_2_is_unreachable() {
     let plan = plan_of("switchback.yaml", "site2", &shipped("group.yaml"), &[]);
@@ -163,7 +169,8 @@ fn servers_start_in_parallel_with_dns_update() {
         let plan = plan_of(runbook, primary, &group, &[]);
         let is_pointed = |name: &str| name.starts_with("Point ");
         let stage = plan.stages.iter().find(|stage| stage.steps.iter().any(|step| is_pointed(&step.name)));
-        let together: Vec<&str> = stage.expect("they are").steps.iter().map(|step| step.name.as_str()).collect();
+        let together: Vec<&str> =
+            stage.expect("the plan has a DNS update stage").steps.iter().map(|step| step.name.as_str()).collect();
         for server in ["Master Solution Control Server", "Message Server"] {
             assert!(together.iter().any(|name| name.contains(server)), "{runbook}, {server}: {together:?}");
         }
@@ -175,7 +182,7 @@ fn servers_start_in_parallel_with_dns_update() {
 #[test]
 fn rollback_resumes_data_movement_before_failing_back() {
     let plan = plan_of("switchback.yaml", "site2", &shipped("group.yaml"), &[]);
-    let step = plan.steps().find(|step| step.name == "Fail over to Node 1").expect("it is a step");
+    let step = plan.steps().find(|step| step.name == "Fail over to Node 1").expect("the plan has the failover step");
     let of_node2 = step.undo.iter().filter(|task| task.host.as_str() == "node2");
     let undone: Vec<(&str, &Value)> =
         of_node2.map(|task| (task.action.as_str(), &task.params["connection"]["server_name"])).collect();
@@ -184,8 +191,8 @@ fn rollback_resumes_data_movement_before_failing_back() {
     assert_eq!(undone, expected.map(|action| (action, &server_name)));
 }
 
-/// Site 1 may be lost again during the run. If the rollback waited for an agent at Site 1, Site 2 would stay stopped
-/// although its databases are online.
+/// Site 1 may be lost again during the switchback. If the rollback waited for an agent at Site 1, the services at Site
+/// 2 would stay stopped although their databases are online.
 #[test]
 fn switchback_rollback_needs_no_agent_at_site_1() {
     let plan = plan_of("switchback.yaml", "site2", &shipped("group.yaml"), &[]);
@@ -201,12 +208,12 @@ fn switchback_rollback_needs_no_agent_at_site_1() {
     }
 }
 
-/// A backup Configuration Server would take over from a primary that is not ready yet.
+/// If the backup Genesys Configuration Server started before the primary one was ready, it would take over.
 #[test]
 fn rollback_waits_for_primary_configuration_server_before_starting_backup() {
     let plan = plan_of("switchback.yaml", "site2", &shipped("group.yaml"), &[]);
     let name = "Stop the secondary live Master Configuration Server at Site 2, primary";
-    let step = plan.steps().find(|step| step.name == name).expect("it is a step");
+    let step = plan.steps().find(|step| step.name == name).expect("the plan has the stop step");
     assert_eq!(step.undo[0].params["ready"]["probe"]["tcp"]["port"], 8888);
 }
 
@@ -231,13 +238,13 @@ fn failover_proceeds_when_aborted_run_already_promoted_node_2() {
     }
 }
 
-/// Without this precheck, SQL Server would reject the forced failover only after all services are stopped. The precheck
-/// does not query the lost site.
+/// SQL Server rejects a forced failover under Pacemaker. Without a precheck, that would only be noticed after all
+/// services are stopped. The precheck does not query the lost site.
 #[test]
 fn forced_failover_precheck_detects_pacemaker_cluster() {
     let plan = plan_of("failover.yaml", "site1", &shipped("group.yaml"), &[]);
     let name = "Check that SQL Server can move the role (under Pacemaker, promote Node 2 with Pacemaker first)";
-    let step = plan.steps().find(|step| step.name == name).expect("it is asked");
+    let step = plan.steps().find(|step| step.name == name).expect("the plan has the Pacemaker check");
     assert!(step.id.is_precheck());
     for (cluster, primary, passes) in [
         (json!("WSFC"), Value::Null, true),
@@ -250,10 +257,10 @@ fn forced_failover_precheck_detects_pacemaker_cluster() {
     }
 }
 
-/// A backup Configuration Server accepts no clients until it takes over, and one server of a pair
-/// is enough for the service.
+/// A backup Genesys Configuration Server accepts no clients until it takes over, so its port cannot be checked. A
+/// failure to start it does not halt the run, because one server of the pair is enough.
 #[test]
-fn backup_configuration_server_start_has_no_port_check() {
+fn starting_backup_configuration_server_does_not_wait_for_its_port() {
     for (runbook, primary) in [("start.yaml", "site1"), ("failover.yaml", "site1"), ("switchback.yaml", "site2")] {
         let plan = plan_of(runbook, primary, &shipped("group.yaml"), &[]);
         let launched = |which: &str| {
@@ -268,8 +275,8 @@ fn backup_configuration_server_start_has_no_port_check() {
     }
 }
 
-/// With automatic seeding the server copies the database itself, and a restore would conflict with
-/// that copy. SQL Server before 2016 does not seed.
+/// With automatic seeding, SQL Server copies the database itself, and a restore would conflict with that copy. Versions
+/// before SQL Server 2016 have no automatic seeding and still need the restore.
 #[test]
 fn add_database_runbook_skips_restore_with_automatic_seeding() {
     let plan = plan_of("add-database.yaml", "site1", &shipped("group.yaml"), &[("databases", "crm")]);

@@ -1,4 +1,4 @@
-//! Tests that every key in a group or runbook file reaches the plan or the agents that need it.
+//! Tests that every key in a group or runbook file reaches the plan, or the agents that need it.
 
 use std::collections::BTreeMap;
 
@@ -79,7 +79,7 @@ fn component_settings_are_sent_to_agents_of_matching_hosts() {
 }
 
 #[test]
-fn variables_resolve_from_group_runbook_member_and_host() {
+fn step_parameters_can_use_group_runbook_member_and_host_variables() {
     let text = GROUP
         .replace("db1: { hosts", "db1: { vars: { own: one }, hosts")
         .replace("address: 10.0.0.1 ", "address: 10.0.0.1, site: east, vars: { weight: 5 } ");
@@ -92,7 +92,7 @@ fn variables_resolve_from_group_runbook_member_and_host() {
 }
 
 #[test]
-fn texts_for_operators_are_copied_verbatim_into_plan() {
+fn confirmation_prompts_and_descriptions_are_copied_unchanged_into_plan() {
     let steps = "description: Move it\nsteps:
   - confirm: Is the fax off?
   - approval: May it go?

@@ -85,7 +85,7 @@ steps:
   - approval: Good?
 ";
 
-fn moment(text: &str) -> Moment {
+fn time_on_test_day(text: &str) -> Moment {
     // The tests use 2026-10-25, when daylight saving time ends in Berlin and 03:00 becomes 02:00.
     let (hour, minute) = text.split_once(':').expect("hour:minute");
     let number = |digits: &str| digits.parse::<u64>().expect("a number");
@@ -114,7 +114,7 @@ fn request() -> PlanRequest {
         reason: "a test".to_owned(),
         overrides: BTreeMap::new(),
         accepted_data_loss: false,
-        now: moment("00:00"),
+        now: time_on_test_day("00:00"),
     }
 }
 fn describe_result(result: Result<ExecutionPlan, Fault>) -> String {
@@ -239,7 +239,7 @@ fn maintenance_window_follows_local_time_across_dst_change() {
     let group = test_group();
     let at = |head: &str, time: &str, overridden: bool| {
         let runbook = test_runbook(&format!("runbook: move\n{head}\nsteps:\n  - confirm: ready?\n"));
-        let mut request = PlanRequest { inputs: BTreeMap::new(), now: moment(time), ..request() };
+        let mut request = PlanRequest { inputs: BTreeMap::new(), now: time_on_test_day(time), ..request() };
         if overridden {
             request.overrides.insert("window".to_owned(), "hurry".to_owned());
         }
@@ -280,7 +280,7 @@ fn detach_step_is_resolved_and_shown_in_plan_summary() {
 }
 
 #[test]
-fn unreachable_step_expands_and_validates_its_endpoints() {
+fn coordinators_unreachable_step_expands_and_validates_endpoints() {
     let one = |text: &str| plan_steps(&format!("  - {text}\n"));
     let runbook = test_runbook(
         "runbook: move\nsteps:\n  - on: [pom, host:pomdb1]\n    coordinators.unreachable: { tcp: ['${host.address}:5041', 'chat:1'], from: 3 }\n    guard: alive\n    timeout: 2s\n  - coordinators.unreachable: { tcp: ['${old.database.address}:5041'] }\n    when: 'false'\n",
@@ -316,11 +316,11 @@ fn unreachable_step_expands_and_validates_its_endpoints() {
 }
 
 #[test]
-fn closed_maintenance_window_on_step_does_not_reject_plan() {
+fn plan_is_accepted_while_a_steps_maintenance_window_is_closed() {
     let group = test_group();
     let text = "runbook: move\nsteps:\n  - { confirm: ready?, window: night }\n  - { confirm: ready?, window: night, when: 'false' }\n";
     let at = |time: &str| {
-        let request = PlanRequest { inputs: BTreeMap::new(), now: moment(time), ..request() };
+        let request = PlanRequest { inputs: BTreeMap::new(), now: time_on_test_day(time), ..request() };
         plan(&group, &test_runbook(text), &group_state(), &request).unwrap_or_else(|fault| panic!("{fault}"))
     };
     let (closed, open, over) = (at("00:29"), at("00:31"), at("04:00"));
@@ -350,9 +350,9 @@ fn duplicate_loop_items_get_distinct_step_ids() {
     assert_eq!(ids, ["1[1]", "1[2]"]);
 }
 
-fn unavailable(description: &str) -> baton_planner::MemberUnavailability {
+fn unavailable(description: &str) -> baton_planner::MemberUnavailableReason {
     match description.split(' ').next() {
-        Some("detached") => baton_planner::MemberUnavailability::Detached(description.to_owned()),
-        _ => baton_planner::MemberUnavailability::Lost(description.to_owned()),
+        Some("detached") => baton_planner::MemberUnavailableReason::Detached(description.to_owned()),
+        _ => baton_planner::MemberUnavailableReason::Lost(description.to_owned()),
     }
 }

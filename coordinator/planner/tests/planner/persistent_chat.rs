@@ -37,7 +37,7 @@ fn parameters(step: &PlanStep) -> &Value {
     }
 }
 
-/// The position of the step that runs this cmdlet or action.
+/// Returns the index of the first step that runs the named PowerShell cmdlet or Baton action.
 fn step_position(plan: &ExecutionPlan, name: &str) -> usize {
     let is_match = |step: &PlanStep| match &step.work {
         StepOperation::Act { tasks } => {
@@ -57,16 +57,17 @@ fn topology_check_and_confirmations_run_before_first_change() {
         assert!(step_position(&plan, "Get-CsPersistentChatState") < step_position(&plan, first_change), "{runbook}");
         let confirmations =
             plan.steps().enumerate().filter(|(_, step)| matches!(step.work, StepOperation::Confirm { .. }));
-        let last = confirmations.map(|(at, _)| at).max().expect("a person is asked something");
+        let last = confirmations.map(|(at, _)| at).max().expect("the plan has a confirmation step");
         assert!(last < step_position(&plan, first_change), "{runbook}: no confirmation may follow the first change");
     }
 }
 
-/// The site that was cut off may still consider itself the active one.
+/// The site that was cut off may still consider itself active, so the failback queries the Persistent Chat pool's state
+/// at both sites.
 #[test]
 fn failback_checks_pool_state_at_both_sites() {
     let plan = plan_shipped("failback.yaml", |text| text);
-    let step = plan.steps().nth(step_position(&plan, "Get-CsPersistentChatState")).expect("it was found");
+    let step = plan.steps().nth(step_position(&plan, "Get-CsPersistentChatState")).expect("the step exists");
     let StepOperation::Act { tasks } = &step.work else { panic!("{}", step.name) };
     let queried: Vec<&str> = tasks.iter().map(|task| task.host.as_str()).collect();
     assert_eq!(queried, ["dal-tools.litwareinc.com", "atl-tools.litwareinc.com"]);
@@ -74,7 +75,7 @@ fn failback_checks_pool_state_at_both_sites() {
 }
 
 #[test]
-fn only_required_steps_run_during_chat_outage() {
+fn only_essential_steps_run_while_persistent_chat_is_down() {
     let plan = plan_shipped("failover.yaml", |text| text);
     let mirror = step_position(&plan, "Install-CsMirrorDatabase");
     assert!(step_position(&plan, "Set-CsPersistentChatActiveServer") < mirror, "the mirror may take an hour, and fail");
@@ -94,7 +95,7 @@ fn only_required_steps_run_during_chat_outage() {
     assert_eq!(works, [("mssql.backup", &json!("tail")), ("mssql.restore", null), ("exec.powershell", null)]);
 }
 
-/// Without an instance name the cmdlets use the default instance.
+/// If no SQL Server instance name is passed, the PowerShell cmdlets use the default instance.
 #[test]
 fn sql_instance_name_is_passed_only_when_configured() {
     let named = |text: String| text.replace("\nvars:\n", "\nvars:\n  sql_instance: RTC\n");
@@ -104,7 +105,7 @@ fn sql_instance_name_is_passed_only_when_configured() {
         ("failback.yaml", "Uninstall-CsMirrorDatabase"),
     ] {
         let instance = |plan: &ExecutionPlan| {
-            let step = plan.steps().nth(step_position(plan, cmdlet)).expect("it was found");
+            let step = plan.steps().nth(step_position(plan, cmdlet)).expect("the step exists");
             parameters(step)["run"]["parameters"].get("SqlInstanceName").cloned()
         };
         assert_eq!(instance(&plan_shipped(runbook, |text| text)), None, "{runbook}");
@@ -112,7 +113,8 @@ fn sql_instance_name_is_passed_only_when_configured() {
     }
 }
 
-/// The types that `Get-CsDatabaseMirrorState` accepts differ between versions.
+/// The `DatabaseType` values that `Get-CsDatabaseMirrorState` accepts differ between product versions, so the runbooks
+/// omit that parameter.
 #[test]
 fn mirror_state_query_omits_version_specific_database_type() {
     for runbook in ["failover.yaml", "failback.yaml"] {
@@ -142,12 +144,16 @@ fn failover_without_mirrors_skips_mirror_steps() {
         tried,
         [&vec!["10.1.0.21:5041".to_owned(), "10.1.0.22:5041".to_owned()], &vec!["10.1.0.11:1433".to_owned()]]
     );
-    let mirror = plan.steps().find(|step| step.name.starts_with("Mirror the new primary")).expect("it is a step");
+    let mirror = plan
+        .steps()
+        .find(|step| step.name.starts_with("Mirror the new primary"))
+        .expect("the plan has the mirror step");
     assert!(matches!(mirror.condition, StepCondition::Never(_)), "{:?}", mirror.condition);
 }
 
-/// A mirrored database cannot be restored (error 3104). A wrong log shipping directory would only be rejected after the
-/// role has moved.
+/// The failback must detect leftover state at the lost site before it starts. For example, SQL Server cannot restore a
+/// database that is still mirrored (error 3104). A wrong log shipping directory would otherwise only be rejected after
+/// the primary role has moved.
 #[test]
 fn failback_prechecks_detect_leftover_state_at_lost_site() {
     let plan = plan_shipped("failback.yaml", |text| text);
@@ -162,7 +168,8 @@ fn failback_prechecks_detect_leftover_state_at_lost_site() {
     assert!(agent.contains("SQL Server Agent"), "{agent}");
 }
 
-/// The log shipping procedures require sysadmin, and they only run after the operator has confirmed.
+/// SQL Server's log shipping procedures require the sysadmin role. They run only after the operator has confirmed, so
+/// the login is checked before the run starts.
 #[test]
 fn non_sysadmin_login_is_rejected_before_run_starts() {
     let (atlanta, dallas) = ("atl-sql-1.litwareinc.com", "dal-sql-1.litwareinc.com");
@@ -170,7 +177,7 @@ fn non_sysadmin_login_is_rejected_before_run_starts() {
         let plan = plan_shipped(runbook, |text| text);
         let asks =
             |step: &&PlanStep| parameters(step)["sql"].as_str().is_some_and(|sql| sql.contains("IS_SRVROLEMEMBER"));
-        let step = plan.steps().find(asks).expect("it is asked");
+        let step = plan.steps().find(asks).expect("the plan checks for sysadmin");
         let StepOperation::Act { tasks } = &step.work else { panic!("{}", step.name) };
         let queried: Vec<&str> = tasks.iter().map(|task| task.host.as_str()).collect();
         assert_eq!(queried, hosts, "{runbook}");
@@ -183,7 +190,8 @@ fn non_sysadmin_login_is_rejected_before_run_starts() {
 #[test]
 fn failback_terminates_connections_only_if_old_database_exists() {
     let plan = plan_shipped("failback.yaml", |text| text);
-    let step = plan.steps().find(|step| step.name == "Close all connections to the old mgc").expect("it is a step");
+    let step =
+        plan.steps().find(|step| step.name == "Close all connections to the old mgc").expect("the plan has the step");
     let StepCondition::Deferred(when) = &step.condition else { panic!("{:?}", step.condition) };
     let when = Expression::parse(when).expect("an expression");
     for (found, is_done) in [
@@ -198,9 +206,10 @@ fn failback_terminates_connections_only_if_old_database_exists() {
     }
 }
 
-/// The vendor's procedure and the cmdlet reference use different pool name formats.
+/// The pool name prefix is configurable, because the vendor's procedure and its cmdlet reference write pool names in
+/// different formats.
 #[test]
-fn pool_prefix_is_applied_to_cmdlet_identity() {
+fn configured_pool_prefix_is_added_to_powershell_identity_parameter() {
     let named = |text: String| text.replace("\nvars:\n", "\nvars:\n  pool_prefix: 'PersistentChatServer:'\n");
     for runbook in ["failover.yaml", "failback.yaml"] {
         let plan = plan_shipped(runbook, named);
@@ -212,8 +221,8 @@ fn pool_prefix_is_applied_to_cmdlet_identity() {
     }
 }
 
-/// The target site may be lost again. Chat would stay down if the rollback needed that site's shell to set the active
-/// servers.
+/// The target site may be lost again during the failback. If the rollback needed that site's management shell to set
+/// the active servers, Persistent Chat would stay down.
 #[test]
 fn failback_rollback_needs_no_agent_at_target_site() {
     let plan = plan_shipped("failback.yaml", |text| text);
@@ -221,9 +230,14 @@ fn failback_rollback_needs_no_agent_at_target_site() {
     assert_eq!(undone, ["dal-tools.litwareinc.com", "dal-sql-1.litwareinc.com"]);
 }
 
-/// Renders the parameters of the named undo action, with `value` registered as `name`.
+/// Renders the parameters of the undo task that runs `action`, as if an earlier step had stored `value` in the variable
+/// `name`.
 fn undo_params(plan: &ExecutionPlan, action: &str, name: &str, value: Value) -> Value {
-    let undo = plan.steps().flat_map(|step| &step.undo).find(|task| task.action == action).expect("it is undone");
+    let undo = plan
+        .steps()
+        .flat_map(|step| &step.undo)
+        .find(|task| task.action == action)
+        .expect("the plan has the undo task");
     let mut scope = plan.scope.clone();
     scope.insert(name.to_owned(), value);
     let host = BTreeMap::from([("host".to_owned(), scope["hosts"][undo.host.as_str()].clone())]);

@@ -46,10 +46,10 @@ fn describe_step(step: &PlanStep) -> String {
     }
 }
 
-/// Both servers may have shut down cleanly while one of them is a week behind, so a clean shutdown alone proves
-/// nothing.
+/// Both PostgreSQL servers may have shut down cleanly while one of them is a week behind. A clean shutdown therefore
+/// does not prove that a server is up to date, so the runbook compares timelines.
 #[test]
-fn return_runbook_compares_timelines_before_role_transfer() {
+fn return_runbook_compares_postgresql_timelines_before_moving_primary() {
     let plan = plan_shipped("return.yaml", &[]);
     let steps: Vec<&PlanStep> = plan.steps().collect();
     let transfer = steps.iter().position(|step| describe_step(step) == "transfer").expect("the role moves");
@@ -67,21 +67,25 @@ fn active_steps(plan: &ExecutionPlan) -> Vec<&PlanStep> {
     plan.steps().filter(|step| !matches!(step.condition, StepCondition::Never(_))).collect()
 }
 
-/// If the primary failed after synchronous replication was disabled but before the stored proof was cleared, a standby
-/// would be promoted on outdated proof.
+/// The `waited` fact records that replication is synchronous, which lets a failover prove that it loses no data. The
+/// fact must be cleared before synchronous replication is disabled. Otherwise, if the primary failed in between, a
+/// standby would be promoted based on the outdated fact.
 #[test]
-fn stored_proof_is_cleared_before_disabling_synchronous_replication() {
-    let kept = |inputs: &[(&str, &str)]| {
+fn synchronous_replication_record_is_cleared_before_disabling_it() {
+    let stored_facts = |inputs: &[(&str, &str)]| {
         let plan = plan_shipped("synchronous.yaml", inputs);
         let steps = active_steps(&plan).into_iter();
         steps
             .map(|step| format!("{}: {}", describe_step(step), step.keep.as_deref().unwrap_or_default()))
             .collect::<Vec<_>>()
     };
-    assert_eq!(kept(&[("on", "false")]), ["pg.state pg1: waited", "pg.synchronous pg1: synchronous"]);
+    assert_eq!(stored_facts(&[("on", "false")]), ["pg.state pg1: waited", "pg.synchronous pg1: synchronous"]);
     // The `synchronous` fact is stored first, because it is needed to re-enable synchronous replication after a
     // promotion.
-    assert_eq!(kept(&[]), ["pg.state pg1 pg2: ", "pg.synchronous pg1: synchronous", "pg.synchronous pg1: waited"]);
+    assert_eq!(
+        stored_facts(&[]),
+        ["pg.state pg1 pg2: ", "pg.synchronous pg1: synchronous", "pg.synchronous pg1: waited"]
+    );
 }
 
 /// Regression test: promotion turns synchronous replication off, and it stayed off after the rejoin. The next failover
@@ -97,7 +101,8 @@ fn rejoin_reenables_synchronous_replication_after_failover() {
     assert!(!waits(json!([])), "an operator turned it off");
 }
 
-/// After a reboot the server comes up as a read-only standby, and starting it does not make it primary again.
+/// After a reboot, the primary's PostgreSQL server comes up as a read-only standby. Starting it is not enough, so the
+/// runbook must promote it.
 #[test]
 fn start_runbook_promotes_primary_that_rebooted_as_standby() {
     let plan = plan_shipped("start.yaml", &[]);
@@ -106,7 +111,8 @@ fn start_runbook_promotes_primary_that_rebooted_as_standby() {
     assert!(last("pg.promote pg1").is_some() && last("pg.promote pg1") < last("pg.start pg1"), "{steps:?}");
 }
 
-/// A large crashed primary needs minutes to replay its WAL. Only that server can prove that the failover loses no data.
+/// A large primary that has crashed needs minutes to replay its WAL. The failover waits for it, because only that
+/// server can prove that no data is lost.
 #[test]
 fn failover_allows_crashed_primary_time_for_wal_replay() {
     let plan = plan_shipped("failover.yaml", &[]);
@@ -116,7 +122,8 @@ fn failover_allows_crashed_primary_time_for_wal_replay() {
     assert!(longest >= Some(TimeSpan::from_secs(600)), "{longest:?}");
 }
 
-/// Returns the steps that would run, and their scope, if earlier steps had registered the given values.
+/// Returns the steps that would run if earlier steps had produced the `registered` variables, together with the
+/// resulting expression scope.
 fn steps_where<'a>(plan: &'a ExecutionPlan, registered: &Value) -> (Vec<&'a PlanStep>, ExpressionScope) {
     let mut scope = plan.scope.clone();
     scope.extend(registered.as_object().cloned().into_iter().flatten());
@@ -137,7 +144,8 @@ fn proof_of(task: &PlannedTask, scope: &ExpressionScope) -> Value {
     params.unwrap_or_else(|error| panic!("{error}"))["proof"].clone()
 }
 
-/// Returns the actions that would run with the given registered values, and the promotion's proof.
+/// Returns the actions that would run if earlier steps had produced the `registered` variables. Also returns the
+/// `proof` parameter of `pg.promote`, which is the evidence that no data is lost.
 fn actions_and_proof(plan: &ExecutionPlan, registered: &Value) -> (Vec<String>, Value) {
     let (steps, scope) = steps_where(plan, registered);
     let promotes = steps.iter().find_map(|step| match &step.work {
@@ -145,7 +153,7 @@ fn actions_and_proof(plan: &ExecutionPlan, registered: &Value) -> (Vec<String>, 
         _ => None,
     });
     let proof = promotes.map_or(Value::Null, |task| proof_of(task, &scope));
-    // Steps for further standbys do nothing here, since the shipped group has none.
+    // Drop the steps that have no tasks. They target additional standbys, and the shipped group has none.
     let descriptions = steps
         .iter()
         .map(|step| describe_step(step))
@@ -185,10 +193,10 @@ fn failover_with(facts: &Value) -> ExecutionPlan {
 
 /// Regression test: both hosts lost power. The old primary came back alone, was promoted and accepted writes.
 ///
-/// When it failed again, the standby took over without those writes, because the stored proof still said that
-/// replication was synchronous.
+/// When it failed again, the standby took over without those writes, because a stored fact still said that replication
+/// was synchronous.
 #[test]
-fn sync_replication_proof_is_invalid_after_promotion() {
+fn failover_ignores_synchronous_replication_record_from_before_promotion() {
     let waited = |timeline: u32, standby: &str| json!({ "system": "7", "timeline": timeline, "standbys": [standby] });
     let (before, now) = (waited(1, "pg2"), waited(2, "pg2"));
     let promoted = json!({ "role": "primary", "system": "7", "timeline": 2, "wal": null });
@@ -204,10 +212,10 @@ fn sync_replication_proof_is_invalid_after_promotion() {
         // The primary changed after these facts were stored, and that run ended before it could update them.
         (json!({ "synchronous": before, "waited": waited(1, "pg1") }), &Value::Null),
         (json!({ "synchronous": own, "waited": own }), &own),
-        // The stored facts refer to another primary. The current primary was added after synchronous replication was
-        // enabled.
+        // The stored facts describe a different primary, pg3. The current primary was added after synchronous
+        // replication was enabled, so the facts prove nothing about it.
         (json!({ "synchronous": of_another, "waited": of_another }), &Value::Null),
-        // Groups from the previous version have only the `synchronous` fact.
+        // Groups created by the previous version have stored only the `synchronous` fact, and not `waited`.
         (json!({ "synchronous": before }), &before),
         (json!({ "synchronous": waited(1, "pg1") }), &Value::Null),
     ] {
@@ -217,13 +225,14 @@ fn sync_replication_proof_is_invalid_after_promotion() {
 }
 
 #[test]
-fn every_promotion_invalidates_sync_replication_proof() {
+fn every_promotion_invalidates_stored_synchronous_replication_record() {
     for file in ["switchover.yaml", "switch-site.yaml", "patch.yaml", "failover.yaml", "force.yaml", "start.yaml"] {
         let plan = plan_shipped(file, &[]);
         let steps: Vec<&PlanStep> = plan.steps().collect();
         let promotes = steps.iter().position(|step| describe_step(step).contains("promote")).expect("a promotion");
-        // A role transfer invalidates the proof of synchronous replication, because the primary changes. Without a
-        // transfer, a step must update the stored fact before the server accepts writes.
+        // A step must overwrite the stored `waited` fact, which proves that replication was synchronous. After a role
+        // transfer the promotion step itself can do so, because the change of primary already invalidates the fact.
+        // Without a transfer, an earlier step must do so before the server accepts writes.
         let moves = steps[..promotes].iter().any(|step| describe_step(step) == "transfer");
         let ends = if moves { &steps[promotes..=promotes] } else { &steps[..promotes] };
         assert!(ends.iter().any(|step| step.keep.as_deref() == Some("waited")), "{file}");
@@ -237,7 +246,7 @@ fn failover_rollback_promotes_old_primary() {
     let dead = json!({ "role": "dead", "wal": 100 });
     for facts in [json!({}), json!({ "synchronous": { "timeline": 1, "standbys": ["pg2"] } })] {
         let plan = failover_with(&facts);
-        // The old server is still replaying its WAL, and has not reported where that ends.
+        // In this scenario the old primary is still replaying its WAL and has not yet reported its final WAL position.
         let (steps, scope) = steps_where(&plan, &json!({ "stopped": dead, "complete": null, "rest": null }));
         let undo = steps.iter().flat_map(|step| &step.undo).filter(|task| task.action == "pg.promote");
         let proofs: Vec<Value> = undo.map(|task| proof_of(task, &scope)).collect();

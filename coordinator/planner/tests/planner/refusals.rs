@@ -18,7 +18,7 @@ fn refusals(plan: &ExecutionPlan) -> Vec<Option<BlockingPrecheck>> {
 }
 
 #[test]
-fn blocking_precheck_message_is_evaluated_in_plan() {
+fn blocking_precheck_message_has_its_variables_substituted() {
     let step = "  - on: pom\n    service.stopped: { name: POM }\n";
     let plain = plan_prechecks(step).expect("a plan");
     assert_eq!(refusals(&plain), [None, None]);
@@ -34,7 +34,7 @@ fn blocking_precheck_message_is_evaluated_in_plan() {
 }
 
 #[test]
-fn blocking_precheck_is_overridden_only_by_its_guard_name() {
+fn overriding_blocking_precheck_requires_its_exact_name() {
     let text = "runbook: move\nprechecks:\n  - on: pom\n    service.stopped: { name: POM }\n    refuse: Stop it\n    guard: runs\nsteps:\n  - confirm: Go on\n";
     let with = |guard: &str| {
         let overrides = BTreeMap::from([(guard.to_owned(), "tonight".to_owned())]);

@@ -57,7 +57,7 @@ fn same_site_runbook() -> String {
 }
 
 #[test]
-fn target_in_other_site_is_rejected_with_candidate_list() {
+fn target_member_in_other_site_is_rejected_and_candidates_are_listed() {
     let message = plan_outcome(&same_site_runbook(), |request, _| request.to = "db3".parse().ok());
     let ineligible = "db3 (ineligible: the database moves inside one data centre; db3 is in west, db1 in east)";
     // A member without a site is also ineligible, and the error shows the missing value.
@@ -69,7 +69,7 @@ fn target_in_other_site_is_rejected_with_candidate_list() {
             "BTN-0133 db3 cannot become primary: the database moves inside one data centre; db3 is in west, db1 in east; candidates: db1 (ineligible: it is already primary (epoch 4)), db2 (eligible), {ineligible}, {unsited}. Choose another member with --to."
         )
     );
-    // Only one of the four members is left, so the operator need not name it.
+    // Only one of the four members is eligible, so the planner chooses it without `--to`.
     assert!(plan_outcome(&same_site_runbook(), |_, _| {}).contains("moves from db1 to db2 "));
     let none = plan_outcome(&same_site_runbook(), |_, situation| {
         situation
@@ -87,7 +87,7 @@ fn target_in_other_site_is_rejected_with_candidate_list() {
 }
 
 #[test]
-fn rule_override_requires_guard_name_and_reason() {
+fn overriding_runbook_rule_requires_its_name_and_a_reason() {
     let guarded = INSIDE.replace("GUARD", "guard: other-site");
     let to = |over: &'static [(&str, &str)]| {
         move |request: &mut PlanRequest, _: &mut GroupPlanningState| {
@@ -116,7 +116,7 @@ fn rule_override_requires_guard_name_and_reason() {
 }
 
 #[test]
-fn unmet_requirements_are_reported_together_with_values() {
+fn one_error_lists_all_unmet_requirements_with_their_values() {
     let with = |servers: &'static str| {
         move |request: &mut PlanRequest, _: &mut GroupPlanningState| {
             request.inputs.insert("active_servers".to_owned(), servers.to_owned());
@@ -164,7 +164,8 @@ steps:
     mssql.ag.force_failover: { connection: { host: a, user: b, password: c }, group: ag, replicas: [], accepted: [] }
 ";
     let read = baton_model::parse::parse_runbook("move.yaml", text);
-    // The parameters are irrelevant here. If the action catalog rejects them, the action name is patched in below.
+    // Only the action's name matters in this test. If the parser rejects its parameters, parse a `service.stop` step
+    // instead and rename the action below.
     let mut runbook = read.unwrap_or_else(|_| {
         test_runbook(&text.replace("mssql.ag.force_failover: { connection: { host: a, user: b, password: c }, group: ag, replicas: [], accepted: [] }", "service.stop: { name: POM }"))
     });
@@ -178,7 +179,8 @@ steps:
     let forced = describe_result(plan(&test_group(), &runbook, &group_state(), &request));
     assert!(forced.starts_with("planned: "), "{forced}");
     for kind in [RunbookKind::Planned, RunbookKind::Maintenance] {
-        // The planner rejects it even if the parser accepted it, because of an older file or a bug.
+        // The planner must reject a data-loss action in a runbook that is not forced, even if the parser accepted it
+        // because of an older file or a bug.
         runbook.kind = kind;
         assert_eq!(
             describe_result(plan(&test_group(), &runbook, &group_state(), &request)),
@@ -190,7 +192,7 @@ steps:
 }
 
 #[test]
-fn detached_member_is_eligible_only_if_runbook_rejoins_it() {
+fn detached_member_can_become_primary_only_if_runbook_rejoins_it() {
     let returning = |status: &'static str, steps: &str| {
         let text = same_site_runbook().replace("  - role.transfer", &format!("{steps}  - role.transfer"));
         plan_outcome(&text, move |_, situation| {

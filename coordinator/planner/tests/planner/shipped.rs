@@ -37,9 +37,9 @@ fn appliances(file: &str, third: bool) -> Group {
     parse_group(file, &text).unwrap_or_else(|faults| panic!("{file}: {faults:#?}"))
 }
 
-type Inputs<'a> = &'a [(&'a str, &'a str)];
+type RunbookInputPairs<'a> = &'a [(&'a str, &'a str)];
 
-fn plan_shipped(runbook: &str, group: &Group, inputs: Inputs<'_>) -> Result<ExecutionPlan, Fault> {
+fn plan_shipped(runbook: &str, group: &Group, inputs: RunbookInputPairs<'_>) -> Result<ExecutionPlan, Fault> {
     let runbook = parse_runbook(runbook, &shipped(runbook)).unwrap_or_else(|faults| panic!("{runbook}: {faults:#?}"));
     let inputs = inputs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
     let request = PlanRequest { runbook: runbook.name.clone(), inputs, ..request() };
@@ -58,7 +58,7 @@ fn plan_shipped(runbook: &str, group: &Group, inputs: Inputs<'_>) -> Result<Exec
 /// replication.
 #[test]
 fn two_appliance_runbooks_reject_group_with_three_appliances() {
-    let cases: [(&str, &str, Inputs<'_>); 3] = [
+    let cases: [(&str, &str, RunbookInputPairs<'_>); 3] = [
         ("promote-provider.yaml", "group-provider.yaml", &[]),
         ("promote-tenant.yaml", "group-tenant.yaml", &[("provider", "sp-a")]),
         ("rejoin.yaml", "group-provider.yaml", &[("member", "a")]),
@@ -83,7 +83,7 @@ fn promote_and_rejoin_runbooks_refuse_to_overwrite_healthy_appliance() {
         "{message}"
     );
     let tenant = appliances("group-tenant.yaml", false);
-    let cases: [(&str, &Group, Inputs<'_>, &str); 2] = [
+    let cases: [(&str, &Group, RunbookInputPairs<'_>, &str); 2] = [
         ("promote-provider.yaml", &provider, &[], "Use the host names from table appliance"),
         ("promote-tenant.yaml", &tenant, &[("provider", "sp-a")], "the provider's current primary"),
     ];
@@ -96,22 +96,24 @@ fn promote_and_rejoin_runbooks_refuse_to_overwrite_healthy_appliance() {
     }
 }
 
-/// A service provider appliance has the av-manager service only if its group file lists it.
+/// A Horizon DaaS service provider appliance has the av-manager service only if its group file lists it.
 #[test]
 fn av_setup_step_is_skipped_without_av_manager_service() {
     let of_services = |services: &str| {
         let text = shipped("group-provider.yaml").replace("[dtService, av-manager, diagnose]", services);
         let group = parse_group("group.yaml", &text).unwrap_or_else(|faults| panic!("{faults:#?}"));
         let plan = plan_shipped("enable-writes.yaml", &group, &[]).expect("a plan");
-        let step = plan.steps().find(|step| step.name.starts_with("Run av-setup")).expect("it is a step");
+        let step =
+            plan.steps().find(|step| step.name.starts_with("Run av-setup")).expect("the plan has the av-setup step");
         !matches!(step.condition, StepCondition::Never(_))
     };
     assert_eq!(["[dtService]", "[dtService, av-manager]"].map(of_services), [false, true]);
 }
 
-/// Without this precheck, a wrong port would only be noticed during the outage, when rollback is no longer possible.
+/// The switchover checks each service in advance. Otherwise a wrong port would only be noticed during the outage, when
+/// rollback is no longer possible.
 #[test]
-fn appliance_switchover_prechecks_services_it_later_waits_for() {
+fn appliance_switchover_checks_services_before_and_after_outage() {
     for group in ["group-provider.yaml", "group-tenant.yaml"] {
         let plan = plan_shipped("switchover.yaml", &appliances(group, false), &[]).expect("a plan");
         let services = |precheck: bool| -> BTreeSet<String> {
@@ -131,7 +133,7 @@ fn appliance_switchover_prechecks_services_it_later_waits_for() {
 /// would time out too.
 #[test]
 fn appliance_service_start_has_ten_minute_timeout() {
-    let cases: [(&str, Inputs<'_>); 5] = [
+    let cases: [(&str, RunbookInputPairs<'_>); 5] = [
         ("enable-writes.yaml", &[]),
         ("promote-provider.yaml", &[]),
         ("promote-tenant.yaml", &[("provider", "sp-a")]),
@@ -156,8 +158,8 @@ fn appliance_switchover_edits_files_in_parallel() {
         let plan = plan_shipped("switchover.yaml", &appliances(group, false), &[]).expect("a plan");
         let steps = plan.stages.iter().filter(|stage| !stage.precheck).map(|stage| stage.steps.len());
         let files = if group == "group-tenant.yaml" { 4 } else { 2 };
-        // Stages: ordered service stops, file edits, origin move, role transfer, service starts, HTTP checks, final
-        // verification.
+        // The expected numbers are the step counts of these stages: ordered service stops, file edits, Slony origin
+        // move, role transfer, service starts, HTTP checks and final verification.
         assert_eq!(steps.collect::<Vec<_>>(), [1, 1, 1, files, 1, 1, 1, 1, 1, 3, 1], "{group}");
     }
 }
@@ -167,7 +169,7 @@ fn appliance_switchover_edits_files_in_parallel() {
 fn appliance_switchover_edits_files_before_moving_slony_origin() {
     for group in ["group-provider.yaml", "group-tenant.yaml"] {
         let plan = plan_shipped("switchover.yaml", &appliances(group, false), &[]).expect("a plan");
-        // For each edit, the number of hosts that get their old file back.
+        // Returns, for each file-editing step, the number of hosts on which a rollback restores the old file.
         let edits = |steps: &[&PlanStep]| -> Vec<usize> {
             let is_edit = |work: &StepOperation| match work {
                 StepOperation::Act { tasks } => tasks.iter().any(|task| task.action == "file.properties"),
@@ -187,7 +189,7 @@ fn appliance_switchover_edits_files_before_moving_slony_origin() {
 /// The target may be lost after the databases were locked. If the rollback needed the target's agent, writes would stay
 /// blocked until an operator unlocked the databases.
 #[test]
-fn switchover_rollback_moves_slony_set_using_old_primary_agent() {
+fn switchover_rollback_runs_slony_move_on_old_primary_host() {
     for group in ["group-provider.yaml", "group-tenant.yaml"] {
         let plan = plan_shipped("switchover.yaml", &appliances(group, false), &[]).expect("a plan");
         let back = plan.steps().flat_map(|step| &step.undo).find(|task| task.action == "slony.move_set");
@@ -198,8 +200,8 @@ fn switchover_rollback_moves_slony_set_using_old_primary_agent() {
 
 /// The failed appliance may be back with writable databases. A rollback must not let clients connect to it.
 #[test]
-fn promotion_rollback_starts_dt_service_only_on_primary() {
-    let cases: [(&str, &str, Inputs<'_>); 2] = [
+fn promotion_rollback_starts_application_service_only_on_primary() {
+    let cases: [(&str, &str, RunbookInputPairs<'_>); 2] = [
         ("promote-provider.yaml", "group-provider.yaml", &[]),
         ("promote-tenant.yaml", "group-tenant.yaml", &[("provider", "sp-a")]),
     ];
@@ -219,7 +221,8 @@ fn promotion_rollback_starts_dt_service_only_on_primary() {
     }
 }
 
-/// The lost appliance's agent may be unreachable while its services are still running.
+/// The lost appliance's services may still be running although its agent is unreachable. The failover therefore checks
+/// that the service ports are unreachable too.
 #[test]
 fn failover_verifies_old_appliance_is_unreachable_before_transfer() {
     let plan = plan_shipped("enable-writes.yaml", &appliances("group-tenant.yaml", false), &[]).expect("a plan");
@@ -234,8 +237,8 @@ fn failover_verifies_old_appliance_is_unreachable_before_transfer() {
     assert!(proof.is_some() && proof < transfer, "{proof:?} {transfer:?}");
 }
 
-/// The lost appliance may be reachable while its databases are down. The rollback then halts because its slon daemons
-/// cannot start, so the secondary must be started first.
+/// The lost appliance may be reachable while its databases are down. Its slon daemons then cannot start, which halts
+/// the rollback. The rollback must therefore start the secondary appliance first.
 #[test]
 fn failover_rollback_starts_secondary_before_lost_appliance() {
     let plan = plan_shipped("enable-writes.yaml", &appliances("group-provider.yaml", false), &[]).expect("a plan");
@@ -248,11 +251,11 @@ fn failover_rollback_starts_secondary_before_lost_appliance() {
 }
 
 #[test]
-fn permanent_failover_updates_capabilities_on_provider() {
+fn permanent_failover_runs_its_sql_update_on_provider_appliance() {
     let (provider, tenant) = (appliances("group-provider.yaml", false), appliances("group-tenant.yaml", false));
     let message = describe_result(plan_shipped("enable-writes.yaml", &tenant, &[("permanent", "true")]));
     assert!(message.starts_with("BTN-0139 ") && message.contains("-i provider=HOST"), "{message}");
-    let cases: [(&Group, Inputs<'_>, &[&str]); 3] = [
+    let cases: [(&Group, RunbookInputPairs<'_>, &[&str]); 3] = [
         (&provider, &[("permanent", "true")], &["sp-a"]),
         (&tenant, &[("permanent", "true"), ("provider", "sp-b")], &["sp-b"]),
         (&tenant, &[], &[]),
@@ -265,11 +268,12 @@ fn permanent_failover_updates_capabilities_on_provider() {
     }
 }
 
-/// The two runbooks change the same rows, so they must accept the same provider.
+/// The tenant promotion and the permanent failover change the same database rows, so they must accept the same service
+/// provider appliance.
 #[test]
 fn promotion_and_permanent_failover_use_same_provider_checks() {
     let tenant = appliances("group-tenant.yaml", false);
-    let checks = |runbook: &str, inputs: Inputs<'_>| -> Vec<String> {
+    let checks = |runbook: &str, inputs: RunbookInputPairs<'_>| -> Vec<String> {
         let plan = plan_shipped(runbook, &tenant, inputs).expect("a plan");
         let queries = plan.tasks().filter(|task| task.params["sql"].to_string().contains("'promoted'"));
         queries.map(|task| format!("{} {}", task.params["sql"], task.params["expect"])).collect()
@@ -279,14 +283,16 @@ fn promotion_and_permanent_failover_use_same_provider_checks() {
     assert_eq!(checks("enable-writes.yaml", &[("permanent", "true"), ("provider", "sp-b")]), promotion[..2]);
 }
 
-/// The vendor's tool writes no marker file. Checking for one would fail after the role transfer, during the outage.
+/// The vendor's av-setup tool writes no marker file. Checking for one by default would fail after the role transfer,
+/// during the outage.
 #[test]
-fn av_setup_marker_is_checked_only_when_configured() {
+fn av_setup_marker_file_is_checked_only_when_configured() {
     let marker_path = |vars: &str| {
         let text = shipped("group-tenant.yaml").replace("\nvars:\n", &format!("\nvars:\n{vars}"));
         let group = parse_group("group.yaml", &text).unwrap_or_else(|faults| panic!("{faults:#?}"));
         let plan = plan_shipped("enable-writes.yaml", &group, &[]).expect("a plan");
-        let step = plan.steps().find(|step| step.name.starts_with("Run av-setup")).expect("it is a step");
+        let step =
+            plan.steps().find(|step| step.name.starts_with("Run av-setup")).expect("the plan has the av-setup step");
         let StepOperation::Act { tasks } = &step.work else { panic!("the step has no tasks") };
         tasks[0].params["unless"]["argv"].as_array().and_then(|argv| argv.last().cloned())
     };
@@ -300,7 +306,7 @@ fn av_setup_marker_is_checked_only_when_configured() {
 fn failover_precheck_warns_about_passwords_in_slony_paths() {
     let plan = plan_shipped("enable-writes.yaml", &appliances("group-tenant.yaml", false), &[]).expect("a plan");
     let name = "Check that Slony's paths contain no passwords";
-    let step = plan.steps().find(|step| step.name == name).expect("it is asked");
+    let step = plan.steps().find(|step| step.name == name).expect("the plan has the password check");
     assert!(step.id.is_precheck() && step.on_failure == StepFailurePolicy::Continue);
     let StepOperation::Act { tasks } = &step.work else { panic!("the step has no tasks") };
     assert!(tasks[0].params["sql"].as_str().is_some_and(|sql| sql.contains(" _slony.sl_path ")));
@@ -323,14 +329,17 @@ fn dump_disk_space_is_prechecked_only_when_copying_database() {
     assert_eq!(["true", "false"].map(asked), [Some(true), None]);
 }
 
-/// Without this check, unreadable databases would only be noticed after the schema was dropped.
+/// The failover checks in advance that the databases are readable. Otherwise an unreadable database would only be
+/// noticed after the Slony schema was dropped.
 #[test]
 fn failover_verifies_databases_are_readable_before_dropping_schema() {
     let group = appliances("group-tenant.yaml", false);
     let plan = plan_shipped("enable-writes.yaml", &group, &[("copy_database", "true")]).expect("a plan");
     let steps: Vec<&PlanStep> =
         plan.steps().filter(|step| !matches!(step.condition, StepCondition::Never(_))).collect();
-    let at = |is_match: &dyn Fn(&PlanStep) -> bool| steps.iter().position(|step| is_match(step)).expect("it is a step");
+    let at = |is_match: &dyn Fn(&PlanStep) -> bool| {
+        steps.iter().position(|step| is_match(step)).expect("the plan has the step")
+    };
     let does = |step: &PlanStep, action: &str| match &step.work {
         StepOperation::Act { tasks } => tasks.iter().any(|task| task.action == action),
         _ => false,

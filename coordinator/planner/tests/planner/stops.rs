@@ -25,7 +25,7 @@ fn stop_errors(lease: &str, stop: &str) -> Vec<String> {
 }
 
 #[test]
-fn leased_group_rejects_stop_action_that_cannot_be_verified() {
+fn group_with_lease_rejects_stop_action_that_cannot_be_verified() {
     let unchecked = "{ exec.run: { argv: [/opt/web/stop] } }";
     let refused = stop_errors(LEASE, unchecked);
     assert_eq!(refused.len(), 3, "one for each host: {refused:?}");
@@ -46,7 +46,10 @@ fn leased_group_rejects_stop_action_that_cannot_be_verified() {
     }
     assert_eq!(stop_errors("", unchecked), [""; 0], "without a lease nothing waits");
     let proven = group(LEASE, "{ command: { argv: [/opt/web/ask], stopped: exit_code == 3 } }", unchecked);
-    assert!(unstoppable_components(&proven, &group_state()).is_empty(), "its probe can tell");
+    assert!(
+        unstoppable_components(&proven, &group_state()).is_empty(),
+        "the probe can prove that the component is stopped"
+    );
 }
 
 #[test]
@@ -61,7 +64,7 @@ fn stop_action_with_undefined_host_variable_is_rejected() {
 
 /// A closed port does not prove that a server has stopped: it may close the port first and finish its jobs afterwards.
 #[test]
-fn new_stop_action_verified_only_by_port_is_rejected() {
+fn new_component_is_rejected_if_only_closed_port_proves_stop() {
     const STOP: &str = "{ exec.run: { argv: [/opt/web/stop], repeatable: true } }";
     for probe in [PORT, "{ http: { url: \"http://127.0.0.1/\" } }"] {
         let refused = group(LEASE, probe, STOP);

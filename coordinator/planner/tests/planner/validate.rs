@@ -7,7 +7,7 @@ use baton_model::{
     lint::{check_files, check_warnings},
     parse::parse_group,
 };
-use baton_planner::validate::{SourceFile, ValidationFinding, validate_files, validate_group};
+use baton_planner::validate::{ConfigSourceFile, ConfigValidationFinding, validate_files, validate_group};
 use serde_json::json;
 
 const GROUP: &str = "group: pom
@@ -26,21 +26,21 @@ vars: { port: 5432, dbs: a, opt: { a: 5 } }
 connections: { c: { host: \"${host.address}\", database: d, user: u } }
 runbooks: { move: move.yaml }
 ";
-/// A step that registers the result of one host.
+/// A runbook step that runs on one host and stores its result in the variable `found`.
 const REGISTER_STEP: &str = "  - { on: lone, sql.query: { connection: c, sql: select 1 as h }, register: found }\n";
 
 fn files(group: &str, runbook: &str) -> Vec<(String, String)> {
     [("pom.yaml", group), ("move.yaml", runbook)].map(|(path, text)| (path.to_owned(), text.to_owned())).to_vec()
 }
 
-/// Validates files that pass the syntax check.
-fn validate(group: &str, runbook: &str) -> Vec<ValidationFinding> {
+/// Asserts that the group and runbook files pass the syntax check, then returns their validation findings.
+fn validate(group: &str, runbook: &str) -> Vec<ConfigValidationFinding> {
     let files = files(group, runbook);
     assert_eq!(check_files(&files), [], "{runbook}");
     validate_files(&files)
 }
 
-fn lines(findings: &[ValidationFinding]) -> Vec<String> {
+fn lines(findings: &[ConfigValidationFinding]) -> Vec<String> {
     findings.iter().map(|finding| format!("{} {}", finding.is_fatal, finding.diagnostic)).collect()
 }
 
@@ -59,7 +59,8 @@ fn validation_reports_planning_errors_at_source_position() {
     let stop = "service.stop: { name: x }";
     let after = |step: &str| format!("{REGISTER_STEP}{step}");
     let rows: Vec<(&str, String, &str, bool, &str)> = vec![
-        // This case uses a value that is known only during the run.
+        // The next cases use a step result, which is known only at run time, where the planner needs a value in
+        // advance.
         (
             "",
             after(&on_app("for: \"${found.rows}\", service.stop: { name: \"${item.h}\" }")),
@@ -88,7 +89,7 @@ fn validation_reports_planning_errors_at_source_position() {
             FATAL,
             "the endpoint list uses found",
         ),
-        // This case uses an input that the operator may omit.
+        // The next cases use an optional input, which is null if the operator omits it.
         (
             "inputs: { flush: { type: boolean } }\n",
             on_app(&format!("when: input.flush, {stop}")),
@@ -110,7 +111,8 @@ fn validation_reports_planning_errors_at_source_position() {
             WARNING,
             "and cannot be inserted into a string",
         ),
-        // No runbook of the group stores this fact, but a removed runbook may have stored it.
+        // No runbook of the group stores `facts.mode`. This is only a warning, because a runbook that was since removed
+        // may have stored it.
         (
             "",
             on_app(&format!("when: \"facts.mode == 'sync'\", {stop}")),
@@ -196,12 +198,13 @@ fn validation_reports_planning_errors_at_source_position() {
 fn validation_accepts_unusual_but_plannable_runbooks() {
     let undone = "  - on: lone\n    sql.query: { connection: c, sql: select 1 as h }\n    register: found\n    undo: { service.start: { name: \"${found.rows[0].h}\" } }\n";
     for (head, steps) in [
-        // A number is used where a string is expected.
+        // A number is accepted where a string parameter is expected.
         ("", "  - { on: app, exec.run: { argv: [/bin/x, \"${vars.port}\"] } }\n"),
         ("", "  - { on: app, file.properties: { path: /etc/x, set: { a: \"${vars.port}\" } } }\n"),
-        // An undo action reads the step's registered result.
+        // An undo action may read the result of its own step.
         ("", undone),
-        // The operator supplies the value, or a rule rejects the run without it.
+        // These cases are valid because the operator must supply the missing value, or a `require` rule rejects the run
+        // that would lack it.
         (
             "inputs: { host: { type: string, required: true } }\n",
             "  - { on: \"host:${input.host}\", service.stop: { name: \"${host.vars.what}\" } }\n",
@@ -222,7 +225,7 @@ fn validation_accepts_unusual_but_plannable_runbooks() {
 }
 
 #[test]
-fn non_overlapping_maintenance_windows_are_reported_at_first_window() {
+fn warning_about_non_overlapping_maintenance_windows_points_at_first_one() {
     let windows = "windows:
   saturday: { days: [sat], from: '20:00', to: '22:00', time_zone: UTC }
   sunday: { days: [sun], from: '20:00', to: '22:00', time_zone: UTC }
@@ -236,7 +239,7 @@ fn non_overlapping_maintenance_windows_are_reported_at_first_window() {
 }
 
 #[test]
-fn fact_stored_by_other_runbook_is_not_reported_missing() {
+fn validation_accepts_variable_that_another_runbook_stores() {
     let group = GROUP.replace("{ move: move.yaml }", "{ move: move.yaml, look: look.yaml }");
     let read = "runbook: move\nsteps:\n  - { on: app, service.stop: { name: \"${facts.seen.name}\" } }\n";
     let with = |keep: &str| {
@@ -249,29 +252,30 @@ fn fact_stored_by_other_runbook_is_not_reported_missing() {
     assert_eq!((with("seen"), with("other")), (0, 1));
 }
 
-/// An offline check cannot know which facts earlier runs have stored.
+/// An offline check cannot know which facts (saved values) earlier runs have stored, so a missing fact is only a
+/// warning.
 #[test]
-fn unknown_fact_only_warns_but_nearby_typo_is_fatal() {
+fn unknown_stored_value_only_warns_but_misspelled_field_is_fatal() {
     let group = parse_group("pom.yaml", GROUP).unwrap_or_else(|faults| panic!("{faults:#?}"));
     let text = "runbook: move\nsteps:\n  - { on: app, exec.run: { argv: [/bin/x, \"${facts.mode}\", \"${new.databse.address}\"] } }\n";
     let name: RunbookName = "move".parse().expect("a name");
     let facts = BTreeMap::from([("mode".to_owned(), json!("sync"))]);
     let none = BTreeMap::new();
     let tried = |text: &str, facts| {
-        let runbooks = [(&name, SourceFile { path: "move.yaml", text })];
-        let found = validate_group(&group, SourceFile { path: "pom.yaml", text: GROUP }, &runbooks, facts);
+        let runbooks = [(&name, ConfigSourceFile { path: "move.yaml", text })];
+        let found = validate_group(&group, ConfigSourceFile { path: "pom.yaml", text: GROUP }, &runbooks, facts);
         found.iter().map(|finding| (finding.diagnostic.column, finding.is_fatal)).collect::<Vec<_>>()
     };
     let (fact, typo) = (position_of(text, "\"${facts").1, position_of(text, "\"${new").1);
     assert_eq!(tried(text, None), [(fact, false), (typo, true)]);
     let fixed = text.replace("databse", "database");
     assert_eq!(tried(&fixed, None), [(fact, false)]);
-    assert_eq!(tried(&fixed, Some(&facts)), [(fact, false)], "a new group has none");
-    assert_eq!(tried(&fixed, Some(&none)), [(fact, true)], "no run has kept it, and none will");
+    assert_eq!(tried(&fixed, Some(&facts)), [(fact, false)], "a new group has no stored facts");
+    assert_eq!(tried(&fixed, Some(&none)), [(fact, true)], "no run has stored the fact, and no runbook stores it");
 }
 
 #[test]
-fn field_access_on_multi_host_result_is_reported() {
+fn validation_reports_field_access_on_result_from_several_hosts() {
     let text = |on: &str| {
         let other_runbook = REGISTER_STEP.replace("on: lone", &format!("on: {on}"));
         format!(
@@ -284,7 +288,7 @@ fn field_access_on_multi_host_result_is_reported() {
 }
 
 #[test]
-fn validation_checks_probes_stop_actions_samples_and_drift_checks() {
+fn validation_checks_expressions_in_components_and_periodic_queries() {
     let runbook = "runbook: move\nsteps:\n  - confirm: Go on\n";
     for (part, subject, is_fatal) in [
         (
@@ -347,7 +351,9 @@ fn identically_structured_hosts_are_validated_only_once() {
 
 /// Validates each group in a directory with the runbooks next to it, in every direction. Returns the number of groups.
 fn validate_directory(directory: &Path) -> usize {
-    let files = fs::read_dir(directory).expect("a product's folder").map(|file| file.expect("a file").file_name());
+    let files = fs::read_dir(directory)
+        .expect("the product directory is readable")
+        .map(|file| file.expect("a file").file_name());
     let names: Vec<String> =
         files.map(|name| name.into_string().expect("a plain name")).filter(|name| name.ends_with(".yaml")).collect();
     let groups: Vec<&String> = names.iter().filter(|name| name.starts_with("group")).collect();
@@ -355,15 +361,15 @@ fn validate_directory(directory: &Path) -> usize {
         let of_group = names.iter().filter(|name| name == group || !name.starts_with("group"));
         let read = |name: &String| (name.clone(), fs::read_to_string(directory.join(name)).expect("a file is text"));
         let files: Vec<(String, String)> = of_group.map(read).collect();
-        let place = directory.join(group);
-        let place = place.display();
-        assert_eq!(check_files(&files), [], "{place}");
-        assert_eq!(lines(&validate_files(&files)), [""; 0], "{place}");
-        assert_eq!(check_warnings(&files), [], "{place}");
+        let group_path = directory.join(group);
+        let group_path = group_path.display();
+        assert_eq!(check_files(&files), [], "{group_path}");
+        assert_eq!(lines(&validate_files(&files)), [""; 0], "{group_path}");
+        assert_eq!(check_warnings(&files), [], "{group_path}");
         // Prove that the files were validated: misspelled names must produce findings.
         let broken = |text: &str| text.replace(".address", ".adress").replace("host.vars.", "host.vrs.");
         let broken: Vec<(String, String)> = files.iter().map(|(name, text)| (name.clone(), broken(text))).collect();
-        assert_ne!(lines(&validate_files(&broken)), [""; 0], "{place}");
+        assert_ne!(lines(&validate_files(&broken)), [""; 0], "{group_path}");
     }
     groups.len()
 }
@@ -371,7 +377,7 @@ fn validate_directory(directory: &Path) -> usize {
 #[test]
 fn shipped_groups_are_valid_for_every_switchover_direction() {
     let products = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/runbooks");
-    let products = fs::read_dir(&products).expect("the folder").flatten();
+    let products = fs::read_dir(&products).expect("the runbooks directory is readable").flatten();
     let groups: usize = products.map(|product| validate_directory(&product.path())).sum();
     assert!(groups >= 6, "only {groups} groups");
 }

@@ -53,7 +53,7 @@ fn numbers_are_coerced_to_strings_only_for_string_parameters() {
 }
 
 #[test]
-fn input_of_type_member_exposes_its_hosts() {
+fn runbook_can_use_hosts_of_member_given_as_input() {
     let runbook = "inputs: { back: { type: member, required: true } }
 steps:
   - { on: input.back.database, service.stop: { name: \"${input.back.database.address}\" } }
@@ -91,7 +91,7 @@ fn oversized_list_input_is_rejected() {
 }
 
 #[test]
-fn loop_without_iterations_sets_registered_variable_to_null() {
+fn result_variable_of_empty_loop_is_null() {
     let runbook = "vars: { none: [] }
 steps:
   - { on: pom, for: \"${vars.none}\", service.running: { name: x }, register: done }

@@ -14,7 +14,7 @@ fn warning_and_reason(policy: &str, failover: &str) -> (Option<String>, Option<S
 }
 
 #[test]
-fn blocked_automatic_failover_warns_in_advance() {
+fn status_warns_in_advance_when_automatic_failover_is_blocked() {
     let expected =
         |reason: &str| (Some(format!("automatic failover is on, but blocked: {reason}")), Some(reason.to_owned()));
     assert_eq!(warning_and_reason("mode: on, to: b", FAILOVER), (None, None));
@@ -42,9 +42,10 @@ fn disabled_automatic_failover_reports_reason_without_warning() {
     assert_eq!(warning(&group, &definition, Moment(1)), None);
 }
 
-/// Observe mode starts no runs. Without this report, a runbook that cannot be planned could look usable for weeks.
+/// In observe mode, automatic failover only reports what it would do. The report must mention a runbook that cannot be
+/// planned, or that runbook could look usable for weeks.
 #[test]
-fn observe_mode_reports_runbook_that_could_not_start() {
+fn observe_mode_reports_when_failover_runbook_could_not_start() {
     let file = UNFENCED.replace("mode: on", "mode: observe");
     let expected = |failover: &str| {
         let (definition, group) = stored(&file, failover);

@@ -12,18 +12,18 @@ steps:
 ";
 const SCHEDULED: RunTrigger = RunTrigger::Scheduled { must_complete: true };
 
-fn evidence(primary_role: &str, target_role: &str, problem: Value) -> AdmissionEvidence<'static> {
+fn evidence(primary_role: &str, target_role: &str, problem: Value) -> RunAdmissionEvidence<'static> {
     let replication = json!({
         "a": { "sample": "replication", "host": "db1", "role": primary_role },
         "b": { "sample": "replication", "host": "db2", "role": target_role, "problem": problem, "reason": "why" },
     });
-    AdmissionEvidence {
+    RunAdmissionEvidence {
         replication: serde_json::from_value(replication).expect("members"),
-        ..AdmissionEvidence::default()
+        ..RunAdmissionEvidence::default()
     }
 }
 
-fn outcome(decision: &AdmissionDecision) -> &str {
+fn outcome(decision: &RunAdmissionDecision) -> &str {
     match (decision.blockers.first(), decision.data_at_risk.is_empty()) {
         (Some(blocker), _) => &blocker.code,
         (None, false) => "acceptance",
@@ -32,7 +32,7 @@ fn outcome(decision: &AdmissionDecision) -> &str {
 }
 
 #[test]
-fn unready_target_blocks_run_depending_on_trigger_and_runbook_kind() {
+fn trigger_and_runbook_kind_decide_whether_unready_standby_blocks_run() {
     use RunTrigger::{Automatic, Operator};
     for (steps, trigger, primary, target, problem, expected) in [
         (PLANNED, Operator, "primary", "standby", Value::Null, "starts"),
@@ -61,7 +61,7 @@ fn unready_target_blocks_run_depending_on_trigger_and_runbook_kind() {
 #[test]
 fn switchover_is_refused_if_target_does_not_catch_up() {
     let (_, plan) = planned(&group_file(), PLANNED);
-    let evidence = AdmissionEvidence {
+    let evidence = RunAdmissionEvidence {
         missed_catch_up: Some(Duration::from_secs(10)),
         ..evidence("primary", "standby", Value::Null)
     };
@@ -70,30 +70,31 @@ fn switchover_is_refused_if_target_does_not_catch_up() {
 }
 
 #[test]
-fn automatic_failover_waits_for_unreachable_target() {
+fn automatic_failover_is_refused_while_target_host_is_unreachable() {
     let (_, plan) = planned(&group_file(), FORCED);
-    let evidence = AdmissionEvidence { unreachable_target_host: "db2".parse().ok(), ..AdmissionEvidence::default() };
+    let evidence =
+        RunAdmissionEvidence { unreachable_target_host: "db2".parse().ok(), ..RunAdmissionEvidence::default() };
     assert_eq!(outcome(&decide(&plan, RunTrigger::Automatic, &evidence)), "BTN-0262");
     assert_eq!(outcome(&decide(&plan, RunTrigger::Operator, &evidence)), "starts");
 }
 
 #[test]
-fn failover_without_replication_sample_only_warns() {
+fn failover_starts_with_warning_when_replication_status_is_unknown() {
     let (_, plan) = planned(&group_file(), FORCED);
-    let decision = decide(&plan, RunTrigger::Operator, &AdmissionEvidence::default());
+    let decision = decide(&plan, RunTrigger::Operator, &RunAdmissionEvidence::default());
     assert_eq!((outcome(&decision), decision.warnings.len()), ("starts", 1));
 }
 
 #[test]
 fn overwriting_the_last_data_copy_without_backup_requires_consent() {
-    let at_risk = AdmissionEvidence {
+    let at_risk = RunAdmissionEvidence {
         with_unreplicated_writes: ["b".parse().expect("a name")].into(),
-        ..AdmissionEvidence::default()
+        ..RunAdmissionEvidence::default()
     };
     for (keys, trigger, evidence, expected) in [
         ("overwrites_data: true", RunTrigger::Operator, &at_risk, "acceptance"),
         ("overwrites_data: true", SCHEDULED, &at_risk, "BTN-0170"),
-        ("overwrites_data: true", RunTrigger::Operator, &AdmissionEvidence::default(), "starts"),
+        ("overwrites_data: true", RunTrigger::Operator, &RunAdmissionEvidence::default(), "starts"),
         ("overwrites_data: 1 == 2", RunTrigger::Operator, &at_risk, "starts"),
         ("overwrites_data: true, saved_to: /backup", RunTrigger::Operator, &at_risk, "starts"),
         ("overwrites_data: true, saved_to: false", RunTrigger::Automatic, &at_risk, "BTN-0170"),

@@ -93,7 +93,7 @@ fn run_starts_only_if_precheck_passes_on_every_host() {
 }
 
 #[test]
-fn precheck_denied_by_host_policy_shows_policy_remedy() {
+fn precheck_denied_by_host_policy_explains_how_to_allow_it() {
     let plan = plan(&["pom1", "pom2"], UnreachableHostPolicy::Fail);
     let forbidden = |host: &str| {
         let fault = Fault::new("BTN-0403", "this host's policy does not allow the program", "Allow it there.");
@@ -112,7 +112,7 @@ fn precheck_denied_by_host_policy_shows_policy_remedy() {
 }
 
 #[test]
-fn precheck_set_to_skip_unreachable_hosts_ignores_only_those() {
+fn precheck_can_skip_unreachable_host_but_not_timed_out_host() {
     let plan = plan(&["pom1"], UnreachableHostPolicy::Skip);
     assert_eq!(precheck_refusal(&plan, &[unreachable_host("pom1")]), None);
     let late = observed("pom1", None, Some(Fault::new("BTN-0141", "pom1 did not say.", "")));

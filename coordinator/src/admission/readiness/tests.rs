@@ -9,8 +9,8 @@ use crate::{state::definitions::tests::stored, views::tests::group_file};
 const TRANSFER_STEPS: &str = "steps:\n  - role.transfer: {}\n";
 const LOGIN_PRECHECK: &str = "prechecks:\n  - name: The login is there\n    on: new.database\n    exec.check: { argv: [/bin/login], expect: size(lines) == 1 }\n";
 
-/// Plans the runbook while member `b` has the given condition.
-fn plan_runbook(runbook: &str, condition: Option<MemberUnavailability>) -> Result<PlannedRunbook, String> {
+/// Plans the runbook for a readiness check. `condition` marks member `b` as detached or lost, if given.
+fn plan_runbook(runbook: &str, condition: Option<MemberUnavailability>) -> Result<RunbookReadinessPlan, String> {
     let connections = "connections: { here: { kind: sqlserver, host: 10.0.0.2, database: shop, user: baton } }\n";
     let (definition, mut group) = stored(&(group_file() + connections), &format!("runbook: failover\n{runbook}"));
     group.standings.extend(condition.map(|condition| ("b".parse().expect("a name"), condition)));
@@ -19,7 +19,7 @@ fn plan_runbook(runbook: &str, condition: Option<MemberUnavailability>) -> Resul
 }
 
 /// Returns the runbook's readiness if every host gives the same response.
-fn readiness_for(planned: &PlannedRunbook, response: &Result<DryRunObservation, Fault>) -> RunbookReadiness {
+fn readiness_for(planned: &RunbookReadinessPlan, response: &Result<DryRunObservation, Fault>) -> RunbookReadiness {
     let answers = planned.checks.iter().map(|check| (check.key(), response.clone())).collect();
     planned.verdict(&answers, &[])
 }
@@ -56,14 +56,14 @@ fn runbook_readiness_reports_failing_precheck() {
             "BTN-0403 precheck \"The login is there\" cannot run on db2: db2 is away".to_owned(),
         ),
     ] {
-        let planned = plan_runbook(runbook, None).expect("it can be tried");
+        let planned = plan_runbook(runbook, None).expect("the runbook can be checked");
         assert_eq!(planned.checks.len(), 1);
         assert_eq!(format_readiness(readiness_for(&planned, &response)), message, "{response:?}");
     }
     let RunbookReadiness::NotReady { because } =
-        readiness_for(&plan_runbook(&refuses, None).expect("a trial"), &differs())
+        readiness_for(&plan_runbook(&refuses, None).expect("the runbook can be checked"), &differs())
     else {
-        panic!("it does not hold")
+        panic!("the runbook should not be ready")
     };
     assert_eq!(because.remedy, "Make the login");
 }
@@ -71,8 +71,8 @@ fn runbook_readiness_reports_failing_precheck() {
 #[test]
 fn readiness_check_detects_renamed_service() {
     let stops = "  - { name: Stop the shop, on: new.database, service.stop: { name: shop } }\n";
-    let planned =
-        plan_runbook(&TRANSFER_STEPS.replace("  - role", &format!("{stops}  - role")), None).expect("it can be tried");
+    let planned = plan_runbook(&TRANSFER_STEPS.replace("  - role", &format!("{stops}  - role")), None)
+        .expect("the runbook can be checked");
     let message = |response: Result<DryRunObservation, Fault>| format_readiness(readiness_for(&planned, &response));
     let fault = |code: &str, text: &str| Err(Fault::new(code, text, ""));
     assert_eq!(
@@ -80,7 +80,7 @@ fn readiness_check_detects_renamed_service() {
         "ready",
         "stopping it is the step's purpose"
     );
-    assert_eq!(message(fault("BTN-0501", "the bus does not answer.")), "ready", "now");
+    assert_eq!(message(fault("BTN-0501", "the bus does not answer.")), "ready", "a temporary error is ignored");
     let missing = "BTN-0502 step \"Stop the shop\" cannot run on db2: there is no service shop";
     assert_eq!(message(fault("BTN-0502", "there is no service shop.")), missing);
 }
@@ -96,7 +96,7 @@ fn readiness_check_skips_incident_only_and_manual_prechecks() {
   - together:
     - { name: The new one is there, on: new.database, service.running: { name: db }, holds: now }
     - { name: \"Its ${item} is off\", on: new.database, for: [a, c], service.stopped: { name: x }, holds: later }\n";
-    let planned = plan_runbook(&format!("{prechecks}{TRANSFER_STEPS}"), None).expect("it can be tried");
+    let planned = plan_runbook(&format!("{prechecks}{TRANSFER_STEPS}"), None).expect("the runbook can be checked");
     let skipped: Vec<&str> = planned.skipped.iter().map(String::as_str).collect();
     let (first, last) = skipped.split_at(4);
     assert_eq!(first, ["Is it gone", "It follows nobody", "Its a is off", "Its c is off"]);
@@ -106,14 +106,14 @@ fn readiness_check_skips_incident_only_and_manual_prechecks() {
     assert_eq!(checked, ["The new one is there db2"]);
 }
 
-/// A query may call a procedure that takes minutes or changes data. A real start runs it once, but readiness checks
-/// would run it every 15 minutes.
+/// A query may call a procedure that takes minutes or changes data. A real run executes it once, but readiness checks
+/// would execute it every 15 minutes.
 #[test]
 fn readiness_check_skips_queries_that_may_write() {
     let asks = |sql: &str| {
         let query = format!("sql.query: {{ connection: here, sql: \"{sql}\", expect: size(rows) == 1 }}");
         let precheck = format!("prechecks:\n  - {{ name: It is well, on: new.database, {query}, refuse: Mend it }}\n");
-        let planned = plan_runbook(&format!("{precheck}{TRANSFER_STEPS}"), None).expect("it can be tried");
+        let planned = plan_runbook(&format!("{precheck}{TRANSFER_STEPS}"), None).expect("the runbook can be checked");
         (planned.checks.len(), planned.skipped.contains("It is well"))
     };
     assert_eq!(asks("SELECT name FROM sys.databases"), (1, false));
@@ -127,7 +127,7 @@ fn unplannable_runbook_is_reported_as_not_ready() {
     let typo =
         "steps:\n  - { on: new.database, service.stop: { name: \"${host.vrs.service}\" } }\n  - role.transfer: {}\n";
     let fault = format_readiness(readiness_for(
-        &plan_runbook(typo, None).expect("it is tried"),
+        &plan_runbook(typo, None).expect("the runbook can be checked"),
         &Err(Fault::new("BTN-0140", "", "")),
     ));
     assert!(fault.contains("vrs"), "{fault}");
@@ -140,17 +140,17 @@ fn unplannable_runbook_is_reported_as_not_ready() {
             plan_runbook(&format!("{head}{TRANSFER_STEPS}"), None).expect_err("the runbook does not apply now");
         assert!(message.contains(reason), "{message}");
     }
-    // The runbook's maintenance window is closed now: it is night, and the window opens at noon.
+    // A closed maintenance window does not affect readiness. The test time is at night, and the window opens at noon.
     assert_eq!(
         format_readiness(readiness_for(
-            &plan_runbook(&format!("window: noon\n{TRANSFER_STEPS}"), None).expect("a trial"),
+            &plan_runbook(&format!("window: noon\n{TRANSFER_STEPS}"), None).expect("the runbook can be checked"),
             &UNUSED_RESPONSE
         )),
         "ready"
     );
 }
 
-/// The response to use for a runbook without host checks.
+/// A placeholder host response for runbooks that have no host checks.
 const UNUSED_RESPONSE: Result<DryRunObservation, Fault> = Ok(DryRunObservation::InPlace { note: String::new() });
 
 #[test]
@@ -167,14 +167,15 @@ fn readiness_check_uses_inputs_from_runbook_file() {
 }
 
 #[test]
-fn runbook_is_not_ready_if_target_is_detached_lost_or_drifted() {
+fn runbook_is_not_ready_if_target_is_unavailable_or_lacks_configuration() {
     let by: RunId = "shop-1".parse().expect("a run");
     let detached = MemberUnavailability::Detached { by, since: Moment(1), because: String::new() };
     let lost = MemberUnavailability::Lost { since: Moment(1), why: "scrapped".to_owned() };
     for (condition, message) in [(detached, "detached since shop-1"), (lost, "no member of shop can become primary")] {
-        let RunbookReadiness::NotReady { because } =
-            readiness_for(&plan_runbook(TRANSFER_STEPS, Some(condition)).expect("a trial"), &UNUSED_RESPONSE)
-        else {
+        let RunbookReadiness::NotReady { because } = readiness_for(
+            &plan_runbook(TRANSFER_STEPS, Some(condition)).expect("the runbook can be checked"),
+            &UNUSED_RESPONSE,
+        ) else {
             panic!("no member should be able to take over")
         };
         assert!(has_own_alert(&because) && because.message.contains(message), "{because}");
@@ -189,7 +190,7 @@ fn runbook_is_not_ready_if_target_is_detached_lost_or_drifted() {
         unknown: String::new(),
         only_told,
     };
-    let planned = plan_runbook(TRANSFER_STEPS, None).expect("a trial");
+    let planned = plan_runbook(TRANSFER_STEPS, None).expect("the runbook can be checked");
     let message = |view: ConfigDriftView| format_readiness(planned.verdict(&HostCheckResults::new(), &[view]));
     assert_eq!(message(drift("db2", false)), "BTN-0261 db2 differs from db1 in logins: it lacks app.");
     assert_eq!([message(drift("db2", true)), message(drift("db3", false))], ["ready", "ready"]);

@@ -43,7 +43,7 @@ fn runbook_readiness_check_interval_comes_from_group_file() {
 }
 
 #[test]
-fn readiness_check_is_suspended_while_run_is_open() {
+fn readiness_check_is_suspended_while_run_is_in_progress() {
     let mut schedule = RunbookReadinessSchedule {
         interval: Some(CHECK_INTERVAL),
         next: NOW,
@@ -56,14 +56,15 @@ fn readiness_check_is_suspended_while_run_is_open() {
 }
 
 #[test]
-fn frequently_changing_group_is_checked_once_per_minute() {
+fn frequently_changing_group_gets_one_readiness_check_per_minute() {
     let mut schedule = RunbookReadinessSchedule { next: NOW.plus(CHECK_INTERVAL), ..RunbookReadinessSchedule::new() };
     schedule.schedule_soon(NOW);
     assert_eq!(schedule.next, NOW.plus(DEBOUNCE_DELAY));
     (schedule.last_checked, schedule.next) = (NOW, NOW.plus(CHECK_INTERVAL));
     schedule.schedule_soon(NOW.plus(TimeSpan(1)));
     assert_eq!(schedule.next, NOW.plus(MIN_CHECK_INTERVAL));
-    // A run was open when the check was due, and has now finished.
+    // Simulate a readiness check that became due during a run. When the run finishes, the check is rescheduled for
+    // shortly afterwards.
     let end = NOW.plus(CHECK_INTERVAL);
     schedule.schedule_soon(end);
     assert_eq!(schedule.next, end.plus(DEBOUNCE_DELAY));
@@ -74,7 +75,7 @@ fn not_ready(reason: &str) -> RunbookReadiness {
 }
 
 #[test]
-fn finished_run_triggers_recheck_only_if_runbook_is_not_ready() {
+fn finished_run_triggers_readiness_recheck_only_if_runbook_was_not_ready() {
     for (readiness, is_due) in [(not_ready("a login."), true), (RunbookReadiness::Ready, false)] {
         let mut schedule = RunbookReadinessSchedule {
             interval: Some(CHECK_INTERVAL),
@@ -83,7 +84,7 @@ fn finished_run_triggers_recheck_only_if_runbook_is_not_ready() {
             ..RunbookReadinessSchedule::new()
         };
         let known =
-            LastRunbookReadiness { verdict: LatestRunbookReadiness { since: NOW, readiness }, skipped: Vec::new() };
+            CachedRunbookReadiness { verdict: LatestRunbookReadiness { since: NOW, readiness }, skipped: Vec::new() };
         schedule.verdicts.insert(named("switchover"), known);
         schedule.schedule_soon(NOW);
         schedule.recheck_if_not_ready(NOW);
@@ -98,7 +99,7 @@ fn runbook_becomes_not_ready_after_two_consecutive_failures() {
     let mut schedule = RunbookReadinessSchedule { next: NOW.plus(CHECK_INTERVAL), ..RunbookReadinessSchedule::new() };
     let mut check =
         |readiness: RunbookReadiness, minute: u64, recorded: &BTreeMap<RunbookName, LatestRunbookReadiness>| {
-            let result = RunbookCheckResult { readiness, skipped: Vec::new() };
+            let result = ReadinessCheckResult { readiness, skipped: Vec::new() };
             let now = NOW.plus(TimeSpan::from_secs(60 * minute));
             schedule.apply_results([(runbook.clone(), result)].into(), recorded, now);
             let known = schedule.verdicts.get(&runbook).map(|known| known.verdict.clone());
@@ -125,12 +126,12 @@ fn runbook_becomes_not_ready_after_two_consecutive_failures() {
 }
 
 #[test]
-fn new_leader_continues_from_recorded_runbook_readiness() {
+fn new_leader_keeps_runbook_readiness_recorded_by_previous_leader() {
     let runbook: RunbookName = named("switchover");
     let before = LatestRunbookReadiness { since: NOW, readiness: not_ready("5 GiB are needed.") };
     let recorded: BTreeMap<RunbookName, LatestRunbookReadiness> = [(runbook.clone(), before)].into();
     let mut schedule = RunbookReadinessSchedule::new();
-    let result = RunbookCheckResult { readiness: not_ready("4 GiB are needed."), skipped: Vec::new() };
+    let result = ReadinessCheckResult { readiness: not_ready("4 GiB are needed."), skipped: Vec::new() };
     schedule.apply_results([(runbook.clone(), result)].into(), &recorded, NOW.plus(CHECK_INTERVAL));
     assert_eq!(
         schedule.verdicts[&runbook].verdict,

@@ -26,7 +26,7 @@ fn unplannable_runbook_is_rejected_unless_already_stored_unchanged() {
     let refused = || Err(vec!["failover.yaml:3:48 BTN-0014".to_owned()]);
     let broken = (UNFENCED, BROKEN);
     assert_eq!(validate_files(broken, None), refused());
-    assert_eq!(validate_files(broken, Some(broken)), Ok(1), "the same file every night");
+    assert_eq!(validate_files(broken, Some(broken)), Ok(1), "reapplying an unchanged file only warns");
     let edited = UNFENCED.replace("10.0.0.2", "10.0.0.3");
     assert_eq!(validate_files((&edited, BROKEN), Some(broken)), Ok(1), "the edit is unrelated");
     let touched = BROKEN.replace("  - role.transfer: {}", "  - role.transfer: {} # at last");
@@ -37,15 +37,15 @@ fn unplannable_runbook_is_rejected_unless_already_stored_unchanged() {
 }
 
 #[test]
-fn invalid_address_produces_warning_on_apply() {
+fn applying_group_with_invalid_host_address_gives_warning() {
     let (group, runbook) = (UNFENCED.replace("10.0.0.2", "10.0.0.2.1"), BROKEN.replace("databse", "database"));
     let (group, new) = stored(&group, &runbook);
-    let warnings = validate(&group, &new.definition, None).expect("taken").join("\n");
+    let warnings = validate(&group, &new.definition, None).expect("the group is accepted").join("\n");
     assert!(warnings.contains("BTN-0021") && warnings.contains("\"10.0.0.2.1\""), "{warnings}");
 }
 
 #[test]
-fn ambiguous_stop_exit_code_produces_warning_on_apply() {
+fn applying_group_warns_when_stop_command_exit_code_is_ambiguous() {
     let writes = "  writes:
     on: database
     exclusive: true
@@ -55,7 +55,7 @@ lease: 10s
 windows:";
     let group = UNFENCED.replace("windows:", writes);
     let (group, new) = stored(&group, &BROKEN.replace("databse", "database"));
-    let warnings = validate(&group, &new.definition, None).expect("taken").join("\n");
+    let warnings = validate(&group, &new.definition, None).expect("the group is accepted").join("\n");
     assert!(
         warnings.contains("shop.yaml:13:44: BTN-0558 writes could be mistaken for stopped while it is running"),
         "{warnings}"

@@ -30,8 +30,8 @@ pub(super) struct AgentBootHistory {
 }
 
 impl AgentBootHistory {
-    /// Records a new session. If the previous session was opened at least `settled` ago, no duplicate agent took it
-    /// over, so duplicate detection is reset.
+    /// Records that a session has opened. Duplicate detection restarts if the previous session was opened at least
+    /// `settled` ago, because a duplicate agent would have replaced that session sooner.
     pub fn open(&mut self, settled: Duration, now: Instant) {
         if self.opened.is_some_and(|opened| now.duration_since(opened) >= settled) {
             self.reappearances = 0;
@@ -91,7 +91,7 @@ mod tests {
         assert_eq!(found, [false, false, false, true, false]);
         assert!(incarnations.has_duplicate(SETTLED, at(2)));
         assert!(!incarnations.has_duplicate(SETTLED, at(11)), "the duplicate is gone");
-        // The next session opens much later, and the previous one was never taken over.
+        // Open a new session much later. No other agent replaced the previous session, so duplicate detection restarts.
         incarnations.open(SETTLED, at(20));
         assert!(!incarnations.record_heartbeat("y") && !incarnations.has_duplicate(SETTLED, at(20)));
     }

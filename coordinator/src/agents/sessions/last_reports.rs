@@ -1,7 +1,7 @@
-//! The hosts' last reports about their groups. They outlive the session, because they determine whether an unreachable
-//! host counts as fenced.
+//! Stores each host's last report about each of its groups. The reports outlive the agent's session, because they
+//! determine whether an unreachable host counts as fenced.
 //!
-//! A session that closes before its first heartbeat changes nothing here.
+//! A session that closes before its first heartbeat does not change the stored reports.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -26,7 +26,7 @@ pub struct LastGroupReport {
 }
 
 impl LastGroupReport {
-    /// Whether every exclusive component is either stopped or allowed to run.
+    /// Whether every exclusive component (primary-only service) on the host is either stopped or allowed to run.
     pub fn is_safe(&self) -> bool {
         self.lease_report.quiet || self.lease_report.lease_left.0 > 0 && self.misplaced_since.is_none()
     }
@@ -50,8 +50,8 @@ impl LastHostReports {
         let groups = self.0.entry(host.clone()).or_default();
         for lease_report in lease_reports {
             if let Some(stored) = groups.get_mut(&lease_report.group) {
-                // The host has a new role assignment, so discard its old component states. The agent reports all of
-                // them again.
+                // The host has been assigned a new role, so discard the component states recorded for its old role. The
+                // agent reports every component again.
                 if stored.lease_report.index != lease_report.index {
                     stored.misplaced.clear();
                 }

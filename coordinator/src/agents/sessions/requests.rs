@@ -1,6 +1,6 @@
-//! Requests to agents other than orders: dry runs, samples, and task files.
+//! Sends agents the requests that are not task orders: dry runs, status samples and reads of task files.
 //!
-//! The replicated state does not depend on them. Every caller gets a timely response or an error.
+//! The replicated state does not depend on these requests. Every caller gets a timely response or an error.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ impl AgentSessionRegistry {
         let (action, params, timeout_ms) = (action.to_owned(), params.to_string().into(), timeout.as_millis() as u64);
         let timeout_error = Fault::new(
             "BTN-0141",
-            format!("{host} did not respond to the dry run of {action} within {timeout:?}."),
+            format!("host {host} did not respond to the dry run of {action} within {timeout:?}."),
             "Try again. If the problem persists, check the agent on the host.",
         );
         let message = |request| Message::Observe(Observe { request, action, params, timeout_ms });
@@ -49,7 +49,7 @@ impl AgentSessionRegistry {
         let (action, params, timeout_ms) = (action.to_owned(), params.to_string().into(), timeout.as_millis() as u64);
         let timeout_error = Fault::new(
             "BTN-0141",
-            format!("{host} did not respond to the sample query {action} within {timeout:?}."),
+            format!("host {host} did not respond to the sample query {action} within {timeout:?}."),
             "Check the agent on the host; it may be running an older version.",
         );
         let message = |request| Message::Sample(Sample { request, action, params, timeout_ms });
@@ -124,8 +124,8 @@ impl AgentSessionRegistry {
         Err(not_connected_error(host))
     }
 
-    /// Forwards a chunk of a file. A reader that falls [`MAX_QUEUED_FILE_PARTS`] chunks behind loses the file, because the
-    /// session and its heartbeats must not wait for an operator's terminal.
+    /// Forwards a chunk of a file to its reader. The transfer is dropped if the reader falls [`MAX_QUEUED_FILE_PARTS`]
+    /// chunks behind, because a slow operator terminal must not block the session and its heartbeats.
     pub fn file_part(&self, host: &HostName, request: u64, part: FilePart) {
         let last = part.as_ref().map_or(true, |(_, last)| *last);
         let mut inner = self.lock();

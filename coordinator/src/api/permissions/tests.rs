@@ -1,5 +1,5 @@
-//! Makes every call as every operator over a real connection, because a call that skips authorization would be open to
-//! all.
+//! Tests authorization by making every API call as every kind of operator over a real connection. A call that skipped
+//! authorization would be open to everyone.
 
 use std::{net::SocketAddr, path::Path};
 
@@ -52,7 +52,8 @@ const CALLERS: [(&str, &str); 8] = [
     ("boss", "admin"),
 ];
 
-/// The expected permission matrix. Each `+` marks an operator who may make the call.
+/// The expected permission matrix, with one row per API call and one column per operator in `CALLERS`. A `+` means that
+/// the operator may make the call.
 const EXPECTED_PERMISSIONS: &str = "
 List: members                  ++++++++
 Get, List, Watch, ReadTaskFile +++++-++
@@ -88,8 +89,8 @@ fn plan_request(runbook: &str) -> PlanRequest {
     PlanRequest { group: "shop".to_owned(), runbook: runbook.to_owned(), observe: true, ..PlanRequest::default() }
 }
 
-/// Tries each variant of the call, and returns whether each was authorized. The results are ignored, and none changes
-/// any state.
+/// Makes each variant of an API call, and returns whether each variant was authorized. None of the calls changes any
+/// state.
 async fn try_call(client: &mut TestOperatorClient, channel: &Channel, call: OperatorApiCall) -> Vec<bool> {
     let file = |path: &str, text: &str| SourceFile { path: path.to_owned(), text: text.to_owned() };
     let act = |verb: &str| ActRequest { verb: verb.to_owned(), run: "shop-9".to_owned(), ..ActRequest::default() };
@@ -148,7 +149,7 @@ async fn try_call(client: &mut TestOperatorClient, channel: &Channel, call: Oper
         OperatorApiCall::Approve => vec![client.act(act("approve")).await.err()],
         OperatorApiCall::Lost => vec![client.act(of_group("lost")).await.err()],
         OperatorApiCall::Primary => vec![client.act(of_group("primary")).await.err()],
-        // There is no such group.
+        // Name a group that does not exist, so that an authorized call removes nothing.
         OperatorApiCall::Remove => {
             vec![client.act(ActRequest { group: "shelf".to_owned(), ..of_group("remove") }).await.err()]
         }
@@ -194,7 +195,8 @@ impl<'a> TlsTestServer<'a> {
         let options = CaOptions::named("test".parse().expect("a name"));
         let ca =
             CertificateAuthority::create(&directory.join("ca"), &options, &SystemClock::new()).expect("an authority");
-        let listener = TcpConnectionListener::bind(SocketAddr::from(([127, 0, 0, 1], 0))).await.expect("it listens");
+        let listener =
+            TcpConnectionListener::bind(SocketAddr::from(([127, 0, 0, 1], 0))).await.expect("the listener binds");
         let address = listener.local_addr().expect("an address").to_string().parse().expect("an address");
         let fixture = Self { directory, ca, address };
         let (tls, accept) =
@@ -210,8 +212,8 @@ impl<'a> TlsTestServer<'a> {
         let identity: baton_platform::identity::Identity = identity.parse().expect("an identity");
         let directory = self.directory.join(identity.name().as_str());
         let issued = self.ca.issue(identity, addresses, &CertificateOptions::default(), &SystemClock::new());
-        issued.expect("it is signed").replace(&directory).expect("it is written");
-        ReloadableTlsIdentity::load(directory).expect("it is read")
+        issued.expect("the certificate is issued").replace(&directory).expect("the certificate is written");
+        ReloadableTlsIdentity::load(directory).expect("the certificate loads")
     }
 
     fn channel(&self, name: &str, role: &str) -> Channel {
@@ -224,9 +226,9 @@ impl<'a> TlsTestServer<'a> {
 async fn operator_calls_are_authorized_by_role_and_access_file() {
     let directory = tempfile::tempdir().expect("a directory");
     let api = api(directory.path(), UNFENCED).await;
-    let access = baton_model::parse::parse_access("access.yaml", ACCESS).expect("it is sound");
+    let access = baton_model::parse::parse_access("access.yaml", ACCESS).expect("a valid access file");
     let define = LogCommand::DefineAccess { access };
-    api.proposer.propose(api.proposer.local_actor(), "", None, define).await.expect("it is defined");
+    api.proposer.propose(api.proposer.local_actor(), "", None, define).await.expect("the access rules are applied");
     let server = TlsTestServer::serve(directory.path(), api.clone()).await;
     let channels: Vec<Channel> = CALLERS.iter().map(|(name, role)| server.channel(name, role)).collect();
     let mut clients: Vec<TestOperatorClient> = channels.iter().cloned().map(TestOperatorClient::new).collect();
@@ -251,7 +253,8 @@ async fn operator_calls_are_authorized_by_role_and_access_file() {
         .expect_err("a viewer may not revoke");
     assert!(refused.message().contains("requires admin"), "the error names the required role: {refused}");
 
-    // This request names a group and a run of another group. Permission for only one of them is not enough.
+    // This request names both a group and a run that belongs to another group. Permission for only one of the two
+    // groups is not enough.
     let both = ActRequest {
         verb: "auto".to_owned(),
         group: "shop".to_owned(),
@@ -259,7 +262,7 @@ async fn operator_calls_are_authorized_by_role_and_access_file() {
         ..Default::default()
     };
     for client in [4, 5] {
-        assert!(is_refused(&clients[client].act(both.clone()).await.expect_err("one of them is not theirs")));
+        assert!(is_refused(&clients[client].act(both.clone()).await.expect_err("one of the groups is not granted")));
     }
 
     // Lists contain only what the operator may see.
@@ -278,14 +281,14 @@ async fn operator_calls_are_authorized_by_role_and_access_file() {
     // A person with two certificates cannot start a run with one and approve it with the other.
     let plan = api.make_plan(&plan_request("failover")).expect("a plan");
     let start = LogCommand::StartRun { digest: plan.digest(), plan: Box::new(plan), acceptance: None, cause: None };
-    api.proposer.propose(ChangeActor::Operator("otto".to_owned()), "", None, start).await.expect("it is started");
+    api.proposer.propose(ChangeActor::Operator("otto".to_owned()), "", None, start).await.expect("the run starts");
     let approve = ActRequest { verb: "approve".to_owned(), run: "shop-1".to_owned(), ..ActRequest::default() };
     let mut codes = Vec::new();
     for name in ["olga", "anna"] {
         let refused = TestOperatorClient::new(server.channel(name, "approver"))
             .act(approve.clone())
             .await
-            .expect_err("nothing waits");
+            .expect_err("no step waits for approval");
         codes.push(from_status(&refused).expect("a fault").code);
     }
     assert_eq!(codes, ["BTN-0117", "BTN-0116"]);
@@ -294,7 +297,7 @@ async fn operator_calls_are_authorized_by_role_and_access_file() {
 #[test]
 fn access_file_restricts_operators_to_listed_groups_and_runbooks() {
     let access = baton_model::parse::parse_access("access.yaml", &format!("{ACCESS}others: viewer\n"));
-    let access = access.expect("it is sound");
+    let access = access.expect("a valid access file");
     let (shop, failover, patch) =
         ("shop".parse().expect("a name"), "failover".parse().expect("a name"), "patch".parse().expect("a name"));
     let text = |operator: &str, runbook: &RunbookName| {
@@ -321,11 +324,11 @@ async fn drill_requires_permission_for_failback_runbook() {
         let directory = tempfile::tempdir().expect("a directory");
         let drills = format!("drills: {{ there: failover, back: {back}, every: 90d, window: noon }}\n");
         let api = api(directory.path(), &format!("{runbooks}{drills}")).await;
-        let access = baton_model::parse::parse_access("access.yaml", ACCESS).expect("it is sound");
+        let access = baton_model::parse::parse_access("access.yaml", ACCESS).expect("a valid access file");
         api.proposer
             .propose(api.proposer.local_actor(), "", None, LogCommand::DefineAccess { access })
             .await
-            .expect("it is defined");
+            .expect("the access rules are applied");
         let request = ActRequest { verb: "drill".to_owned(), group: "shop".to_owned(), ..ActRequest::default() };
         let result = api.authorize_act(&ChangeActor::Operator("shift".to_owned()), OperatorApiCall::Schedule, &request);
         assert_eq!(result.is_ok(), is_allowed, "{result:?}");

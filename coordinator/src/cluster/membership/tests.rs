@@ -66,7 +66,8 @@ fn member_with_lost_disk_is_removed_before_rejoining() {
     let expected = "c2 is removed. c2 at c2:7400 joins and receives the log. c2 becomes a voter. Unchanged afterwards \
      (voters: 3, tolerated failures: 1).";
     assert_eq!(preview_text(&cluster, &replace("c2", "c2")), expected);
-    // Each step is derived from the current membership, regardless of which leader took the previous one.
+    // Walk through the replacement step by step. Each step depends only on the current membership, not on which leader
+    // took the previous step.
     cluster.members.remove(&2);
     let node = RaftNode { name: "c2".to_owned(), address: "c2:7400".to_owned() };
     assert_eq!(cluster.next_step(&replace("c2", "c2"), true), Ok(MembershipStep::AddLearner(2, node)));
@@ -94,7 +95,7 @@ fn replacing_leader_transfers_leadership_before_swapping_voters() {
     assert_eq!(
         pair.next_step(&replace("c2", "c3"), true),
         Ok(MembershipStep::SetVoters([1, 3].into())),
-        "two copies stay two"
+        "the cluster keeps two voters"
     );
 }
 
@@ -140,11 +141,12 @@ fn existing_voter_cannot_replace_healthy_voter() {
     );
     let refused = preview_text(&membership(3, &[]), &replace("c1", "c3"));
     assert!(refused.starts_with("BTN-0196"), "{refused}");
-    // Removing the member that is down does not reduce the fault tolerance.
+    // Coordinator c2 is down, so removing it does not reduce the fault tolerance.
     let mut cluster = membership(3, &[]);
     cluster.members.get_mut(&2).expect("c2").is_up = false;
     assert_eq!(cluster.next_step(&replace("c2", "c3"), false), Ok(MembershipStep::SetVoters([1, 3].into())));
-    // Replacing c1 with the existing voter c3 is rejected, because it would reduce fault tolerance.
+    // Replacing c1 with the existing voter c3 is rejected, because c2 is down and the remaining voters would have no
+    // quorum.
     let refused = preview_text(&cluster, &replace("c1", "c3"));
     assert!(refused.starts_with("BTN-0200") && !refused.contains("cluster remove"), "{refused}");
 }
@@ -170,10 +172,10 @@ fn ineligible_coordinator_cannot_join_or_become_voter() {
     assert_eq!(cluster.next_step(&add(&["c4"]), true), Ok(MembershipStep::Wait(4, reason)));
     assert_eq!(cluster.next_step(&add(&["c5"]), true), Ok(MembershipStep::Done), "it is the fourth that could vote");
     let mut taken = membership(3, &["c9"]);
-    taken.waiting.get_mut("c9").expect("it waits").node_id = 2;
+    taken.waiting.get_mut("c9").expect("a joining coordinator").node_id = 2;
     assert!(preview_text(&taken, &add(&["c9"])).starts_with("BTN-0197 c9 has member id 2, which c2 already uses."));
     let mut old = membership(3, &["c4"]);
-    old.waiting.get_mut("c4").expect("it waits").level = FeatureLevel(4);
+    old.waiting.get_mut("c4").expect("a joining coordinator").level = FeatureLevel(4);
     assert!(preview_text(&old, &add(&["c4"])).starts_with("BTN-0201 cannot add c4: it runs an older version"));
     assert!(preview_text(&old, &add(&["c8"])).starts_with("BTN-0195 c8 is not waiting to join the cluster."));
 }

@@ -1,5 +1,5 @@
-//! Uses the agents to find out whether other coordinators are still running. Every kind of recovery passes this check,
-//! because hosts follow the recovered cluster and refuse all others from then on.
+//! Finds out from the agents whether coordinators of another cluster are still running. Every kind of disaster recovery
+//! must pass this check, because afterwards the hosts follow the recovered cluster and refuse all others.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,7 +18,7 @@ use crate::{
 const MAX_ANNOUNCEMENT_AGE: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Clone, Default)]
-pub struct AgentSessionSurvey {
+pub struct AgentConnectionSurvey {
     /// Every host that is in a group or connected, with the coordinators that it has sessions with. `None` if the
     /// host is disconnected, or its agent is too old to report them.
     pub hosts: BTreeMap<HostName, Option<Vec<String>>>,
@@ -27,7 +27,7 @@ pub struct AgentSessionSurvey {
     pub known_safe: BTreeSet<String>,
 }
 
-impl AgentSessionSurvey {
+impl AgentConnectionSurvey {
     /// Collects which coordinators each agent is connected to. `answering` lists the node ids of the members that have
     /// just responded to this coordinator.
     pub fn gather(
@@ -74,7 +74,7 @@ impl AgentSessionSurvey {
             return Err(Fault::new(
                 "BTN-0296",
                 format!(
-                    "cannot recover: the agent of {host} is connected to coordinator {name}, which may belong \
+                    "cannot recover the cluster: the agent of {host} is connected to coordinator {name}, which may belong \
                  to a working cluster."
                 ),
                 format!(
@@ -107,7 +107,7 @@ mod tests {
     fn check(sessions: Option<&[&str]>, unheard: u32) -> Result<(), String> {
         let names = sessions.map(|names| names.iter().map(|name| (*name).to_owned()).collect());
         let hosts = [("db1".parse().expect("a name"), names)].into();
-        AgentSessionSurvey { hosts, known_safe: ["c3".to_owned()].into() }.check(unheard).map_err(|fault| fault.code)
+        AgentConnectionSurvey { hosts, known_safe: ["c3".to_owned()].into() }.check(unheard).map_err(|fault| fault.code)
     }
 
     #[test]

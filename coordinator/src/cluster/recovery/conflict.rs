@@ -1,4 +1,5 @@
-//! Compares an agent's high-water marks with the leader's state.
+//! Detects that an agent has seen newer state than the leader, by comparing the highest epochs, run numbers and log
+//! positions that each knows.
 
 use baton_engine::state::ReplicatedState;
 use baton_model::{
@@ -13,7 +14,8 @@ pub(super) struct LeaderIdentity {
     pub name: String,
 }
 
-/// The evidence that the host has seen newer state, as a phrase that follows the host's name.
+/// Returns evidence that a host has seen newer state than the leader. The text is a phrase to print after the host's
+/// name.
 pub(super) fn find(state: &ReplicatedState, leader: &LeaderIdentity, marks: &HighWaterMarks) -> Option<String> {
     // A restored backup is expected to be outdated, so newer state on a host is not a conflict.
     if state.is_provisional() {
@@ -57,8 +59,8 @@ pub(super) fn recorded_numbers(state: &ReplicatedState, marks: &GroupMarks) -> O
     present.or_else(|| state.removed.get(&name).map(|removed| (removed.epoch.0, removed.last_run)))
 }
 
-/// Returns the groups to stop because this host has seen newer state. Only groups that list the host and that the host
-/// has been part of are affected, so an agent cannot stop unrelated groups.
+/// Returns the groups to stop because this host has seen newer state. A group is affected only if it lists the host and
+/// the host also reports the group, so that an agent cannot stop unrelated groups.
 pub(super) fn affected_groups<'a>(
     state: &'a ReplicatedState,
     host: &'a HostName,
@@ -121,7 +123,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn host_cannot_dispute_group_it_does_not_belong_to() {
+    fn host_cannot_mark_unrelated_group_as_outdated() {
         let (state, marks) = in_agreement();
         let count = |host: &str| affected_groups(&state, &host.parse().expect("a name"), &marks).count();
         assert_eq!([count("db1"), count("stranger")], [1, 0]);

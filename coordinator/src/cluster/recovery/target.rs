@@ -1,4 +1,5 @@
-//! Chooses the generation and the numbers with which a recovered cluster continues: above all that hosts have seen.
+//! Chooses the generation, epochs and run numbers with which a recovered cluster continues. They must exceed everything
+//! that the hosts have seen.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -8,10 +9,10 @@ use baton_proto::v1::HighWaterMarks;
 
 use super::conflict::recorded_numbers;
 
-/// A margin for runs that had started but had not reached any host.
+/// How many extra run numbers to skip in a recovery, to cover runs that had started but had not yet reached any host.
 const RUN_MARGIN: u64 = 100;
-/// Generations are chosen modulo this value from the member id. Two coordinators whose member ids differ by less than
-/// this never choose the same generation.
+/// A new generation number equals the recovering coordinator's member id modulo this value. Two coordinators whose
+/// member ids differ by less than this value therefore never choose the same generation.
 const GENERATION_SPREAD: u64 = 8;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,8 +39,8 @@ impl RecoveredClusterCounters {
         });
         let mut leap = gaps.max().unwrap_or(0) + RUN_MARGIN;
 
-        // A disconnected host or an older agent reports nothing. For those hosts the counters are estimated from the
-        // clock, assuming at most one run per second.
+        // A disconnected host or an older agent does not report its counters. Estimate them from the clock instead,
+        // assuming at most one run per second.
         //
         // If the estimate is too low, the host's first report raises an alert.
         let reporting: BTreeSet<&HostName> = reports.iter().map(|(host, _)| host).collect();

@@ -8,7 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use baton_log::{AppliedEntry, LogArchive, RaftApplication as _, RaftNode, StorageOptions, read_archive};
+use baton_log::{AppliedEntry, OfflineRaftLog, RaftApplication as _, RaftNode, StorageOptions, read_archive};
 use baton_model::{
     audit::AuditRecord,
     author::ChangeAuthor,
@@ -52,15 +52,16 @@ pub struct ForceQuorumRequest {
     pub leap: Option<u64>,
 }
 
-/// Lets a running coordinator start disaster recovery: its data directory and its shutdown token.
+/// Lets a running coordinator start a disaster recovery. Holds the coordinator's data directory and the token that
+/// shuts it down.
 #[derive(Debug, Clone, Default)]
-pub struct RecoveryHandle {
+pub struct DisasterRecoveryHandle {
     /// `None` in a simulation, which has no data directory.
     pub data: Option<PathBuf>,
     pub stop: CancellationToken,
 }
 
-impl RecoveryHandle {
+impl DisasterRecoveryHandle {
     /// Persists the request and stops this coordinator, which executes it at the next start. `gone` lists the other
     /// coordinators.
     pub fn request_force_quorum(
@@ -80,7 +81,7 @@ impl RecoveryHandle {
             generation: target.generation,
             leap: Some(target.leap),
         };
-        let request = serde_json::to_vec(&request).expect("it has string keys");
+        let request = serde_json::to_vec(&request).expect("the request serializes to JSON");
         let options = AtomicWriteOptions { mode: Some(0o600), ..AtomicWriteOptions::default() };
         atomic_file::write(&data.join(REQUEST_FILE), &request, &options)
             .map_err(|error| log_creation_error(data, &error))?;
@@ -94,8 +95,8 @@ pub fn is_requested(data: &Path) -> bool {
     data.join(REQUEST_FILE).exists()
 }
 
-/// Returns the coordinators that a pending force-quorum request excludes but that are running again with their logs.
-/// The request may be days old, for example after a power loss.
+/// Returns the coordinators that a pending force-quorum request would exclude, but that are running again with their
+/// Raft logs. The request may be days old, for example after a power loss.
 pub async fn returned_peers(
     config: &CoordinatorConfig,
     node: &RaftNode,
@@ -119,7 +120,8 @@ pub async fn execute_pending(config: &CoordinatorConfig, node: RaftNode, returne
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         request => request,
     };
-    // A failed request is retried at every start, although the other coordinators may have returned in the meantime.
+    // Tell the operator how to cancel the request. A failed request is retried at every start, even if the other
+    // coordinators have returned in the meantime.
     execute_request(config, node, &path, request, returned).await.map_err(|fault| Fault {
         remedy: format!("{} To cancel the force-quorum request, remove {}.", fault.remedy, path.display()),
         ..fault
@@ -174,7 +176,7 @@ async fn execute_request(
         apply_recovery_commands(&mut replica, &request.author, target, false, origin)
             .map_err(|reason| log_creation_error(data, &reason))?;
         replica.audit.flush();
-        // The complete old log is preserved.
+        // Keep the complete old Raft log, under a name that includes its generation.
         let old_log_path = data.join(format!("{LOG_FILE}.generation-{old}"));
         write_new_log(config, node, &replica, AbandonedCluster::FromOwnLog(&archive, &old_log_path)).await?;
     }
@@ -199,8 +201,9 @@ pub fn lost_entries(data: &Path, after: u64) -> Result<Vec<String>, Fault> {
     Ok(lines)
 }
 
-/// Applies the whole log, including the last entries: they may have been committed and acknowledged to their proposers.
-fn replay(archive: &LogArchive, audit: AuditTrail) -> Result<StateReplica, String> {
+/// Replays the whole Raft log, even the last entries that are not known to be committed. The cluster may have committed
+/// those entries and acknowledged them to clients.
+fn replay(archive: &OfflineRaftLog, audit: AuditTrail) -> Result<StateReplica, String> {
     let mut replica = StateReplica::new(None, audit);
     if let Some(snapshot) = &archive.snapshot {
         replica.restore(snapshot)?;
@@ -229,8 +232,8 @@ mod tests {
     }
 
     fn state(data: &Path) -> ReplicatedState {
-        let archive = read_archive(StorageOptions::file(data.join(LOG_FILE))).expect("it is readable");
-        replay(&archive, AuditTrail::default()).expect("it is understood").state
+        let archive = read_archive(StorageOptions::file(data.join(LOG_FILE))).expect("a readable Raft log");
+        replay(&archive, AuditTrail::default()).expect("the log replays").state
     }
 
     #[tokio::test]
@@ -242,21 +245,21 @@ mod tests {
         config.data = directory.path().join("data");
         let data = config.data.clone();
         let no_peers = |_: u64, node: &RaftNode| Err(format!("{node} is not there"));
-        let storage = crate::node::storage(&data).expect("a folder");
+        let storage = crate::node::storage(&data).expect("a data directory");
         let log = RaftLog::open(RaftOptions::new(1, "c1"), storage, StateReplica::default(), no_peers)
             .await
-            .expect("it opens");
+            .expect("the Raft log opens");
         let node = RaftNode { name: "c1".to_owned(), address: "127.0.0.1:1".to_owned() };
         log.initialize([(1, node.clone())].into()).await.expect("a cluster");
-        log.leadership().wait_for(|leadership| leadership.ready).await.expect("it leads");
+        log.leadership().wait_for(|leadership| leadership.ready).await.expect("the node becomes leader");
         let (group, stored) = stored(UNFENCED, "runbook: failover\nsteps:\n  - role.transfer: {}\n");
         let definition = (*stored.definition).clone();
         let define = LogCommand::DefineGroup { group: group.name.clone(), definition, as_before: None };
         let proposer = RaftProposer::standalone(log.clone(), "c1");
-        proposer.propose(proposer.local_actor(), "", None, define).await.expect("it is defined");
+        proposer.propose(proposer.local_actor(), "", None, define).await.expect("the group is defined");
         log.shutdown().await;
 
-        let handle = RecoveryHandle { data: Some(data.clone()), ..RecoveryHandle::default() };
+        let handle = DisasterRecoveryHandle { data: Some(data.clone()), ..DisasterRecoveryHandle::default() };
         let author = ChangeAuthor {
             who: ChangeActor::Operator("ana".to_owned()),
             when: Moment(1_000_000),
@@ -264,33 +267,34 @@ mod tests {
         };
         handle
             .request_force_quorum(author, vec![second()], RecoveredClusterCounters { generation: 1001, leap: 100 })
-            .expect("it is written");
+            .expect("the request is written");
         assert!(handle.stop.is_cancelled() && is_requested(&data));
         let request = fs::read(data.join(REQUEST_FILE)).expect("a request");
 
-        // An earlier attempt was interrupted in the middle.
+        // Simulate an earlier attempt that was interrupted while it wrote the new Raft log.
         let old_log_path = data.join("log.redb.generation-0");
         fs::write(data.join("log.redb.new"), "half a log").expect("written");
         fs::hard_link(data.join(LOG_FILE), &old_log_path).expect("linked");
-        // The request is refused: c2 came back before it was executed, so the two coordinators can elect a leader.
+        // Coordinator c2 has come back before the request was executed. The request is refused, because the two
+        // coordinators can elect a leader.
         let refused = execute_pending(&config, node.clone(), &["c2".to_owned()]).await.expect_err("c2 is back");
         assert!(refused.code == "BTN-0295" && refused.remedy.contains("force-quorum.json"), "{refused}");
         assert_eq!((state(&data).generation, is_requested(&data)), (0, true));
 
-        execute_pending(&config, node.clone(), &[]).await.expect("it is carried out");
+        execute_pending(&config, node.clone(), &[]).await.expect("the request is executed");
         assert!(!is_requested(&data) && old_log_path.exists() && !data.join("log.redb.new").exists());
         let new = state(&data);
         assert!(new.groups[&group.name].unsettled.is_some());
         assert_eq!((new.generation, new.begun), (1001, new.index));
 
-        // An earlier attempt was interrupted before its last action.
+        // Simulate an earlier attempt that was interrupted just before it removed the request file.
         fs::write(data.join(REQUEST_FILE), request).expect("written");
         execute_pending(&config, node.clone(), &["c2".to_owned()]).await.expect("there is nothing left to do");
         assert_eq!((state(&data), is_requested(&data)), (new, false));
         execute_pending(&config, node, &[]).await.expect("no request is pending");
     }
 
-    /// The Raft log became corrupt after the force-quorum request, and an operator has moved it away.
+    /// Scenario: the Raft log became corrupt after the force-quorum request, and an operator has moved it away.
     #[tokio::test]
     async fn force_quorum_fails_without_existing_log() {
         let directory = tempfile::tempdir().expect("a directory");
@@ -298,7 +302,7 @@ mod tests {
         let mut config: CoordinatorConfig =
             baton_platform::config::parse(sample, Path::new("coordinator.toml")).expect("read");
         config.data = directory.path().to_owned();
-        let handle = RecoveryHandle { data: Some(config.data.clone()), ..RecoveryHandle::default() };
+        let handle = DisasterRecoveryHandle { data: Some(config.data.clone()), ..DisasterRecoveryHandle::default() };
         let author = ChangeAuthor {
             who: ChangeActor::Operator("ana".to_owned()),
             when: Moment(1),
@@ -306,7 +310,7 @@ mod tests {
         };
         handle
             .request_force_quorum(author, vec![second()], RecoveredClusterCounters { generation: 1001, leap: 100 })
-            .expect("it is written");
+            .expect("the request is written");
         let node = RaftNode { name: "c1".to_owned(), address: "127.0.0.1:1".to_owned() };
         let refused = execute_pending(&config, node, &[]).await.expect_err("there is no log");
         assert!(refused.code == "BTN-0167" && refused.remedy.contains("force-quorum.json"), "{refused}");

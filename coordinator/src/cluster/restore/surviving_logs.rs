@@ -1,7 +1,7 @@
-//! Checks whether another coordinator still has a log, before this one is restored from a backup.
+//! Before this coordinator is restored from a backup, checks whether another coordinator still has a Raft log.
 //!
-//! Hosts follow the recovered coordinator, and refuse all others from then on. A working quorum must not be abandoned
-//! because one machine was restored.
+//! After a restore, hosts follow the restored coordinator and refuse all others. Restoring one machine must not make
+//! them abandon a quorum that still works.
 
 use std::collections::BTreeSet;
 
@@ -102,7 +102,7 @@ mod tests {
 
     use super::*;
 
-    /// c2 was replaced by c4, and this coordinator's configuration was not updated.
+    /// Scenario: coordinator c2 was replaced by c4, but the local configuration file was not updated.
     #[test]
     fn recovery_check_queries_peers_missing_from_configuration() {
         let sample = include_str!("../../../../deploy/samples/coordinator.toml");

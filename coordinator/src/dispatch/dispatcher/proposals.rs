@@ -1,5 +1,5 @@
-//! The dispatcher's own Raft proposals. Each runs outside the dispatch loop, and its work is reconsidered once the
-//! proposal is committed or has failed.
+//! Submits the dispatcher's own Raft proposals outside the dispatch loop. Once a proposal is committed or has failed,
+//! the dispatcher reconsiders the task or fence that it was about.
 
 use std::{sync::Arc, time::Duration};
 
@@ -21,15 +21,15 @@ pub(super) enum CompletedDispatcherProposal {
 }
 
 /// The tasks and fences that a proposal covers, and the channel that receives its completion.
-pub(super) type ProposalFollowUp =
+pub(super) type ProposalCompletionNotifier =
     (Vec<CompletedDispatcherProposal>, mpsc::UnboundedSender<CompletedDispatcherProposal>);
 
-/// Waits for a permit, proposes the command, and reports its completion.
+/// Waits for a free slot in the limit on concurrent proposals, proposes the command, and reports its completion.
 pub(super) async fn propose(
     proposer: RaftProposer,
     permits: Arc<Semaphore>,
     command: LogCommand,
-    follow_up: Option<ProposalFollowUp>,
+    follow_up: Option<ProposalCompletionNotifier>,
 ) {
     let Ok(permit) = permits.acquire().await else { return };
     let proposed = proposer.propose(proposer.local_actor(), "", None, command.clone()).await;
@@ -69,7 +69,7 @@ mod tests {
         // The log is never initialized, so there is no leader.
         let log = RaftLog::open(RaftOptions::new(1, "c1"), storage, StateReplica::default(), unreachable_peer)
             .await
-            .expect("it opens");
+            .expect("the Raft log opens");
         let proposer = RaftProposer::standalone(log, "c1");
         let task: TaskId =
             serde_json::from_value(serde_json::json!({ "run": "g-1", "step": "1", "host": "h", "attempt": 1 }))

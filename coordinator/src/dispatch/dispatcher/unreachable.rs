@@ -9,10 +9,10 @@ use baton_engine::{command::LogCommand, due::PendingTaskOrder};
 use baton_model::{ids::TaskId, time::TimeSpan};
 use tokio::time::Instant;
 
-use super::{CompletedDispatcherProposal, TaskOrderDispatcher};
+use super::{AgentTaskDispatcher, CompletedDispatcherProposal};
 use crate::leases::fencing::FencingContext;
 
-impl TaskOrderDispatcher {
+impl AgentTaskDispatcher {
     /// Skips the tasks of hosts that a majority of coordinators has not reached for long enough, if their step allows
     /// it.
     ///
@@ -28,8 +28,8 @@ impl TaskOrderDispatcher {
         let (mut skippable, mut next): (Vec<PendingTaskOrder>, Option<Duration>) = (Vec::new(), None);
         for order in absent.into_iter().filter(|order| !state.proposed.contains(&order.task)) {
             let host = &order.task.host;
-            // The time is counted per host, not per step or run. A host that has already been unreachable for long
-            // enough causes no wait.
+            // Measure how long the host has been disconnected, not how long this step has waited. A host that has
+            // already been unreachable for long enough is skipped at once.
             let disconnected_for =
                 disconnected_duration(self.sessions.disconnected_for(host), state.disconnected_since.get(host));
             let remaining = self.unreachable_after.to_std().saturating_sub(disconnected_for);
@@ -72,8 +72,8 @@ impl TaskOrderDispatcher {
         next
     }
 
-    /// Proposes again to skip tasks whose skip was not committed. This is safe even though their hosts have
-    /// reconnected: the task orders are not resent, so the tasks are still not running.
+    /// Retries skipping tasks whose earlier skip proposal was not committed. This is safe even though their hosts have
+    /// reconnected, because the tasks are not sent again and so cannot be running.
     pub(super) fn retry_skips(&mut self, skipped: Vec<(TaskId, String)>) {
         for (task, evidence) in skipped {
             let Some(state) = &mut self.term_state else { return };
@@ -88,8 +88,8 @@ impl TaskOrderDispatcher {
     }
 }
 
-/// How long a host has had no session with this coordinator. If it never had one, the time counts from when it was
-/// first needed.
+/// Returns how long a host has had no session with this coordinator. For a host that never connected, counts from
+/// `needed_since`, when a task first needed the host.
 fn disconnected_duration(disconnected_for: Option<Duration>, needed_since: Option<&Instant>) -> Duration {
     disconnected_for.or_else(|| needed_since.map(Instant::elapsed)).unwrap_or_default()
 }

@@ -11,8 +11,8 @@ use baton_model::{
 use baton_planner::sample::data_loss_hosts;
 use baton_web::metrics::{MetricDefinition, MetricsWriter};
 
-/// Limit on databases per group with their own series. The worst value of the rest is reported as one series, so that a
-/// user who creates many databases cannot flood the monitoring system.
+/// Maximum number of databases per group that get their own Prometheus time series. The remaining databases share one
+/// series with their worst value, so that a user who creates many databases cannot flood the monitoring system.
 const MAX_DATABASE_SERIES: usize = 64;
 const OTHERS: &str = "(others)";
 

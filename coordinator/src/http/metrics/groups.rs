@@ -157,8 +157,8 @@ pub(super) fn write_metrics(page: &mut MetricsWriter, status: &SystemStatusView)
     page.write_series(&COORDINATORS, hosts.into_iter().map(|(host, coordinators)| ([host], coordinators as f64)));
 }
 
-/// Every group gets a value, even without alerts, so that a Prometheus alert can resolve. Alerts about coordinators
-/// have an empty group label.
+/// Writes the number of alerts per group and severity. A group without alerts gets a zero, so that a Prometheus alert
+/// can resolve. Alerts about coordinators have an empty group label.
 fn write_alert_counts(page: &mut MetricsWriter, status: &SystemStatusView) {
     let groups = status.groups.iter().map(|group| group.name.as_str()).chain([""]);
     let mut counts: BTreeMap<[&str; 2], u32> = groups
@@ -208,7 +208,8 @@ impl GroupAlerts<'_> {
     fn serving(&self) -> Option<f64> {
         let is_unreachable =
             self.has_alert(|alert| alert.grade == AlertSeverity::Critical && alert_kind(alert) == "hosts");
-        // If no coordinator reaches the primary, an earlier healthy probe does not count.
+        // If no coordinator can reach the primary, its last healthy probe is outdated, so report the serving state as
+        // unknown.
         is_serving(self.group).filter(|serving| !(*serving && is_unreachable)).map(f64::from)
     }
 }

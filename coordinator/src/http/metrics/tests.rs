@@ -72,7 +72,7 @@ fn status(primary: ComponentHealth) -> SystemStatusView {
     view.drill_due = Some(Moment(1_800_000_000_000));
     view.ends
         .insert("failover".parse().expect("a name"), RunResultCounts { succeeded: 3, ..RunResultCounts::default() });
-    let lease = view.lease.as_mut().expect("it has one");
+    let lease = view.lease.as_mut().expect("the group has a lease");
     lease.holders.insert("db1".parse().expect("a name"), Some(TimeSpan(7_300)));
     let (leader, now) = (Some("c1".to_owned()), Moment(1));
     let cluster = ClusterView {
@@ -98,7 +98,8 @@ fn status(primary: ComponentHealth) -> SystemStatusView {
 fn page() -> String {
     let mut page = MetricsWriter::default();
     ProcessMetrics::new(1).write_metrics(&mut page, "baton://coordinator/c1", 1_900_000_000);
-    let syncs = FsyncTimes { buckets: vec![(Duration::from_millis(5), 2)], count: 3, total: Duration::from_millis(30) };
+    let syncs =
+        FsyncLatencyStats { buckets: vec![(Duration::from_millis(5), 2)], count: 3, total: Duration::from_millis(30) };
     write_coordinator_metrics(&mut page, true, 9, 2, Some(4), &syncs);
     groups::write_metrics(&mut page, &status(ComponentHealth::Failed));
     let group =

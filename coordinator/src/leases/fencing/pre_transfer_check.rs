@@ -1,8 +1,8 @@
-//! A final check before the role transfer: whether the run would halt right afterwards, because a host was lost since
-//! the run started.
+//! The final check before the primary role is transferred. It detects that the run would halt right after the transfer
+//! because a required host has disconnected since the run started.
 //!
-//! The transfer cannot be rolled back. If the host was already unreachable at the start, the operator was warned and
-//! started the run anyway.
+//! The transfer cannot be rolled back, so it is better to halt before it. A host that was already unreachable at the
+//! start is ignored, because the operator was warned and started the run anyway.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use super::{FencingContext, FencingTracker};
 /// An agent that was only restarted reconnects within this time.
 const RECONNECT_GRACE: Duration = Duration::from_secs(10);
 
-/// The predicted outcome of a transfer for which all leases have ended.
+/// Whether a role transfer may proceed, once all of the old primary's leases have ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum PreRoleTransferDecision {
     Clear,
@@ -96,8 +96,8 @@ mod tests {
     fn planned_run_halts_before_role_transfer_if_required_host_is_lost() {
         let leased = group_file().replace("name: db } } }", "name: db } }, exclusive: true }\nlease: 10s");
         let lost = |kind: &str, host: &str, seconds: u64| {
-            let world = RunFixture::start(&leased, &format!("{kind}{STEPS}"));
-            check_required_hosts(world.run(), |queried| {
+            let fixture = RunFixture::start(&leased, &format!("{kind}{STEPS}"));
+            check_required_hosts(fixture.run(), |queried| {
                 (queried.as_str() == host).then_some(Duration::from_secs(seconds))
             })
         };

@@ -32,7 +32,7 @@ use crate::{
     views::tests::{group_file, planned},
 };
 
-/// The stop timeout is so long that it never elapses in real time during a test.
+/// The lease used in these tests. Its stop timeout is so long that it never elapses in real time.
 const LEASE: Lease = Lease { lasts: TimeSpan::from_secs(10), stop_within: TimeSpan::from_secs(3_600) };
 
 fn name<T: FromStr<Err: std::fmt::Debug>>(text: &str) -> T {
@@ -54,10 +54,10 @@ impl FencingFixture {
         let storage = StorageOptions::file(directory.path().join("log.redb"));
         let log = RaftLog::open(RaftOptions::new(1, "c1"), storage, StateReplica::default(), unreachable_peer)
             .await
-            .expect("it opens");
+            .expect("the Raft log opens");
         let node = RaftNode { name: "c1".to_owned(), address: "127.0.0.1:1".to_owned() };
         log.initialize([(1, node)].into()).await.expect("a cluster");
-        log.leadership().wait_for(|leadership| leadership.ready).await.expect("it leads");
+        log.leadership().wait_for(|leadership| leadership.ready).await.expect("the node becomes leader");
         let proposer = RaftProposer::standalone(log.clone(), "c1");
         proposer.require_level(FeatureLevel(3)).await.expect("no coordinator runs an older version");
         let fixture = Self { log, proposer, clock: ManualClock::default(), _directory: directory };
@@ -102,7 +102,7 @@ impl FencingFixture {
         self.clock.advance_ms(LEASE.guaranteed_expiry().as_millis() * 2);
     }
 
-    /// A new leader that has not received any reports.
+    /// Simulates a newly elected leader that has not received any agent reports.
     fn leader(&self) -> FencingTestLeader {
         let (sessions, _) = AgentSessionRegistry::new();
         let (lease_renewal, _) =
@@ -112,7 +112,8 @@ impl FencingFixture {
         FencingTestLeader { sessions, lease_renewal, term, fencing: FencingTracker::default() }
     }
 
-    /// A role transfer that starts waiting now.
+    /// Builds a role transfer that starts waiting now for the leases of `hosts`. The leases of `ended` have already
+    /// ended.
     fn transfer(&self, hosts: &[&str], ended: &[&str]) -> PendingLeaseExpiryWait {
         let names = |hosts: &[&str]| -> Vec<HostName> { hosts.iter().map(|host| name(host)).collect() };
         PendingLeaseExpiryWait {
@@ -229,7 +230,8 @@ async fn unfenced_host_stays_unfenced_across_retry_and_leader_change() {
     leader.disconnect("h1");
     fixture.expire_leases();
     assert_eq!(leader.tick(&fixture, Some(&transfer)).await, "h1 is doubted");
-    // A session that closes before its first heartbeat reports nothing new.
+    // Reconnect and disconnect without a heartbeat. Such a session must not change what the leader knows about the
+    // host.
     leader.sessions.open(&name("h1"), Hello::default());
     leader.disconnect("h1");
     let retry = fixture.transfer(&["h1"], &[]);
@@ -303,12 +305,13 @@ async fn host_unable_to_stop_components_is_not_fenced_by_expiry() {
 }
 
 #[tokio::test]
-async fn report_without_stop_check_leaves_lease_holder_confirmed() {
+async fn restarted_agent_can_still_be_fenced_by_lease_expiry() {
     let fixture = FencingFixture::new().await;
     let mut leader = fixture.leader();
     leader.receive_report("h1", fixture.index(), 5, false);
     assert_eq!(leader.tick(&fixture, None).await, "h1 holds");
-    // Both agents have restarted.
+    // Simulate a restart of both agents: their lease reports say that they have not yet checked whether they can stop
+    // their components.
     let untried = LeaseReport { untried: true, ..lease_report(fixture.index()) };
     leader.receive_full_report("h1", untried.clone());
     leader.receive_full_report("h2", untried);
@@ -341,7 +344,8 @@ async fn lease_holder_record_waits_for_previous_record_to_commit() {
     assert_eq!(leader.tick(&fixture, None).await, "h1 is doubted");
 }
 
-/// Builds a task order that may be skipped and that no leader has dispatched yet.
+/// Builds a pending task on `host`. The task may be skipped if the host is unreachable, and no leader has dispatched it
+/// yet.
 fn order_on(host: &str) -> PendingTaskOrder {
     PendingTaskOrder {
         task: TaskId { run: name("g-1"), step: StepId("1".to_owned()), host: name(host), attempt: 1 },
@@ -395,15 +399,16 @@ async fn dispatched_task_timeout_allows_for_slow_host_clock() {
     };
     let timeout = TimeSpan(LEASE.stop_within.0 * 2);
     let order = PendingTaskOrder { timeout, dispatched: true, ..order_on("h1") };
-    // The task started at the end of the lease, and the host's clock runs slow by one twelfth.
+    // Advance to the worst case: the task started at the very end of the lease, and the host's clock runs slow by one
+    // twelfth.
     fixture.clock.advance_ms((LEASE.lasts.0 + timeout.0) * 12 / 11);
     assert!(!has_task_stopped(&context, &order));
     fixture.clock.advance_ms(timeout.0 / 10);
     assert!(has_task_stopped(&context, &order));
 }
 
-/// Uses the settings of the bundled Teradata Data Mover group. The host loses its network connection some time after it
-/// receives the task order.
+/// Uses the lease settings of the bundled Teradata Data Mover group. The host loses its network connection some time
+/// after it receives the task.
 #[test]
 fn task_on_unreachable_host_is_skipped_before_outcome_becomes_unknown() {
     let lease = Lease { lasts: TimeSpan::from_secs(15), stop_within: TimeSpan::from_secs(15) };
@@ -421,7 +426,7 @@ fn task_on_unreachable_host_is_skipped_before_outcome_becomes_unknown() {
     for level in [FeatureLevel(2), FeatureLevel(3)] {
         let left = unreachable_host::task_time_after_expiry(task.timeout, Some(lease), level);
         let proven_ms = 14_000 + lease.guaranteed_expiry().0 + left.0;
-        let unknown = due::expiry_deadline(&task, level).expect("it is awaited");
+        let unknown = due::expiry_deadline(&task, level).expect("the task has a deadline");
         assert!(proven_ms < unknown.0, "{level}: {proven_ms} {unknown:?}");
     }
 }
@@ -474,7 +479,8 @@ async fn planned_transfer_waits_for_required_host_lost_during_run() {
     leader.receive_full_report("db2", quiet.clone());
     leader.disconnect("db2");
     assert_eq!(leader.tick(&fixture, Some(&transfer)).await, "db1 holds", "db2 disconnected only a moment ago");
-    // The host was lost before the run started, so the operator started the run knowingly.
+    // Simulate a host that was lost before the run started. The operator started the run knowingly, so the transfer
+    // does not wait.
     let begun = PendingLeaseExpiryWait { run_for: TimeSpan(0), ..transfer.clone() };
     assert_eq!(leader.tick(&fixture, Some(&begun)).await, "db1 has ended");
     let mut next = fixture.leader();
@@ -484,7 +490,8 @@ async fn planned_transfer_waits_for_required_host_lost_during_run() {
     assert_eq!(next.tick(&fixture, Some(&transfer)).await, "");
     next.receive_full_report("db2", quiet.clone());
     assert_eq!(next.tick(&fixture, Some(&transfer)).await, "db1 has ended");
-    // The run has already halted once for the lost host, and an operator has retried it.
+    // Simulate a run that has already halted once for the lost host and that an operator has retried. The transfer does
+    // not wait again.
     let mut next = fixture.leader();
     next.receive_full_report("db1", quiet.clone());
     next.receive_full_report("db2", quiet);

@@ -17,7 +17,7 @@ use baton_model::{
 use super::{FencingContext, FencingTracker, LeaseHolderKey};
 use crate::agents::sessions::LastGroupReport;
 
-/// Whether an unreachable host could still be serving as primary of the group that a task belongs to.
+/// Whether an unreachable host could still be serving as its group's primary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UnreachableHostRisk {
     /// The host holds no lease that the run has to wait for.
@@ -29,7 +29,7 @@ pub enum UnreachableHostRisk {
 }
 
 impl FencingTracker {
-    /// Assesses whether the unreachable host of a task order could still be serving.
+    /// Assesses whether a pending task's unreachable host could still be serving as primary.
     pub fn unreachable_risk(&self, context: &FencingContext<'_>, order: &PendingTaskOrder) -> UnreachableHostRisk {
         let (group, host) = (&order.task.run.group, &order.task.host);
         let awaited = context.log.with(|replica| {
@@ -46,8 +46,8 @@ impl FencingTracker {
         self.fenced_for(context, group, host).map_or(UnreachableHostRisk::MayServe, UnreachableHostRisk::Expired)
     }
 
-    /// Returns the delay until a task's unreachable host may be skipped, or `None` if waiting alone is not enough.
-    /// `missing` is how much longer the host must stay unreachable.
+    /// Returns the delay until a task on an unreachable host may be skipped, or `None` if waiting alone is not enough.
+    /// `missing` is how much longer the host must stay disconnected to count as unreachable.
     pub fn skip_delay(
         &self,
         context: &FencingContext<'_>,
@@ -60,8 +60,8 @@ impl FencingTracker {
             return None;
         }
         match self.unreachable_risk(context, order) {
-            // A task on the old primary's host is skipped only once that host is guaranteed to have stopped serving for
-            // long enough.
+            // A task on the old primary's host may be skipped only once that host's lease is guaranteed to have
+            // expired.
             UnreachableHostRisk::MayServe => {
                 let (group, host) = (&order.task.run.group, &order.task.host);
                 context.lease_renewal.expired_for(context.term, group, host).err().map(TimeSpan::to_std)
@@ -139,8 +139,8 @@ pub fn has_task_stopped(context: &FencingContext<'_>, order: &PendingTaskOrder) 
 
 /// Returns how long a task may keep running after its host's lease counts as expired.
 ///
-/// The task may have started at the very end of the lease. The stop timeout is subtracted, because expiry already
-/// includes it.
+/// The task may have started at the very end of the lease. The lease's stop timeout is subtracted from the task's
+/// timeout, because the expiry time already includes it.
 pub(super) fn task_time_after_expiry(timeout: TimeSpan, granted: Option<Lease>, level: FeatureLevel) -> TimeSpan {
     let (needed, elapsed) = if level.has(GatedClusterFeature::ClockDriftAllowance) {
         // Add a clock drift margin to the task timeout and the stop timeout, because the host measures both on its own

@@ -1,4 +1,5 @@
-//! Applies the replication model to sample responses: the progress of each new sample, and the assessment of a group.
+//! Evaluates the replication status that hosts report. Computes the replication progress of each new sample, and
+//! assesses whether each member of a group is ready for promotion.
 
 use std::collections::BTreeMap;
 
@@ -11,9 +12,10 @@ use baton_model::{
     },
     time::{Moment, TimeSpan},
 };
-use baton_planner::sample::HostQuery;
+use baton_planner::sample::HostStatusQuery;
 
-/// Timestamps of a group that determine which samples are still valid.
+/// The times of a group's last primary change and last runs. They determine which replication status samples are still
+/// valid.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct SampleCutoffTimes {
     pub primary_since: Moment,
@@ -25,9 +27,9 @@ pub(super) struct SampleCutoffTimes {
 
 /// Computes the replication progress for a response that arrived at `now`. `samples` are the earlier samples.
 pub(super) fn progress(
-    query: &HostQuery,
+    query: &HostStatusQuery,
     response: &TimestampedHostSample,
-    queries: &[HostQuery],
+    queries: &[HostStatusQuery],
     samples: &GroupSamples,
     times: SampleCutoffTimes,
     now: Moment,
@@ -36,8 +38,8 @@ pub(super) fn progress(
     if query.reports_primary_role(&response.data)? {
         return Some(ReplicationProgress::of_primary());
     }
-    let stored = |query: &HostQuery| samples.get(&query.sample)?.get(&query.host);
-    let of_primary = |other: &&HostQuery| {
+    let stored = |query: &HostStatusQuery| samples.get(&query.sample)?.get(&query.host);
+    let of_primary = |other: &&HostStatusQuery| {
         other.sample == query.sample && other.replication.as_ref().is_some_and(|replication| replication.of_primary)
     };
     let primary = queries.iter().filter(of_primary).filter_map(|other| Some((&other.host, stored(other)?.primary()?)));
@@ -52,9 +54,9 @@ pub(super) fn progress(
 
 /// Assesses the replication of each member. `failure` returns the error of a host's latest request.
 pub(super) fn assess_group<'a>(
-    queries: &'a [HostQuery],
+    queries: &'a [HostStatusQuery],
     samples: &'a GroupSamples,
-    failure: impl Fn(&HostQuery) -> Option<&'a Fault>,
+    failure: impl Fn(&HostStatusQuery) -> Option<&'a Fault>,
     primary: &MemberName,
     times: SampleCutoffTimes,
     now: Moment,
@@ -62,8 +64,8 @@ pub(super) fn assess_group<'a>(
     let mut evidence: BTreeMap<&SampleName, GroupReplicationSamples<'a>> = BTreeMap::new();
     for query in queries {
         let Some(replication) = &query.replication else { continue };
-        // A sample is stale after three intervals, but no sooner than 15 seconds, so that a slow host has time to
-        // answer.
+        // A replication status sample becomes stale after three polling intervals, but no sooner than 15 seconds, so
+        // that a slow host has time to answer.
         let stale_after = TimeSpan(query.every.0.saturating_mul(3)).max(TimeSpan::from_secs(15));
         let sample = evidence.entry(&query.sample).or_insert_with(|| GroupReplicationSamples {
             name: &query.sample,

@@ -4,7 +4,7 @@
 use std::{net::IpAddr, path::Path, time::Duration};
 
 use baton_model::{
-    notifications::{Notification, NotificationChannel, mail::format_email},
+    notifications::{AlertNotification, NotificationChannel, mail::format_email},
     outcome::Fault,
 };
 use baton_platform::{address::HostPort, secrets::Secret};
@@ -29,7 +29,7 @@ const IMPLICIT_TLS_PORT: u16 = 465;
 /// recipient is an error; otherwise the mail is still sent to the other recipients.
 pub async fn send(
     channel: &NotificationChannel,
-    notifications: &[Notification],
+    notifications: &[AlertNotification],
     password: Option<Secret>,
     ca_file: Option<&Path>,
     timeout: Duration,
@@ -78,7 +78,7 @@ pub async fn send(
 
 fn message(
     channel: &NotificationChannel,
-    notifications: &[Notification],
+    notifications: &[AlertNotification],
     recipients: &[String],
 ) -> Result<Message, String> {
     let mail = format_email(notifications);

@@ -25,8 +25,8 @@ use tokio_rustls::TlsAcceptor;
 
 use super::*;
 
-fn notification() -> Notification {
-    Notification {
+fn notification() -> AlertNotification {
+    AlertNotification {
         watch: "shop".parse().expect("a name"),
         key: "orders/serving/db".to_owned(),
         number: 7,
@@ -64,7 +64,7 @@ async fn read_request(io: &mut BoxedByteStream) -> String {
             }
         }
         let mut part = [0; 4096];
-        let bytes = io.read(&mut part).await.expect("it is read");
+        let bytes = io.read(&mut part).await.expect("the request is read");
         assert!(bytes > 0, "the request ends too early: {text}");
         read.extend(&part[..bytes]);
     }
@@ -102,7 +102,7 @@ async fn signed_webhook_errors_do_not_reveal_secrets() {
         let url = json!({ "pieces": [{ "text": format!("http://127.0.0.1:{port}/") }, { "secret": "path" }] });
         channel(json!({ "webhook": url, "secret": { "pieces": [{ "secret": secret }] } }))
     };
-    sender.send(&to(port, "key"), &[notification()]).await.expect("it is delivered");
+    sender.send(&to(port, "key"), &[notification()]).await.expect("the webhook is delivered");
     let received = received.await.expect("a request");
     let (head, body) = received.split_once("\r\n\r\n").expect("a request");
     assert!(head.starts_with("POST /hunter2 HTTP/1.1\r\n"), "{head}");
@@ -120,7 +120,8 @@ async fn signed_webhook_errors_do_not_reveal_secrets() {
     let (port, _taken) = receiver("404 Not Found\r\ncontent-length: 22\r\n\r\nno /hunter2 of hunter3", None).await;
     let refused = sender.send(&to(port, "key"), &[notification()]).await.expect_err("refused").to_string();
     assert!(refused.starts_with("BTN-0243") && refused.contains("404 Not Found: no … of [secret]"), "{refused}");
-    // A Teams workflow URL has its secret in the query string. Other URLs have a user and password before the host.
+    // Secrets may also be part of the URL itself: a Teams workflow URL has one in its query string, and other URLs have
+    // a user and password before the host.
     let (port, received) = receiver("403 Forbidden\r\ncontent-length: 17\r\n\r\nwrong sig=hunter4", None).await;
     let workflow = channel(json!({ "webhook": format!("http://ana:s%40fe@127.0.0.1:{port}/run?v=1&sig=hunter4") }));
     let refused = sender.send(&workflow, &[notification()]).await.expect_err("refused").to_string();
@@ -129,7 +130,7 @@ async fn signed_webhook_errors_do_not_reveal_secrets() {
     assert!(proxied.contains("authorization: Basic YW5hOnNAZmU=\r\n"), "{proxied}");
     let (port, received) = receiver("200 OK\r\ncontent-length: 0\r\n\r\n", None).await;
     let url = to(port, "key").webhook.expect("an address");
-    sender.send_ping(&url).await.expect("it is delivered");
+    sender.send_ping(&url).await.expect("the ping is delivered");
     assert!(received.await.expect("a request").starts_with("GET /hunter2 HTTP/1.1\r\n"));
     let missing = sender.send(&to(port, "none"), &[notification()]).await.expect_err("no such secret");
     assert_eq!(missing.code, "BTN-0420");
@@ -144,14 +145,17 @@ async fn notification_program_runs_only_if_allowlisted() {
     let refused = sender_with("[]").send(&script_channel("cat > $0"), &[notification()]).await.expect_err("not listed");
     assert!(refused.code == "BTN-0244" && !file.exists(), "{refused}");
     let sender = sender_with("[\"/bin/sh\"]");
-    sender.send(&script_channel("cat > $0"), &[notification()]).await.expect("it is delivered");
-    let received: Value = serde_json::from_slice(&fs::read(&file).expect("it has written")).expect("a document");
+    sender.send(&script_channel("cat > $0"), &[notification()]).await.expect("the notification is delivered");
+    let received: Value =
+        serde_json::from_slice(&fs::read(&file).expect("the program wrote the file")).expect("a document");
     assert_eq!(received, notification().json_payload());
-    // A background process left by the program must not matter. Such notifications used to be resent forever, as if
-    // delivery had failed.
-    sender.send(&script_channel("sleep 12 &"), &[notification()]).await.expect("it is delivered");
-    let failed =
-        sender.send(&script_channel("echo no modem >&2; exit 3"), &[notification()]).await.expect_err("it failed");
+    // Regression test: delivery must succeed even if the program leaves a background process running. Such
+    // notifications used to be resent forever.
+    sender.send(&script_channel("sleep 12 &"), &[notification()]).await.expect("the notification is delivered");
+    let failed = sender
+        .send(&script_channel("echo no modem >&2; exit 3"), &[notification()])
+        .await
+        .expect_err("the program fails");
     assert!(failed.code == "BTN-0245" && failed.message.contains("exit status: 3: no modem"), "{failed}");
 }
 
@@ -169,7 +173,10 @@ fn private_ca_tls(directory: &Path) -> TlsAcceptor {
     let key = PrivateKeyDer::from_pem_file(path("pager/key.pem")).expect("a key");
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let tls = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().expect("versions");
-    let tls = tls.with_no_client_auth().with_single_cert(chain.flatten().collect(), key).expect("its own");
+    let tls = tls
+        .with_no_client_auth()
+        .with_single_cert(chain.flatten().collect(), key)
+        .expect("the key matches the certificate");
     TlsAcceptor::from(Arc::new(tls))
 }
 
@@ -189,13 +196,13 @@ async fn webhook_with_private_ca_is_delivered_through_proxy() {
         let mut io: BoxedByteStream = Box::new(proxy.accept().await.expect("a client connects").0);
         let proxied = read_request(&mut io).await;
         io.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.expect("answered");
-        let mut server = tokio::net::TcpStream::connect(("127.0.0.1", port)).await.expect("it listens");
+        let mut server = tokio::net::TcpStream::connect(("127.0.0.1", port)).await.expect("the receiver is listening");
         // Forward data in both directions until the client or the server closes the connection.
         let _ = tokio::io::copy_bidirectional(&mut io, &mut server).await;
         proxied
     });
     let to = channel(json!({ "webhook": format!("https://127.0.0.1:{port}/alerts") }));
-    test_sender(&tables).send(&to, &[notification()]).await.expect("it is delivered");
+    test_sender(&tables).send(&to, &[notification()]).await.expect("the webhook is delivered");
     assert!(received.await.expect("a request").starts_with("POST /alerts HTTP/1.1\r\n"));
     assert!(proxied.await.expect("a request").starts_with(&format!("CONNECT 127.0.0.1:{port} HTTP/1.1\r\n")));
 }
@@ -226,7 +233,7 @@ async fn serve_smtp(io: &mut BoxedByteStream, greeting: &str, last: &str, transc
     let (reader, mut writer) = tokio::io::split(io);
     let mut lines = tokio::io::BufReader::new(reader).lines();
     let mut in_body = false;
-    while let Some(line) = lines.next_line().await.expect("it is read") {
+    while let Some(line) = lines.next_line().await.expect("an SMTP command") {
         transcript.push_str(&format!("{line}\n"));
         let response = match line.as_str() {
             "." => "250 taken",
@@ -251,8 +258,8 @@ async fn serve_smtp(io: &mut BoxedByteStream, greeting: &str, last: &str, transc
 async fn notifications_are_batched_into_one_mail_for_all_recipients() {
     let (port, received) = mail_server(None).await;
     let to = channel(json!({ "mail": ["ops@example.org", "dba@example.org"], "via": format!("127.0.0.1:{port}") }));
-    let resolved = Notification { state: NotificationState::Ended, turn: 2, ..notification() };
-    test_sender("").send(&to, &[notification(), resolved]).await.expect("it is taken");
+    let resolved = AlertNotification { state: NotificationState::Ended, turn: 2, ..notification() };
+    test_sender("").send(&to, &[notification(), resolved]).await.expect("the mail is accepted");
     let received = received.await.expect("a mail");
     for line in [
         "MAIL FROM:<baton@example.org>",
@@ -268,7 +275,7 @@ async fn notifications_are_batched_into_one_mail_for_all_recipients() {
     let directory = tempfile::tempdir().expect("a directory");
     let (port, received) = mail_server(Some(private_ca_tls(directory.path()))).await;
     let to = channel(json!({ "mail": ["ops@example.org"], "via": format!("127.0.0.1:{port}") }));
-    test_sender("").send(&to, &[notification()]).await.expect("it is taken");
+    test_sender("").send(&to, &[notification()]).await.expect("the mail is accepted");
     assert!(received.await.expect("a mail").contains("STARTTLS\nEHLO "));
     // A password is not sent to a server without TLS.
     let (port, _taken) = mail_server(None).await;
@@ -281,12 +288,16 @@ async fn notifications_are_batched_into_one_mail_for_all_recipients() {
 async fn rejected_mail_recipient_is_an_error_only_for_test_notifications() {
     let (port, received) = mail_server(None).await;
     let (both, via) = (["gone@example.org", "ops@example.org"], format!("127.0.0.1:{port}"));
-    test_sender("").send(&channel(json!({ "mail": both, "via": via })), &[notification()]).await.expect("it is taken");
+    test_sender("")
+        .send(&channel(json!({ "mail": both, "via": via })), &[notification()])
+        .await
+        .expect("the mail is accepted");
     assert!(received.await.expect("a mail").contains("RCPT TO:<ops@example.org>\nDATA\n"));
 
     let (port, _taken) = mail_server(None).await;
     let file =
         format!("notices: shop\nchannels: {{ mail: {{ mail: [{}], via: \"127.0.0.1:{port}\" }} }}\n", both.join(", "));
-    let refused = test_sender("").test_channel(&file, "mail", "c1").await.expect_err("one is refused").to_string();
+    let refused =
+        test_sender("").test_channel(&file, "mail", "c1").await.expect_err("a recipient is rejected").to_string();
     assert!(refused.starts_with("BTN-0251") && refused.contains("she has left"), "{refused}");
 }

@@ -120,7 +120,8 @@ impl WebhookClient {
         if status.is_success() {
             return Ok(());
         }
-        // Redact before truncating, because a partial secret would not be found.
+        // Redact secrets before truncating the response, because a secret that was cut in half would no longer be
+        // recognized.
         let text = target.redact(text, keys);
         let text: String =
             text.split_whitespace().collect::<Vec<_>>().join(" ").chars().take(MAX_QUOTED_CHARS).collect();

@@ -15,10 +15,10 @@ async fn notifier(directory: &std::path::Path) -> AlertNotifier {
     let storage = StorageOptions::file(directory.join("log.redb"));
     let log = RaftLog::open(RaftOptions::new(1, "c1"), storage, StateReplica::default(), unreachable_peer)
         .await
-        .expect("it opens");
+        .expect("the Raft log opens");
     let node = RaftNode { name: "c1".to_owned(), address: "127.0.0.1:1".to_owned() };
     log.initialize([(1, node)].into()).await.expect("a cluster");
-    log.leadership().wait_for(|leadership| leadership.ready).await.expect("it leads");
+    log.leadership().wait_for(|leadership| leadership.ready).await.expect("the node becomes leader");
     AlertNotifier::new(log.clone(), RaftProposer::standalone(log, "c1"), test_sender(""), "c1".to_owned())
 }
 
@@ -26,7 +26,11 @@ async fn notifier(directory: &std::path::Path) -> AlertNotifier {
 async fn apply_config(notifier: &AlertNotifier, text: &str) -> Arc<NotificationConfig> {
     let source = DefinitionSource { path: "notices.yaml".to_owned(), text: text.to_owned() };
     let define = LogCommand::DefineNotices { source, events: false };
-    notifier.proposer.propose(notifier.proposer.local_actor(), "", None, define).await.expect("it is defined");
+    notifier
+        .proposer
+        .propose(notifier.proposer.local_actor(), "", None, define)
+        .await
+        .expect("the notifications file is applied");
     notifier.current_config().expect("the file is valid")
 }
 
@@ -93,7 +97,8 @@ async fn delivered_notification_is_not_resent_without_quorum() {
     assert_eq!((deliver().await, deliver().await, deliver().await), (2, 2, 2));
 }
 
-/// Regression test: scans used to run every 20 seconds, so a notification due after 5 seconds arrived after 40.
+/// Regression test: alert scans could be 20 seconds apart, so a notification that was due after 5 seconds arrived after
+/// 40.
 #[test]
 fn alert_scan_interval_is_capped_after_slow_scan() {
     let paused = [10, 300, 2_100].map(|took| scan_delay(Duration::from_millis(took)).as_millis());

@@ -1,7 +1,7 @@
 //! A process-wide cache of the parsed files of stored groups. Each file is parsed once.
 //!
-//! Plans need them, and so do unauthenticated HTTP endpoints. The key is the definition itself, which the cache holds,
-//! so a replaced file is never used.
+//! The planner and the unauthenticated HTTP endpoints both need the parsed files. The cache key is the stored
+//! definition itself, so the cache never returns a file that has been replaced.
 
 use std::{
     collections::BTreeMap,
@@ -38,7 +38,7 @@ pub(super) fn of(definition: &Arc<GroupDefinition>) -> Arc<ParsedDefinition> {
 
 impl ParsedDefinitionCache {
     fn of(&self, definition: &Arc<GroupDefinition>) -> Arc<ParsedDefinition> {
-        let mut cache = self.0.lock().expect("nothing panics while it holds them");
+        let mut cache = self.0.lock().expect("the cache lock is not poisoned");
         let address = Arc::as_ptr(definition).addr();
         if let Some(parsed) = cache.get(&address) {
             return parsed.clone();
@@ -103,13 +103,13 @@ pub(crate) mod tests {
         let (group, mut stored) = stored(UNFENCED, "runbook: failover\nsteps:\n  - role.transfer: {}\n");
         let before = files_read();
         for _ in 0..3 {
-            assert_eq!(*group_of(&stored).expect("it is sound"), group);
+            assert_eq!(*group_of(&stored).expect("the group file is valid"), group);
         }
         assert_eq!(files_read() - before, 1);
         let mut newer = (*stored.definition).clone();
         newer.source.text = UNFENCED.replace("10.0.0.2", "10.0.0.3");
         let old = Arc::downgrade(&std::mem::replace(&mut stored.definition, Arc::new(newer)));
-        let read = group_of(&stored).expect("it is sound");
+        let read = group_of(&stored).expect("the group file is valid");
         assert_eq!(read.hosts.values().last().map(|host| host.address.as_str()), Some("10.0.0.3"));
         assert!(old.upgrade().is_none(), "the replaced definition is evicted");
     }

@@ -14,7 +14,7 @@ use baton_model::{
 use super::*;
 use crate::{agents::sessions::AgentSessionRegistry, peers::reachability::ReachabilitySnapshot, views};
 
-/// Two members without a lease and without exclusive components.
+/// A group file with automatic failover but no fencing: its two members have no lease and no primary-only services.
 pub(crate) const UNFENCED: &str = "group: shop
 primary: a
 members:
@@ -29,7 +29,7 @@ runbooks: { failover: failover.yaml }
 automatic: { mode: on, any: [db], runbook: failover }
 ";
 
-/// A group with this file and this runbook, in the form that `baton apply` sends.
+/// Parses the given group file and failover runbook, as if `baton apply` had sent them.
 fn read_one(group: &str, failover: &str) -> (Group, GroupDefinition) {
     let files = [("shop.yaml", group), ("failover.yaml", failover)];
     let files = files.map(|(path, text)| DefinitionSource { path: path.to_owned(), text: text.to_owned() });
@@ -37,7 +37,7 @@ fn read_one(group: &str, failover: &str) -> (Group, GroupDefinition) {
     read.remove(0)
 }
 
-/// The same group, as it is in the state after it was applied.
+/// Applies the given group file and failover runbook. Returns the parsed group and its entry in the replicated state.
 pub(crate) fn stored(group: &str, failover: &str) -> (Group, state::Group) {
     let (group, definition) = read_one(group, failover);
     let mut state = ReplicatedState::default();
@@ -51,7 +51,8 @@ pub(crate) fn stored(group: &str, failover: &str) -> (Group, state::Group) {
 
 const FAILOVER: &str = "runbook: failover\nsteps:\n  - role.transfer: {}\n";
 
-/// The error codes of a rejected file, or else its warning codes, when `before` is the stored version.
+/// Checks a group file for fencing gaps, with `before` as the stored version. Returns the warning codes if the file is
+/// accepted, or the error codes if it is rejected.
 fn codes(text: &str, before: Option<&str>) -> Result<Vec<&'static str>, Vec<&'static str>> {
     let (group, definition) = read_one(text, FAILOVER);
     let before = before.map(|before| stored(before, FAILOVER).1);
@@ -68,7 +69,7 @@ fn unfenced_automatic_failover_is_rejected_unless_already_stored() {
     assert_eq!(codes(UNFENCED, None), Err(vec!["BTN-0012"]));
     assert_eq!(codes(UNFENCED, Some(&watches)), Err(vec!["BTN-0012"]), "this file turns it on");
     assert_eq!(codes(UNFENCED, Some(&accepts)), Err(vec!["BTN-0012"]), "this file removes two_primaries");
-    assert_eq!(codes(UNFENCED, Some(UNFENCED)), Ok(vec!["BTN-0012"]), "the same file every night");
+    assert_eq!(codes(UNFENCED, Some(UNFENCED)), Ok(vec!["BTN-0012"]), "an unchanged file is reapplied");
     let edited = UNFENCED.replace("10.0.0.2", "10.0.0.3");
     assert_eq!(codes(&edited, Some(UNFENCED)), Ok(vec!["BTN-0012"]), "an unrelated edit");
     for fine in [&watches, &accepts] {

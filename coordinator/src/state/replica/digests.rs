@@ -1,4 +1,5 @@
-//! The digests of the most recent states, so that another coordinator's state can be compared although it lags behind.
+//! Keeps the digests of this coordinator's most recent states, so that they can be compared with the state of a
+//! coordinator that lags behind.
 
 use std::collections::VecDeque;
 
@@ -19,7 +20,8 @@ impl RecentStateDigests {
         self.0.push_back((state.index, state.audit.digest.clone()));
     }
 
-    /// Whether this node had another digest at the index. False if the index is outside of the recorded range.
+    /// Whether this node's state had a different digest at the given Raft log index. Returns false if the index is
+    /// outside the recorded range.
     pub fn differs(&self, index: u64, digest: &str) -> bool {
         let is_applied = self.0.back().is_some_and(|(last, _)| index <= *last);
         is_applied && self.0.iter().rfind(|(at, _)| *at <= index).is_some_and(|(_, own)| own.0 != digest)

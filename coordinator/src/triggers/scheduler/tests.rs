@@ -114,11 +114,12 @@ fn next_drill_is_scheduled_in_first_maintenance_window_after_interval() {
         stored(&format!("{UNFENCED}{drills}"), "runbook: failover\nsteps:\n  - role.transfer: {}\n");
     let noon = |day: u64| Some(Moment(day * DAY + DAY / 2));
     let next = |group: &state::Group, day: u64| next_drill(group, &definition, Moment(day * DAY));
-    // The group was defined on the first day.
+    // The group was defined on day 0, so its first drill is due on day 90.
     assert_eq!((next(&group, 3), next(&group, 200)), (noon(90), noon(200)));
     group.drill_put_off = Some(Moment(207 * DAY));
     assert_eq!(next(&group, 200), noon(207));
-    let command = schedule_drill_command(&definition.name, definition.drills.as_ref().expect("it has them"), Moment(9));
+    let command =
+        schedule_drill_command(&definition.name, definition.drills.as_ref().expect("drills are configured"), Moment(9));
     let LogCommand::BookDrill { there, back, .. } = command else { panic!("{command:?}") };
     assert_eq!((there.as_str(), back.runbook.as_str(), back.stay), ("failover", "failover", TimeSpan::from_secs(3600)));
 }

@@ -27,7 +27,7 @@ steps:
 ";
 
 #[test]
-fn only_certain_failures_after_role_transfer_are_predicted() {
+fn plan_predicts_only_failures_that_are_certain_after_role_transfer() {
     let (_, plan) = planned(&group_file(), STEPS);
     let messages = |step: &str, code: &str| {
         failures_after_transfer(&plan, &[observed_task(step, "db2", None, Some(code))]).join("; ")
@@ -37,7 +37,7 @@ fn only_certain_failures_after_role_transfer_are_predicted() {
     for code in ["BTN-0140", "BTN-0403", "BTN-0420", "BTN-0479", "BTN-0844"] {
         assert!(!messages("3", code).is_empty(), "{code}");
     }
-    // A slow or busy agent says nothing about the step.
+    // A slow or busy agent is no evidence that the step will fail.
     assert_eq!(["BTN-0141", "BTN-0438"].map(|code| messages("3", code)), ["", ""]);
     assert_eq!([messages("1", "BTN-0140"), messages("4", "BTN-0140"), messages("5", "BTN-0403")], ["", "", ""]);
     assert!(!messages("4", "BTN-0403").is_empty(), "an unreachable host is skipped, but a rejection is not");
@@ -87,7 +87,7 @@ fn missing_program_is_ignored_if_earlier_step_creates_it() {
 }
 
 #[test]
-fn parallel_steps_with_non_overlapping_maintenance_windows_produce_warning() {
+fn plan_warns_if_maintenance_windows_of_parallel_steps_never_overlap() {
     let windows = "windows:
   saturday: { days: [sat], from: '20:00', to: '22:00', time_zone: UTC }
   sunday: { days: [sun], from: '20:00', to: '22:00', time_zone: UTC }

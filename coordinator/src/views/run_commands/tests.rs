@@ -1,4 +1,4 @@
-//! Checks that the engine accepts every command that is offered.
+//! Checks that the engine accepts every `baton` command that the view of a run suggests to operators.
 
 use baton_engine::{
     command::{LogCommand, ProposalResult, TaskSelector},
@@ -58,7 +58,7 @@ fn halted_run_offers_skip_only_for_hosts_that_finished() {
 }
 
 #[test]
-fn halted_abort_can_be_ended_once_no_undo_step_runs() {
+fn halted_rollback_offers_abort_only_when_no_undo_step_is_running() {
     let mut fixture = start(STOP);
     fixture.finish_task("1", "db1", TaskOutcome::Changed);
     fixture.finish_task("1", "db2", TaskOutcome::Failed);
@@ -92,7 +92,7 @@ fn tolerated_step_failure_offers_no_skip_command() {
     fixture.finish_task("1", "db2", TaskOutcome::Failed);
     fixture.finish_task("3", "db2", TaskOutcome::Failed);
     assert_eq!(offered_commands(&fixture), ["retry", "skip 3", "abort"]);
-    let last = available_commands(fixture.run(), FeatureLevel::SUPPORTED).pop().expect("a word");
+    let last = available_commands(fixture.run(), FeatureLevel::SUPPORTED).pop().expect("an offered command");
     assert!(last.says.contains("b stays primary"), "{last:?}");
 }
 
@@ -112,7 +112,7 @@ fn skip_description_does_not_present_failed_check_as_passed() {
     let answers = |fixture: &mut RunFixture| {
         let index = match fixture.run().steps[&StepId("p1".to_owned())].verdict {
             StepVerdict::Probing { index } => index,
-            ref other => panic!("it asks the coordinators: {other:?}"),
+            ref other => panic!("the step should be probing the endpoint: {other:?}"),
         };
         let observed = vec![EndpointConnectionResult {
             endpoint: "10.0.0.1:5432".to_owned(),
@@ -134,8 +134,9 @@ fn skip_description_does_not_present_failed_check_as_passed() {
 fn abort_description_lists_steps_without_undo() {
     let begin = "  - { on: new.database, service.start: { name: db } }\n";
     let mut fixture = start(&format!("{STOP}{begin}  - confirm: Is it so\n  - role.transfer: {{}}\n"));
-    let description =
-        |fixture: &RunFixture| available_commands(fixture.run(), FeatureLevel::SUPPORTED).pop().expect("a word").says;
+    let description = |fixture: &RunFixture| {
+        available_commands(fixture.run(), FeatureLevel::SUPPORTED).pop().expect("an offered command").says
+    };
     fixture.finish_task("1", "db1", TaskOutcome::Changed);
     assert_eq!(description(&fixture), "roll back the changes and end the run");
     fixture.finish_task("1", "db2", TaskOutcome::Changed);

@@ -95,7 +95,7 @@ AgRoleParams {
     pub wait: bool,
 });
 of_group!(
-    /// Collects figures for a later data-loss estimate.
+    /// Reads the replica's replication progress, which is used later to estimate data loss.
     AgSampleParams {});
 of_group!(
     /// Adds the database to the availability group. The connection must be to the primary.

@@ -1,7 +1,7 @@
 //! PostgreSQL streaming replication actions. See docs/actions for details.
 //!
-//! A standby is always running, so only accepting writes is exclusive. Promotion requires proof that no acknowledged
-//! commit is missing; promotion without proof is a separate action.
+//! A standby server is always running, so the only thing restricted to the primary is accepting writes. Promotion
+//! requires proof that no acknowledged commit is missing; promotion without proof is a separate action.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -177,8 +177,8 @@ pub struct PgLogicalStateParams {
     pub ignore_tables: Vec<String>,
 }
 
-/// The `pg.state` result fields that `expect` may use. Three further fields are omitted, because older coordinators
-/// would reject a group file that uses them.
+/// The fields of the `pg.state` result that an `expect` expression may use. The result has three more fields. They are
+/// not listed, because older coordinators would reject a group file that uses them.
 pub const EXPECT_FIELDS: [&str; 11] = [
     "role",
     "system",
@@ -199,8 +199,8 @@ mod tests {
 
     use super::*;
 
-    /// Regression test: a null proof was treated as omitted. The role then moved to a standby that was still streaming
-    /// from an unreachable primary, and only the promotion was refused.
+    /// Regression test: `pg.ready` treated `proof: null` as if no proof were required. The primary role then moved to a
+    /// standby that was still streaming from an unreachable primary, and only the later promotion was refused.
     #[test]
     fn null_promotion_proof_differs_from_omitted_proof() {
         let proof = |params: Value| serde_json::from_value::<PgReadyParams>(params).expect("parameters").proof;

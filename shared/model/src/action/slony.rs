@@ -10,12 +10,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::{text::TextWithSecrets, time::TimeSpan};
 
-/// How to connect to an appliance's PostgreSQL server. The database name comes from the action's list.
+/// How to connect to the PostgreSQL server of a Slony node. The database name comes from the action's `databases` list.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Server")]
 pub struct SlonyServer {
-    /// The appliance's name, for messages and node comments.
+    /// The server's name, for messages and Slony node comments.
     pub name: String,
     pub address: String,
     #[serde(default = "port")]
@@ -26,29 +26,30 @@ pub struct SlonyServer {
     pub password: Option<TextWithSecrets>,
 }
 
-/// Distinguishes an explicit null, which a skipped step registers, from an absent key.
+/// An optional action parameter that distinguishes an explicit null from an absent key. A parameter is null if it
+/// refers to the result of a step that was skipped.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct NullableParam(pub Option<serde_json::Value>);
+pub struct NullableActionParam(pub Option<serde_json::Value>);
 
-impl NullableParam {
+impl NullableActionParam {
     fn is_absent(&self) -> bool {
         self.0.is_none()
     }
 }
 
-impl Serialize for NullableParam {
+impl Serialize for NullableActionParam {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         self.0.serialize(serializer)
     }
 }
 
-impl<'de> Deserialize<'de> for NullableParam {
+impl<'de> Deserialize<'de> for NullableActionParam {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         serde_json::Value::deserialize(deserializer).map(|value| Self(Some(value)))
     }
 }
 
-impl JsonSchema for NullableParam {
+impl JsonSchema for NullableActionParam {
     fn schema_name() -> std::borrow::Cow<'static, str> {
         "Asked".into()
     }
@@ -113,8 +114,8 @@ params!(SlonyDropParams {
     #[serde(default)]
     pub end_blockers: bool,
     /// The result of the `slony.evidence` step. The drop is refused if it omits a database that still has the schema.
-    #[serde(default, skip_serializing_if = "NullableParam::is_absent")]
-    pub evidence: NullableParam,
+    #[serde(default, skip_serializing_if = "NullableActionParam::is_absent")]
+    pub evidence: NullableActionParam,
 });
 params!(SlonyStartParams {
     pub server: SlonyServer,
@@ -145,7 +146,8 @@ params!(SlonyStopParams {
 params!(SlonyInitParams {
     /// The new origin; it becomes node 1, so that a stale slon of the old origin is refused.
     pub origin: SlonyServer,
-    /// The other node, if it is reachable now; without it the cluster starts with one node and [`SlonyJoinParams`] adds it later.
+    /// The subscriber node, if it is reachable now. If omitted, the cluster starts with one node, and `slony.join` adds
+    /// the subscriber later.
     #[serde(default)]
     pub subscriber: Option<SlonyServer>,
     #[serde(default = "set_comment")]
@@ -178,7 +180,7 @@ params!(SlonyOriginParams {
     /// Set to `false` to require that the node is not the origin.
     #[serde(default = "default_true")]
     pub is: bool,
-    /// The local node id that the vendor's row must show.
+    /// The local Slony node id that the server must report.
     #[serde(default)]
     pub local_id: Option<i64>,
 });

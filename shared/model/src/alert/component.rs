@@ -28,8 +28,9 @@ fn is_of_primary(group: &GroupView, view: &ComponentView) -> bool {
     view.member.as_ref() == Some(&group.primary)
 }
 
-/// Alerts about an exclusive component running on a non-primary member. It is a split brain only if it also runs on the
-/// primary; otherwise stopping it may stop the only serving instance.
+/// Returns an alert for each exclusive component (primary-only service) that runs on a non-primary member. This is a
+/// split brain only if the component also runs on the primary. Otherwise, it may be the only serving instance and must
+/// not simply be stopped.
 pub(super) fn active_elsewhere(group: &GroupView) -> Vec<Alert> {
     let alert = |found: &String| {
         // The message starts with the component name: "daemon runs on dm1 and dm2 at once".
@@ -111,8 +112,8 @@ fn exclusive_is_up(group: &GroupView, views: &[&ComponentView]) -> Option<bool> 
     }
     let is_down =
         |view: &&ComponentView| matches!(view.health, Some(ComponentHealth::Failed | ComponentHealth::Stopped));
-    // During a forced failover, the service counts as down until a probe is healthy, because both members' probes are
-    // changing.
+    // During a forced failover, the service counts as down until some member's probe is healthy, because the probe
+    // results of the old and new primary are both in transition.
     let is_down = is_failing_over(group) || views.iter().any(|view| is_of_primary(group, view) && is_down(view));
     is_down.then_some(false)
 }
@@ -121,7 +122,7 @@ fn is_failing_over(group: &GroupView) -> bool {
     group.open_run.as_ref().is_some_and(|run| run.kind == RunbookKind::Forced && run.changed)
 }
 
-/// Components that are not seen healthy on every host where they should run.
+/// Returns the alert keys of components that have not been seen healthy on every host where they should run.
 pub(super) fn unverified_keys(group: &GroupView) -> impl Iterator<Item = String> {
     let is_unverified = |view: &&ComponentView| {
         let must_run = view.member.is_none() || is_of_primary(group, view);
@@ -136,11 +137,13 @@ fn failed(group: &GroupView, views: &[&ComponentView]) -> Option<Alert> {
     let down: Vec<&ComponentView> = views.iter().copied().filter(|view| is_unexpectedly_down(view)).collect();
     let component = views.first()?;
     let is_outage = if component.exclusive {
-        // If it runs on another member, that member may be serving, which has its own alert.
+        // It is not an outage if the component runs on another member, because that member may be serving. A separate
+        // alert covers that case.
         exclusive_is_up(group, views) == Some(false)
             && (is_failing_over(group) || down.iter().any(|view| is_of_primary(group, view)))
     } else {
-        // Report this outage only if no exclusive component is down, because that component's alert already reports it.
+        // Report an outage for this component only if no primary-only service is down. Otherwise the alert for that
+        // service already reports the outage.
         primary_has_failed(group, views) && all_exclusive_are_up(group) != Some(false)
     };
     let detail = match down.first() {
@@ -190,7 +193,8 @@ fn unknown_state(group: &GroupView, views: &[&ComponentView]) -> Option<Alert> {
 /// Returns an alert if the primary's lease has expired but its agent has not stopped the component.
 fn unstopped(group: &GroupView, views: &[&ComponentView]) -> Option<Alert> {
     let is_affected = |view: &&&ComponentView| {
-        // During a role transfer, the old primary's agent is expected to be stopping it.
+        // Ignore a component that a run is stopping. During a role transfer, it is normal for the old primary to run it
+        // briefly without a lease.
         view.health == Some(ComponentHealth::Intruding)
             && is_of_primary(group, view)
             && view.expected_down != Some(ExpectedDownReason::ByRun)

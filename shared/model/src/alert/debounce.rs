@@ -3,14 +3,14 @@
 use super::{Alert, AlertSeverity};
 use crate::time::TimeSpan;
 
-/// Delay for critical alerts: longer than a restart.
+/// Notification delay for critical alerts. It is longer than a restart takes.
 const CRITICAL: TimeSpan = TimeSpan::from_secs(30);
 /// Delay for warnings: gives the operator who started a run time to answer its prompts.
 const WARNING: TimeSpan = TimeSpan::from_secs(60);
 /// Notification delays for specific alert kinds that tend to flap or must be sent at once.
 const KINDS: [(&str, TimeSpan); 3] =
     [("active", TimeSpan::from_secs(5)), ("hosts", TimeSpan::from_secs(120)), ("ready", TimeSpan::from_secs(30 * 60))];
-/// Delay for coordinator alerts: longer than a coordinator's upgrade.
+/// Notification delay for alerts about coordinators. It is longer than upgrading a coordinator takes.
 const COORDINATORS: TimeSpan = TimeSpan::from_secs(120);
 
 /// The interval between reminders of a critical alert.

@@ -1,4 +1,5 @@
-//! Alerts when the role has not moved for longer than the group's objective allows, so failover is untested.
+//! Raises an alert when a failover drill is overdue: the primary role has not moved for longer than the group's
+//! recovery objective allows.
 
 use super::{
     Alert, AlertSeverity,

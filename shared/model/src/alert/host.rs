@@ -9,7 +9,7 @@ use crate::{
     view::{GroupView, HostView},
 };
 
-/// All hosts of the group, except those that belong only to lost members.
+/// Returns all hosts of the group, except those that belong only to members that were declared lost.
 pub(super) fn expected_hosts(group: &GroupView) -> BTreeMap<&HostName, &HostView> {
     let of_members = group.members.iter().filter(|member| member.standing != "lost").flat_map(|member| &member.hosts);
     of_members.chain(group.roles.values().flatten()).map(|host| (&host.name, host)).collect()

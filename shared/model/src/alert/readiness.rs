@@ -1,4 +1,5 @@
-//! Alerts about runbooks that could not run now, which would otherwise surface only when they are needed.
+//! Alerts about runbooks that could not run at the moment. Without them, operators would learn of the problem only when
+//! they need the runbook.
 
 use super::{Alert, AlertSeverity, format_names, remedy::plan_command};
 use crate::{

@@ -38,8 +38,8 @@ pub(super) fn cluster_alerts(cluster: &ClusterView) -> Vec<Alert> {
     alerts
 }
 
-/// Returns an alert if the primary has not been confirmed since disaster recovery. Until it is, hosts follow their last
-/// role assignments, and a primary with a lease stays stopped.
+/// Returns an alert if an operator has not confirmed the group's primary since disaster recovery. Until then, hosts
+/// keep the roles that they were last given, and a primary that needs a lease stays stopped.
 pub(super) fn unconfirmed_primary(group: &GroupView) -> Option<Alert> {
     let since = group.unsettled?;
     let (cause, command) = match &group.disputed {

@@ -8,7 +8,8 @@ use crate::{
 };
 
 pub(super) fn alerts(group: &GroupView) -> Vec<Alert> {
-    // A role transfer interrupts replication by design.
+    // Raise no replication alerts while a run is moving the primary role, because that interrupts replication on
+    // purpose.
     let is_moving =
         |run: &RunSummary| run.kind != RunbookKind::Maintenance && run.changed && !run.waiting && !run.until_window;
     if group.open_run.as_ref().is_some_and(is_moving) {

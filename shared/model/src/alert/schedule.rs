@@ -6,7 +6,7 @@ use crate::view::GroupView;
 pub(super) fn missed(group: &GroupView) -> Option<Alert> {
     let booking = group.booking.as_ref()?;
     let reason = booking.missed.as_ref()?;
-    // In a drill, only the failback has an explicit target.
+    // A failover drill consists of two scheduled runs, and only the second, the failback, names a target member.
     let home = booking.to.as_ref().filter(|_| booking.drill);
     let drill_note =
         home.map_or_else(String::new, |_| format!("; after the drill, {} is still primary", group.primary));

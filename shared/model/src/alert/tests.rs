@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::*;
 
-/// A healthy group, with these fields overridden.
+/// Builds the view of a healthy group, with the given fields overridden.
 fn group(fields: Value) -> GroupView {
     let host =
         |name: &str, by: &[&str]| json!({ "name": name, "groups": ["shop"], "reached_by": by, "not_reached_by": [] });
@@ -72,7 +72,7 @@ fn outage_alert_stays_open_until_probe_is_healthy() {
 }
 
 #[test]
-fn failed_failover_trigger_component_raises_one_outage_alert() {
+fn failure_of_component_that_triggers_failover_raises_one_outage_alert() {
     for (db, host, member, watched, critical, serving) in [
         ("healthy", "db1", "a", "answers", vec!["shop/serving/answers"], false),
         ("failed", "db1", "a", "answers", vec!["shop/serving/db"], false),
@@ -220,8 +220,8 @@ fn component(host: &str, member: &str, health: &str) -> Value {
     json!({ "component": "db", "host": host, "member": member, "exclusive": true, "health": health, "since": 1000 })
 }
 
-/// The component runs only on the standby. An operator who mistook that for split brain would stop the only serving
-/// instance.
+/// The primary-only component runs only on the standby. An operator who mistook that for split brain would stop the
+/// only serving instance.
 #[test]
 fn component_running_only_on_standby_is_not_split_brain() {
     let mut group = group(json!({
@@ -261,12 +261,13 @@ fn run_waiting_for_maintenance_window_is_critical_only_during_outage() {
         alert_summary(&group(json!({ "open_run": waits, "components": components }))).0
     };
     assert_eq!(lines("healthy"), ["! shop/run baton show shop-7"]);
-    // The run's own alert carries the command for continuing.
+    // The outage alert suggests only `baton status`, because the run's own alert has the command that shows how to
+    // continue.
     assert_eq!(lines("failed"), ["!! shop/serving/db baton status shop", "! shop/run baton show shop-7"]);
 }
 
 #[test]
-fn unknown_component_state_alerts_after_five_minutes() {
+fn unknown_component_state_raises_alert_after_five_minutes() {
     let summarize = |now: u64, automatic: Value, host: &str, member: &str| {
         let components = [component(host, member, "unknown")];
         alert_summary(&group(json!({ "now": now, "components": components, "automatic": automatic })))

@@ -69,7 +69,8 @@ impl DatabaseLossEstimate {
 }
 
 impl DataLossEstimate {
-    /// Summarizes the worst database, which decides because a forced failover moves them all.
+    /// Summarizes the data loss of the worst database. That database determines the result, because a forced failover
+    /// moves all databases together.
     pub fn verdict(&self) -> String {
         let Some(worst) = self.databases.first() else {
             let reason = self.cautions.first().map_or("no database was ever sampled", String::as_str);

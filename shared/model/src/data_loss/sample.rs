@@ -1,4 +1,5 @@
-//! Computes one sample's part of a data-loss estimate: finds the primary and compares it with the target.
+//! Estimates data loss from one of a group's replication status samples: finds the primary's report and compares it
+//! with the failover target's.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,8 +7,8 @@ use super::{
     DataLossEstimate, DatabaseLossEstimate, EstimatedLoss, FailoverHosts, FailoverTargetEligibility, HostSamples, Lsn,
     ObservedOrUnknown, ReplicaPosition, TimestampedHostSample,
     display::format_duration,
-    server::{self, PgHostSample},
-    sqlserver::{self, DatabaseReplicaRow, ReplicaSample},
+    server::{self, PgReplicationSample},
+    sqlserver::{self, DatabaseReplicaRow, SqlServerReplicaSample},
 };
 use crate::{
     ids::{HostName, SampleName},
@@ -18,8 +19,8 @@ use crate::{
 /// either order.
 const SAMPLE_ROUND_TOLERANCE: TimeSpan = TimeSpan::from_secs(5);
 
-/// One sample's contribution to a data-loss estimate.
-pub(super) struct SampleDataLossEstimator<'a> {
+/// Estimates the data loss of the databases that one replication status sample covers.
+pub(super) struct DataLossEstimator<'a> {
     pub(super) name: &'a SampleName,
     pub(super) hosts: &'a [HostName],
     pub(super) samples: &'a BTreeMap<HostName, HostSamples>,
@@ -27,7 +28,7 @@ pub(super) struct SampleDataLossEstimator<'a> {
     pub(super) now: Moment,
 }
 
-impl SampleDataLossEstimator<'_> {
+impl DataLossEstimator<'_> {
     pub(super) fn add_to(&self, estimate: &mut DataLossEstimate) {
         let targets: Vec<&HostName> =
             self.hosts.iter().filter(|host| self.failover_hosts.target.contains(*host)).collect();
@@ -44,7 +45,8 @@ impl SampleDataLossEstimator<'_> {
             return;
         }
         let primary = self.primary(&others, estimate);
-        let copies: Vec<ReplicaSample> = targets.iter().filter_map(|host| self.latest(host, estimate)).collect();
+        let copies: Vec<SqlServerReplicaSample> =
+            targets.iter().filter_map(|host| self.latest(host, estimate)).collect();
         for copy in copies.iter().filter(|copy| copy.role.as_deref() == Some("PRIMARY")) {
             let seen = format_duration(self.now.since(copy.sampled_at));
             estimate.cautions.push(format!("{} reported the PRIMARY role {seen} ago", copy.display_name()));
@@ -53,20 +55,21 @@ impl SampleDataLossEstimator<'_> {
             primary.iter().chain(&copies).flat_map(|reading| &reading.rows).map(|row| row.name.as_str()).collect();
         for name in names {
             // With several target hosts, use the worst estimate.
-            let of = |copy: Option<&ReplicaSample>| self.database(name, primary.as_ref(), copy);
+            let of = |copy: Option<&SqlServerReplicaSample>| self.database(name, primary.as_ref(), copy);
             let worst = copies.iter().map(|copy| of(Some(copy))).min_by_key(DatabaseLossEstimate::severity_key);
             estimate.databases.push(worst.unwrap_or_else(|| of(None)));
         }
     }
 
-    /// The single estimate of a PostgreSQL sample. `None` if no host returned PostgreSQL data.
+    /// Estimates the data loss of a whole PostgreSQL server. Returns `None` if no host returned PostgreSQL data.
     fn postgres_estimate(&self) -> Option<DatabaseLossEstimate> {
-        let reports = |side: &BTreeSet<HostName>| -> Vec<PgHostSample> {
+        let reports = |side: &BTreeSet<HostName>| -> Vec<PgReplicationSample> {
             let hosts = self.hosts.iter().filter(|host| side.contains(*host));
-            hosts.filter_map(|host| PgHostSample::parse(host, &self.samples.get(host)?.latest)).collect()
+            hosts.filter_map(|host| PgReplicationSample::parse(host, &self.samples.get(host)?.latest)).collect()
         };
         let old = reports(&self.failover_hosts.old).into_iter().max_by_key(|report| report.sampled_at);
-        let line = |target: Option<&PgHostSample>| server::estimate_loss(self.name, old.as_ref(), target, self.now);
+        let line =
+            |target: Option<&PgReplicationSample>| server::estimate_loss(self.name, old.as_ref(), target, self.now);
         let worst = reports(&self.failover_hosts.target)
             .iter()
             .map(Some)
@@ -75,17 +78,22 @@ impl SampleDataLossEstimator<'_> {
         worst.or_else(|| old.is_some().then(|| line(None)))
     }
 
-    /// The newest sample from a host that was primary, or else from any host of the old primary member.
-    fn primary(&self, others: &[&HostName], estimate: &mut DataLossEstimate) -> Option<ReplicaSample> {
-        let read = |host: &HostName, sampled: Option<&TimestampedHostSample>| ReplicaSample::parse(host, sampled?).ok();
+    /// Returns the newest replication status that a host reported while it was primary. If there is none, returns the
+    /// newest status from any host of the old primary member.
+    fn primary(&self, others: &[&HostName], estimate: &mut DataLossEstimate) -> Option<SqlServerReplicaSample> {
+        let read = |host: &HostName, sampled: Option<&TimestampedHostSample>| {
+            SqlServerReplicaSample::parse(host, sampled?).ok()
+        };
         let stored = |host: &HostName| self.samples.get(host);
         let now_primary =
             |host: &HostName| stored(host).map(|stored| &stored.latest).filter(|latest| latest.is_primary());
         let is_old_member = |host: &&&HostName| self.failover_hosts.old.contains(**host);
-        let newest = |readings: Vec<ReplicaSample>| readings.into_iter().max_by_key(|reading| reading.sampled_at);
-        // For hosts of other members, only the latest sample counts as a claim to be primary. For the old primary, an
-        // earlier sample may be used.
-        let claims: Vec<ReplicaSample> = others.iter().filter_map(|host| read(host, now_primary(host))).collect();
+        let newest =
+            |readings: Vec<SqlServerReplicaSample>| readings.into_iter().max_by_key(|reading| reading.sampled_at);
+        // Find the hosts that report the PRIMARY role in their latest status. Older reports are used only for the old
+        // primary's hosts, as a fallback below.
+        let claims: Vec<SqlServerReplicaSample> =
+            others.iter().filter_map(|host| read(host, now_primary(host))).collect();
         if claims.len() > 1 {
             let names = claims.iter().map(|candidate| {
                 format!("{} {} ago", candidate.display_name(), format_duration(self.now.since(candidate.sampled_at)))
@@ -93,7 +101,7 @@ impl SampleDataLossEstimator<'_> {
             let names: Vec<String> = names.collect();
             estimate.cautions.push(format!("several replicas reported the PRIMARY role: {}", names.join(", ")));
         }
-        let (mut ours, foreign): (Vec<ReplicaSample>, Vec<ReplicaSample>) =
+        let (mut ours, foreign): (Vec<SqlServerReplicaSample>, Vec<SqlServerReplicaSample>) =
             claims.into_iter().partition(|claim| self.failover_hosts.old.contains(&claim.host));
         if ours.is_empty() {
             let before = others.iter().filter(is_old_member);
@@ -101,7 +109,9 @@ impl SampleDataLossEstimator<'_> {
         }
         if let Some(primary) = newest(ours) {
             let now = self.samples.get(&primary.host).filter(|stored| !stored.latest.is_primary());
-            if let Some(later) = now.and_then(|stored| ReplicaSample::parse(&primary.host, &stored.latest).ok()) {
+            if let Some(later) =
+                now.and_then(|stored| SqlServerReplicaSample::parse(&primary.host, &stored.latest).ok())
+            {
                 let role = later.role.as_deref().unwrap_or("without a role");
                 estimate.cautions.push(format!(
                     "{} was {role} when last sampled {} ago; its last sample as PRIMARY is older",
@@ -130,8 +140,8 @@ impl SampleDataLossEstimator<'_> {
         last
     }
 
-    fn latest(&self, host: &HostName, estimate: &mut DataLossEstimate) -> Option<ReplicaSample> {
-        match ReplicaSample::parse(host, &self.samples.get(host)?.latest) {
+    fn latest(&self, host: &HostName, estimate: &mut DataLossEstimate) -> Option<SqlServerReplicaSample> {
+        match SqlServerReplicaSample::parse(host, &self.samples.get(host)?.latest) {
             Ok(reading) => Some(reading),
             Err(reason) => {
                 estimate.cautions.push(format!("sample {}: cannot parse the result from {host}: {reason}", self.name));
@@ -143,8 +153,8 @@ impl SampleDataLossEstimator<'_> {
     fn database(
         &self,
         name: &str,
-        primary: Option<&ReplicaSample>,
-        copy: Option<&ReplicaSample>,
+        primary: Option<&SqlServerReplicaSample>,
+        copy: Option<&SqlServerReplicaSample>,
     ) -> DatabaseLossEstimate {
         let mut cautions = Vec::new();
         let primary_row = primary.and_then(|primary| primary.local(name));
@@ -249,7 +259,8 @@ impl SampleDataLossEstimator<'_> {
         match (at(old), at(target), old.last_commit.observed_at()) {
             (Some(theirs), Some(ours), Some(seen)) => {
                 let commits = TimeSpan(u64::try_from(theirs.saturating_sub(ours)).unwrap_or(0));
-                // Log that the target has received but not yet hardened is not lost.
+                // Transaction log that the target replica has received does not count as data loss, even if it is not
+                // on disk yet.
                 let received = target_row.and_then(|row| row.end_of_log);
                 if commits == TimeSpan(0) && old.log.value().is_none_or(|end| received.is_none_or(|got| got < *end)) {
                     cautions.push(match (old.log.value(), target.log.value()) {
@@ -286,8 +297,8 @@ fn last_commit(row: Option<&DatabaseReplicaRow>, seen: Moment) -> ObservedOrUnkn
 }
 
 fn replica_position(
-    reading: Option<&ReplicaSample>,
-    figures: impl FnOnce(&ReplicaSample) -> (ObservedOrUnknown<Lsn>, ObservedOrUnknown<String>),
+    reading: Option<&SqlServerReplicaSample>,
+    figures: impl FnOnce(&SqlServerReplicaSample) -> (ObservedOrUnknown<Lsn>, ObservedOrUnknown<String>),
 ) -> ReplicaPosition {
     let Some(reading) = reading else { return ReplicaPosition::NEVER_SEEN };
     let (log, last_commit) = figures(reading);

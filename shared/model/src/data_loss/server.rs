@@ -33,14 +33,14 @@ struct PgStateReport {
     last_commit_ms: Option<i64>,
 }
 
-/// One host's parsed PostgreSQL sample.
-pub(super) struct PgHostSample<'a> {
+/// The replication status that one PostgreSQL host reported.
+pub(super) struct PgReplicationSample<'a> {
     host: &'a HostName,
     pub(super) sampled_at: Moment,
     state: PgStateReport,
 }
 
-impl<'a> PgHostSample<'a> {
+impl<'a> PgReplicationSample<'a> {
     /// Returns `None` if the sample is not a `pg.state` result.
     pub(super) fn parse(host: &'a HostName, sampled: &TimestampedHostSample) -> Option<Self> {
         Some(Self { host, sampled_at: sampled.seen, state: PgStateReport::deserialize(&sampled.data).ok()? })
@@ -78,8 +78,8 @@ impl<'a> PgHostSample<'a> {
 /// What would be lost if `target` took over from `old`.
 pub(super) fn estimate_loss(
     sample: &SampleName,
-    old: Option<&PgHostSample>,
-    target: Option<&PgHostSample>,
+    old: Option<&PgReplicationSample>,
+    target: Option<&PgReplicationSample>,
     now: Moment,
 ) -> DatabaseLossEstimate {
     let (loss, unsent_kb) = match check_comparable(old, target) {
@@ -99,7 +99,7 @@ pub(super) fn estimate_loss(
         old: old.map_or(ReplicaPosition::NEVER_SEEN, |old| old.side("primary")),
         target: target.map_or(ReplicaPosition::NEVER_SEEN, |target| target.side("standby")),
         failover_ready: ObservedOrUnknown::Unknown,
-        fitness: target.map_or(FailoverTargetEligibility::Unknown, PgHostSample::eligibility),
+        fitness: target.map_or(FailoverTargetEligibility::Unknown, PgReplicationSample::eligibility),
         unsent_kb,
         loss,
         cautions: Vec::new(),
@@ -108,9 +108,9 @@ pub(super) fn estimate_loss(
 
 /// Returns both samples if they have the same system identifier and timeline, otherwise why they cannot be compared.
 fn check_comparable<'a>(
-    old: Option<&'a PgHostSample<'a>>,
-    target: Option<&'a PgHostSample<'a>>,
-) -> Result<(&'a PgHostSample<'a>, &'a PgHostSample<'a>), String> {
+    old: Option<&'a PgReplicationSample<'a>>,
+    target: Option<&'a PgReplicationSample<'a>>,
+) -> Result<(&'a PgReplicationSample<'a>, &'a PgReplicationSample<'a>), String> {
     let old = old.ok_or("the primary was never sampled")?;
     let target = target.ok_or("the target was never sampled")?;
     let (old_state, target_state) = (&old.state, &target.state);
@@ -132,7 +132,7 @@ fn check_comparable<'a>(
 
 /// Estimates the loss if `target` took over from `old`. `unsent` is the number of WAL bytes that the target lacks, if
 /// known.
-fn loss(old: &PgHostSample, target: &PgHostSample, unsent: Option<u64>, now: Moment) -> EstimatedLoss {
+fn loss(old: &PgReplicationSample, target: &PgReplicationSample, unsent: Option<u64>, now: Moment) -> EstimatedLoss {
     let since = now.since(old.sampled_at);
     let unknown = |reason: String| EstimatedLoss::Unknown { why: reason };
     match (unsent, old.state.taken_ms, target.state.last_commit_ms) {

@@ -9,9 +9,9 @@ use crate::{ids::HostName, time::Moment};
 const INELIGIBLE_STATES: &[&str] =
     &["INITIALIZING", "REVERTING", "SUSPECT", "RECOVERY PENDING", "EMERGENCY", "OFFLINE"];
 
-/// One host's parsed SQL Server sample.
+/// The replication status that one SQL Server host reported.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct ReplicaSample {
+pub(super) struct SqlServerReplicaSample {
     pub(super) host: HostName,
     pub(super) sampled_at: Moment,
     pub(super) replica: Option<String>,
@@ -35,7 +35,7 @@ pub(super) struct DatabaseReplicaRow {
     pub(super) send_queue_kb: Option<u64>,
 }
 
-impl ReplicaSample {
+impl SqlServerReplicaSample {
     pub(super) fn parse(host: &HostName, sampled: &TimestampedHostSample) -> Result<Self, String> {
         let databases = sampled.data.get("databases").and_then(Value::as_array);
         let databases = databases.ok_or_else(|| "it lists no databases".to_owned())?;

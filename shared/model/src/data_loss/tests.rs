@@ -17,7 +17,8 @@ fn ago(seconds: u64) -> Moment {
     Moment(NOW.0 - seconds * 1000)
 }
 
-/// A sample row for `replica` with the given LSN and a last commit `commit` seconds after 10:00.
+/// Builds a replication status row for one database on `replica`, with the given LSN and a last commit `commit` seconds
+/// after 10:00.
 fn row(name: &str, replica: &str, local: bool, log: u64, commit: &str) -> Value {
     json!({
         "name": name, "replica": replica, "is_local": local, "synchronization_state": "SYNCHRONIZING",
@@ -69,7 +70,7 @@ fn estimated_loss_is_commit_time_gap_plus_sample_age() {
 }
 
 #[test]
-fn worst_database_determines_overall_data_loss_verdict() {
+fn worst_database_determines_overall_data_loss_estimate() {
     let unfit = with_field(row("d", "SQL2", true, 900, "07"), "synchronization_state", json!("INITIALIZING"));
     let ready = with_field(row("b", "SQL2", true, 900, "07"), "is_failover_ready", json!(true));
     let of_primary: Vec<Value> = ["a", "b", "c", "d", "e"].map(|name| row(name, "SQL1", true, 900, "07")).into();
@@ -179,7 +180,7 @@ fn estimate_uses_last_primary_sample_after_quorum_loss() {
 }
 
 #[test]
-fn missing_target_position_falls_back_to_primary_report() {
+fn estimate_uses_primary_report_if_target_position_is_missing() {
     let of_target = with_field(row("a", "SQL2", false, 700, "04"), "log_send_queue_kb", json!(512));
     let incomplete = with_field(row("a", "SQL2", true, 0, "05"), "last_commit_time", Value::Null);
     let incomplete = with_field(incomplete, "last_hardened_lsn", Value::Null);
@@ -321,7 +322,7 @@ fn data_loss_estimate_round_trips_through_json() {
 }
 
 #[test]
-fn oversized_sample_is_shrunk_by_dropping_other_replicas_rows() {
+fn oversized_replication_sample_drops_rows_about_other_replicas() {
     let rows = |number: usize, local: bool| {
         (0..number).map(move |n| row(&format!("database{n}"), "SQL1", local, 900, "07")).collect::<Vec<Value>>()
     };

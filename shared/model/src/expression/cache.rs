@@ -1,7 +1,8 @@
 //! A cache of parsed expressions.
 //!
-//! Planning parses the same text for each host, and validation for each direction: parsing took more than half of
-//! `baton check`. Entries never go stale, so they are evicted only to free space.
+//! Planning parses the same text for each host, and validation parses it for each failover direction. Without the
+//! cache, parsing took more than half the time of `baton check`. Entries never go stale, so they are evicted only to
+//! free space.
 
 use std::{
     collections::BTreeMap,
@@ -58,7 +59,10 @@ mod tests {
         let [one, other] = ["vars.port + 1", " vars.port + 1 "].map(|text| Expression::parse(text).expect("parses"));
         assert!(Arc::ptr_eq(&one.0, &other.0));
         let numbers = one.clone().with_numeric_coercion();
-        assert!(!Arc::ptr_eq(&numbers.0, &Expression::parse("vars.port + 1").expect("parses").0), "it is another one");
+        assert!(
+            !Arc::ptr_eq(&numbers.0, &Expression::parse("vars.port + 1").expect("parses").0),
+            "coercion creates a separate expression"
+        );
     }
 
     #[test]

@@ -80,7 +80,8 @@ pub(super) fn missing_root(source: &str, name: &str, scope: &ExpressionScope) ->
     }
 }
 
-/// Names the missing path, if any; otherwise passes on CEL's error.
+/// Converts a CEL evaluation error into a message for the user. If a field is missing, the message names that field and
+/// lists the fields that exist.
 pub(super) fn evaluation_error(
     source: &str,
     paths: &BTreeSet<Vec<String>>,

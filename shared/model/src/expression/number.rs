@@ -1,8 +1,8 @@
-//! Coerces numeric strings to numbers when they are combined with a number. Databases return exact numerics as text to
-//! preserve precision.
+//! Coerces numeric strings to numbers when an expression combines them with a number. Databases return exact numerics
+//! as text to preserve precision.
 //!
-//! Only agents apply this, to query rows. Coordinators' results go into the Raft log and must be identical in every
-//! version.
+//! Only agents use this coercion, for the rows of SQL queries. Coordinators do not, because their expression results go
+//! into the Raft log and must be identical in every Baton version.
 
 use cel::{
     IdedExpr, Value,
@@ -19,9 +19,10 @@ const STRING_OR_NUMBER: [&str; 7] = ["_==_", "_!=_", "_<_", "_<=_", "_>_", "_>=_
 /// Functions that always return a number.
 const NUMERIC_FUNCTIONS: [&str; 4] = ["size", "int", "uint", "double"];
 
-/// `rows[0].lag / 1024 < 5` becomes `__number(rows[0].lag) / 1024 < 5`.
+/// Wraps the operands that need coercion in the conversion function. For example, `rows[0].lag / 1024 < 5` becomes
+/// `__number(rows[0].lag) / 1024 < 5`.
 pub(super) fn wrap(tree: &mut IdedExpr) {
-    parts(tree).into_iter().for_each(wrap);
+    child_expressions(tree).into_iter().for_each(wrap);
     let Expr::Call(call) = &mut tree.expr else { return };
     let [left, right] = call.args.as_mut_slice() else { return };
     let name = call.func_name.as_str();
@@ -35,7 +36,7 @@ pub(super) fn wrap(tree: &mut IdedExpr) {
     }
 }
 
-fn parts(tree: &mut IdedExpr) -> Vec<&mut IdedExpr> {
+fn child_expressions(tree: &mut IdedExpr) -> Vec<&mut IdedExpr> {
     match &mut tree.expr {
         Expr::Call(call) => call.target.as_deref_mut().into_iter().chain(&mut call.args).collect(),
         Expr::List(list) => list.elements.iter_mut().collect(),
@@ -79,7 +80,8 @@ fn coerce_operand(tree: &mut IdedExpr) {
     }
 }
 
-/// Implements the function [`NAME`].
+/// Converts a numeric string to a number, and returns any other value unchanged. This implements the CEL function
+/// [`NAME`].
 pub(super) fn coerce_to_number(value: Value) -> Value {
     let number = match &value {
         Value::String(text) => text.parse().map(Value::Int).ok().or_else(|| {

@@ -1,7 +1,7 @@
 //! Escapes values interpolated into an expression's string literal: `rows[0].city == '${vars.city}'`.
 //!
-//! An unescaped value could close the literal and inject code. Only the planner escapes them, because `apply` must
-//! render identically on coordinators of every version.
+//! An unescaped value could close the literal and inject code. Only the planner escapes values. The engine does not,
+//! because it must render templates identically on coordinators of every version.
 
 use std::collections::BTreeSet;
 

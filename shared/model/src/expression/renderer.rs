@@ -1,7 +1,8 @@
-//! Renders many JSON values against a shared scope, such as a step's parameters for each of its hosts.
+//! Renders the templates in many JSON values against one shared set of variables, such as a step's parameters for each
+//! of its hosts.
 //!
-//! A scope may hold results from thousands of hosts, so it is converted only once: rendering happens on every
-//! coordinator while a log entry is applied.
+//! The variables may hold results from thousands of hosts, so they are converted to CEL values only once. Speed
+//! matters, because every coordinator renders templates while it applies a Raft log entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +19,7 @@ pub struct TemplateRenderer<'a> {
     templates: BTreeMap<String, StringTemplate>,
 }
 
-/// The scope shared by all rendered values.
+/// The variables that all rendered values share.
 struct SharedTemplateScope<'a> {
     scope: &'a ExpressionScope,
     /// Holds the variables converted so far.

@@ -1,5 +1,5 @@
-//! `${…}` templates in strings. A string is parsed once into text, expressions and secrets, and an expression's result
-//! is never parsed as a template.
+//! `${…}` templates in strings. A string is parsed once into text, expressions and secrets. An expression's result is
+//! never parsed as a template.
 
 use std::collections::BTreeSet;
 
@@ -181,24 +181,29 @@ fn string_end(bytes: &[u8], at: usize, quote: u8, raw: bool) -> Option<usize> {
 
 /// The result of [`render`].
 #[derive(Debug, Clone, PartialEq)]
-pub struct RenderedValue {
+pub struct RenderedTemplateValue {
     pub value: Value,
-    /// Some strings were deferred: render `value` again once their variables are known.
+    /// True if some strings were left unrendered because their variables are not known yet. Render `value` again once
+    /// they are known.
     pub deferred: bool,
 }
 
 /// Replaces `${…}` in every string of a JSON value.
 ///
-/// A string that is exactly one `${…}` keeps the type of its value. A string that reads a root or path in `deferred` is
-/// left unchanged, and all others are then escaped so that a second rendering does not alter them. `${secret('name')}`
-/// becomes a secret reference ([`crate::text::Text`]); values that imitate one are rejected.
+/// A string that is exactly one `${…}` keeps the type of its value.
+///
+/// `deferred` lists the variables that are not known yet. A string that reads one of them is left unchanged. All other
+/// strings are then escaped, so that a second rendering does not alter them.
+///
+/// `${secret('name')}` becomes a secret reference ([`crate::text::TextWithSecrets`]). Values that imitate a secret
+/// reference are rejected.
 pub fn render(
     value: &Value,
     scope: &ExpressionScope,
     deferred: &BTreeSet<String>,
-) -> Result<RenderedValue, ExpressionError> {
+) -> Result<RenderedTemplateValue, ExpressionError> {
     let waits = !deferred.is_empty() && any_deferred(value, deferred)?;
-    Ok(RenderedValue { value: resolve(value, scope, deferred, waits)?, deferred: waits })
+    Ok(RenderedTemplateValue { value: resolve(value, scope, deferred, waits)?, deferred: waits })
 }
 
 fn any_deferred(value: &Value, deferred: &BTreeSet<String>) -> Result<bool, ExpressionError> {

@@ -62,7 +62,7 @@ fn missing_field_errors_list_available_names() {
 }
 
 #[test]
-fn syntax_errors_describe_the_problem() {
+fn expression_syntax_errors_describe_the_problem() {
     for (source, expected) in [
         ("", r#""" is not an expression: it is empty"#),
         ("vars.port ==", r#""vars.port ==" is not an expression: unexpected end of input"#),
@@ -140,7 +140,7 @@ fn template_keeps_value_type_only_for_single_expression() {
 }
 
 #[test]
-fn interpolated_list_strings_cannot_break_out_of_literals() {
+fn strings_in_interpolated_list_cannot_inject_expression_code() {
     let evil = json!({ "vars": { "list": ["'] + [\"x\"", "a\"b\\", "\u{1}é"] } });
     let text = rendered(json!("${vars.list}.map(x, x)"), evil.clone());
     let read = Expression::parse(text.as_str().expect("text")).expect("parses").evaluate(&ExpressionScope::new());

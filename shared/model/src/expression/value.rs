@@ -72,7 +72,7 @@ fn consume_budget(budget: &mut usize, size: usize) -> Result<(), ExpressionError
 }
 
 /// Returns a map's keys in sorted order, and any other value unchanged. CEL's map iteration order is unspecified, but
-/// replicas must agree.
+/// all coordinators must compute the same result.
 pub(super) fn ordered(range: cel::Value) -> cel::Value {
     match range {
         cel::Value::Map(map) => {

@@ -10,8 +10,8 @@ use crate::{
 
 /// Whether, when and how a group fails over automatically.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(try_from = "RawAutomaticFailover", into = "RawAutomaticFailover")]
-#[schemars(with = "RawAutomaticFailover")]
+#[serde(try_from = "AutomaticFailoverFileSection", into = "AutomaticFailoverFileSection")]
+#[schemars(with = "AutomaticFailoverFileSection")]
 #[schemars(rename = "Automatic")]
 pub enum AutomaticFailoverSetting {
     /// The product's procedure allows only manual failover, for the given reason.
@@ -86,7 +86,7 @@ pub enum SplitBrainAcceptance {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Automatic")]
-pub struct RawAutomaticFailover {
+pub struct AutomaticFailoverFileSection {
     /// Allow only manual failover. The value is the reason, shown to anyone who tries to automate it. Cannot be
     /// combined with other keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -127,9 +127,9 @@ const GRACE: TimeSpan = TimeSpan::from_secs(30);
 /// failovers.
 const COOLDOWN: TimeSpan = TimeSpan::from_secs(600);
 
-impl TryFrom<RawAutomaticFailover> for AutomaticFailoverSetting {
+impl TryFrom<AutomaticFailoverFileSection> for AutomaticFailoverSetting {
     type Error = String;
-    fn try_from(file: RawAutomaticFailover) -> Result<Self, String> {
+    fn try_from(file: AutomaticFailoverFileSection) -> Result<Self, String> {
         let has_policy = file.mode.is_some() || file.runbook.is_some() || !file.any.is_empty() || !file.all.is_empty();
         if let Some(reason) = file.manual_only {
             return if has_policy {
@@ -156,7 +156,7 @@ impl TryFrom<RawAutomaticFailover> for AutomaticFailoverSetting {
     }
 }
 
-impl From<AutomaticFailoverSetting> for RawAutomaticFailover {
+impl From<AutomaticFailoverSetting> for AutomaticFailoverFileSection {
     fn from(automatic: AutomaticFailoverSetting) -> Self {
         match automatic {
             AutomaticFailoverSetting::ManualOnly(reason) => Self { manual_only: Some(reason), ..Self::default() },

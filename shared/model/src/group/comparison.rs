@@ -41,7 +41,8 @@ fn every() -> TimeSpan {
 }
 
 impl HostComparison {
-    /// Converts the comparison's query into a sample definition, so that it can be sent to hosts in the same way.
+    /// Converts the comparison's query into the definition of a host status sample, so that it can be sent to hosts
+    /// with the same mechanism.
     pub fn sample(&self) -> HostSampleDefinition {
         HostSampleDefinition::new(self.on.clone(), self.every, self.action.clone())
     }

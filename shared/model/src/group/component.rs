@@ -21,7 +21,7 @@ use crate::{
     time::TimeSpan,
 };
 
-/// Maximum number of components per group, so that a host's role assignment fits in one small message.
+/// Maximum number of components per group. The limit keeps small the message that tells a host its role and components.
 pub const COMPONENTS_MAX: usize = 64;
 
 /// A service or process that is monitored on the hosts of one role.

@@ -28,7 +28,7 @@ pub struct DrillSchedule {
 }
 
 fn switchover() -> RunbookName {
-    RunbookName::new("switchover").expect("it is a name")
+    RunbookName::new("switchover").expect("a valid runbook name")
 }
 
 fn stay() -> TimeSpan {

@@ -1,6 +1,6 @@
 //! Detects group configurations in which nothing fences the old primary after a role change.
 //!
-//! A new group with such a gap is rejected. A group that is already stored keeps working.
+//! A new group without fencing is rejected. A group that is already stored keeps working.
 
 use std::fmt;
 
@@ -37,7 +37,8 @@ impl fmt::Display for GroupConfigIssue {
 }
 
 impl Group {
-    /// The group's fencing gaps, most important first. Empty if the old primary is fenced or the risk is accepted.
+    /// Returns the problems that could leave the old primary unfenced, most important first. Empty if the old primary
+    /// is fenced or the risk is accepted.
     pub fn fencing_gaps(&self) -> Vec<GroupConfigIssue> {
         let unused = self.components.iter().filter(|(_, component)| component.stop.is_some() && !component.exclusive);
         self.unfenced_failover().into_iter().chain(unused.map(|(name, _)| unused_stop(name))).collect()
@@ -54,7 +55,8 @@ impl Group {
                 "add a lease (lease: 15s) and set exclusive: true on each component that must run only on the primary";
             ("the group has no lease".to_owned(), remedy)
         } else {
-            // Automatic failover never moves the role away from the policy's target member.
+            // Check only the members that automatic failover can move the primary role away from. That excludes the
+            // policy's target member.
             let left = self.members.keys().filter(|member| policy.to.as_ref() != Some(*member));
             let unfenced: Vec<&str> =
                 left.filter(|member| !self.has_exclusive(member)).map(MemberName::as_str).collect();

@@ -52,8 +52,8 @@ pub const FIRST_MESSAGE_TIMEOUT: TimeSpan = TimeSpan(1_000);
 pub const STOP_DELAY_MAX: TimeSpan = TimeSpan(3_000);
 /// Time within which a crashed or disconnected agent reconnects without having stopped anything.
 pub const AGENT_RECONNECT_TIME: TimeSpan = TimeSpan(FIRST_MESSAGE_TIMEOUT.0 + STOP_DELAY_MAX.0);
-/// Lease waits are extended by their duration divided by this value, to allow for clock drift. chrony slews a clock by
-/// up to 1/12 (`maxslewrate`).
+/// Determines the margin for clock drift: a wait for lease expiry is extended by one tenth. This covers chrony, which
+/// slews a clock by up to 1/12 (`maxslewrate`).
 const CLOCK_DRIFT_DIVISOR: u64 = 10;
 
 impl Lease {
@@ -125,7 +125,7 @@ mod tests {
         let lease: Lease = serde_json::from_str("\"10s\"").expect("a lease");
         assert_eq!(lease, Lease { lasts: TimeSpan::from_secs(10), stop_within: TimeSpan::from_secs(10) });
         assert!(lease.guaranteed_expiry().0 > lease.lasts.0 + lease.stop_within.0 + FIRST_MESSAGE_TIMEOUT.0);
-        // The real time that passes while the holder's clock, slowed by 1/12, measures `counted`.
+        // Computes the real time that passes while the lease holder's clock, running 1/12 slow, measures `counted`.
         let slow = |counted: u64| counted * 12 / 11;
         for lasts in [LASTS_MIN, TimeSpan::from_secs(60), LASTS_MAX] {
             let lease = Lease { lasts, ..lease };

@@ -63,7 +63,7 @@ const AG_SECONDARY_REPLICATING: &str = "role == 'SECONDARY' && size(databases) >
                        && copy.synchronization_state in ['SYNCHRONIZED', 'SYNCHRONIZING'])";
 
 impl HostSampleDefinition {
-    /// A sample that only collects the action's result.
+    /// Defines a sample that only collects the action's result, without any expressions that interpret it.
     pub fn new(on: HostRole, every: TimeSpan, action: BTreeMap<String, Value>) -> Self {
         let (primary, healthy, connected, reason, lag, position, objects, max_lag) = Default::default();
         Self { on, every, action, primary, healthy, connected, reason, lag, position, objects, max_lag }

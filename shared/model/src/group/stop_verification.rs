@@ -1,7 +1,7 @@
-//! Checks that the stop of an exclusive component can be verified. A client's exit code is usually not enough, because
-//! it is the same when authentication fails.
+//! Checks that the stop of an exclusive component (primary-only service) can be verified. A database client's exit code
+//! is usually not enough, because the client returns the same code when authentication fails.
 //!
-//! This is only a warning, so that already stored groups keep working.
+//! An unverifiable stop is only a warning, so that already stored groups keep working.
 
 use serde_json::{Value, json};
 
@@ -35,7 +35,7 @@ fn check_stop(name: &ComponentName, component: &MonitoredComponent) -> Option<Gr
         None => None,
     };
     let reads = expect.as_ref().map(Expression::references).unwrap_or_default();
-    // A check of the command's output counts as verification.
+    // If `expect` checks the stop command's output, the stop counts as verified.
     if reads.iter().any(|name| name != "exit_code") {
         return None;
     }
@@ -63,10 +63,10 @@ fn check_stop(name: &ComponentName, component: &MonitoredComponent) -> Option<Gr
     };
     let code = AMBIGUOUS_EXIT_CODES.into_iter().find(|code| is_listed(*code) && is_expected(*code))?;
     let key = if codes.is_some() { "exit_codes" } else { "expect" };
-    let place = ["components", name.as_str(), "stop", "exec.run", key];
+    let key_path_parts = ["components", name.as_str(), "stop", "exec.run", key];
     Some(GroupConfigIssue {
         code: UNVERIFIABLE_STOP,
-        key_path: place.map(str::to_owned).to_vec(),
+        key_path: key_path_parts.map(str::to_owned).to_vec(),
         message: format!(
             "{name} could be mistaken for stopped while it is running: a client that is rejected, e.g. for \
              a wrong password, also exits with {code}"

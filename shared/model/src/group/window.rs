@@ -81,7 +81,8 @@ impl MaintenanceWindow {
             .max()
     }
 
-    /// Up to `limit` openings that have not ended at `from`, in order, looking at most [`DAYS_AHEAD`] days ahead.
+    /// Returns the opening and closing times of up to `limit` occurrences of the maintenance window that have not ended
+    /// at `from`. They are in chronological order, and at most [`DAYS_AHEAD`] days ahead.
     pub fn openings(&self, from: Moment, limit: usize) -> Vec<(Moment, Moment)> {
         self.openings_around(from, DAYS_AHEAD).filter(|(_, closes)| *closes > from).take(limit).collect()
     }
@@ -100,8 +101,8 @@ impl MaintenanceWindow {
         }
     }
 
-    /// The openings from the local day before `moment` through the next `days` days, in order. A window inside the hour
-    /// skipped by daylight saving does not open on that day.
+    /// Returns the opening and closing times of the maintenance window, from the local day before `moment` through the
+    /// next `days` days. A window inside the hour skipped by daylight saving does not open on that day.
     fn openings_around(&self, moment: Moment, days: i64) -> impl Iterator<Item = (Moment, Moment)> + '_ {
         let zone = self.time_zone.zone();
         let today = i64::try_from(moment.0)

@@ -31,7 +31,7 @@ pub(super) fn lint(files: &[(String, String)]) -> Vec<ConfigDiagnostic> {
     let kinds = connections.map(|entry| (entry.key.clone(), kind_in(&entry.node))).collect();
     let mut found = Vec::new();
     for (path, _, root) in &roots {
-        let mut linter = DatabaseLinter { path, kinds: &kinds, found: &mut found };
+        let mut linter = DatabaseUsageLinter { path, kinds: &kinds, found: &mut found };
         for entry in root.entries() {
             match entry.key.as_str() {
                 "connections" => entry.node.entries().iter().for_each(|item| {
@@ -51,14 +51,14 @@ fn kind_in(connection: &YamlNode) -> DatabaseKind {
     connection.get("kind").and_then(YamlNode::text).map_or(DatabaseKind::Postgres, DatabaseKind::from_name)
 }
 
-struct DatabaseLinter<'a> {
+struct DatabaseUsageLinter<'a> {
     path: &'a str,
     /// The database kind of each connection that the groups define, by name.
     kinds: &'a BTreeMap<String, DatabaseKind>,
     found: &'a mut Vec<ConfigDiagnostic>,
 }
 
-impl DatabaseLinter<'_> {
+impl DatabaseUsageLinter<'_> {
     fn warn(&mut self, at: SourcePosition, code: &'static str, message: String, remedy: &str) {
         let file = self.path.to_owned();
         self.found.push(ConfigDiagnostic {
@@ -101,7 +101,8 @@ impl DatabaseLinter<'_> {
 
     /// Warns if the query has side effects. `of` is the YAML node that holds the query's `connection` key.
     fn check_query(&mut self, query: &YamlEntry, of: &YamlNode, read_only: bool) {
-        // Templates are resolved only during planning, which gives the same warning.
+        // Skip a query that is a template. Templates are resolved only during planning, and the planner gives the same
+        // warning.
         let Some(sql) = query.node.get("sql").filter(|sql| sql.text().is_some_and(|text| !text.starts_with("${")))
         else {
             return;
@@ -145,7 +146,8 @@ impl DatabaseLinter<'_> {
         match (named.and_then(|name| self.kinds.get(name)), connection) {
             (Some(kind), _) => *kind,
             (None, Some(definition)) if named.is_none() => kind_in(definition),
-            // The connection name is not known here, but all defined connections are to SQL Server, so this one is too.
+            // The connection's definition was not found. If all defined connections are to SQL Server, assume that this
+            // one is too.
             _ if !self.kinds.is_empty() && self.kinds.values().all(|kind| *kind == DatabaseKind::Sqlserver) => {
                 DatabaseKind::Sqlserver
             }
@@ -263,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn step_only_settings_in_sql_probe_produce_warning() {
+    fn sql_probe_with_wait_or_rows_max_produces_warning() {
         let query = "connection: db, sql: select 1 as n, expect: \"rows[0].n == 1\"";
         let lint_probe = |more: &str| {
             let probe = format!("probe: {{ sql: {{ {query}{more} }} }}");

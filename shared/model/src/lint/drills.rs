@@ -1,5 +1,6 @@
-//! Warns about drills that can never start because their runbooks' windows are closed, or that run less often than the
-//! objective requires. These are not errors, because an operator can start a drill at any time.
+//! Warns about failover drills that can never start because the maintenance windows of their runbooks are closed, or
+//! that run less often than the recovery objective requires. These are not errors, because an operator can start a
+//! drill at any time.
 
 use super::{ConfigFileKind, detect_file_kind, normalize_path, resolve_runbook_path, to_diagnostic};
 use crate::{
@@ -10,7 +11,8 @@ use crate::{
     time::{Moment, TimeSpan},
 };
 
-/// A fixed Monday. Windows repeat weekly, so the following year covers all openings regardless of today's date.
+/// A fixed Monday from which to list maintenance window openings. Windows repeat weekly, so the check does not depend
+/// on today's date.
 const REFERENCE_MONDAY: Moment = Moment(1_767_571_200_000);
 const OPENINGS: usize = 60;
 /// The earliest and latest delays with which a drill may start. A drill that cannot start immediately is retried for 15

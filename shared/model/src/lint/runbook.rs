@@ -19,7 +19,7 @@ use crate::{
 pub(super) fn lint(path: &str, text: &str, runbook: &Runbook) -> Vec<ConfigDiagnostic> {
     let Ok(root) = yaml::parse(path, text) else { return Vec::new() };
     let mut linter = RunbookLinter { path, root, found: Vec::new() };
-    let mut earlier = EarlierStepDefinitions::default();
+    let mut earlier = EarlierStepEffects::default();
     for block in runbook.prechecks.iter().chain(&runbook.steps) {
         for step in block.steps() {
             linter.check_nullable(step, &earlier);
@@ -32,9 +32,9 @@ pub(super) fn lint(path: &str, text: &str, runbook: &Runbook) -> Vec<ConfigDiagn
     linter.found
 }
 
-/// What the preceding steps have defined.
+/// What the earlier steps of a runbook have done: the values that they registered or stored, and the role transfer.
 #[derive(Default)]
-struct EarlierStepDefinitions<'a> {
+struct EarlierStepEffects<'a> {
     /// Registered names, with the steps that register them.
     registered: BTreeMap<&'a str, Vec<&'a StepDefinition>>,
     stored_facts: BTreeMap<&'a str, u32>,
@@ -42,7 +42,7 @@ struct EarlierStepDefinitions<'a> {
     transferred: Option<u32>,
 }
 
-impl<'a> EarlierStepDefinitions<'a> {
+impl<'a> EarlierStepEffects<'a> {
     fn record(&mut self, step: &'a StepDefinition) {
         if let Some(name) = &step.register {
             self.registered.entry(name).or_default().push(step);
@@ -70,7 +70,7 @@ impl RunbookLinter<'_> {
     }
 
     /// Warns about field access on a value that may be null.
-    fn check_nullable(&mut self, step: &StepDefinition, earlier: &EarlierStepDefinitions<'_>) {
+    fn check_nullable(&mut self, step: &StepDefinition, earlier: &EarlierStepEffects<'_>) {
         for expression in step.expressions() {
             let fields = expression.required_paths().into_iter().filter(|path| path.len() > 1);
             for name in fields.filter_map(|path| path.into_iter().next()) {
@@ -93,7 +93,7 @@ impl RunbookLinter<'_> {
     }
 
     /// Warns about values captured at the start of the run that an earlier step has since changed.
-    fn check_stale_values(&mut self, step: &StepDefinition, earlier: &EarlierStepDefinitions<'_>) {
+    fn check_stale_values(&mut self, step: &StepDefinition, earlier: &EarlierStepEffects<'_>) {
         for expression in step.expressions() {
             for path in expression.paths() {
                 let warning = match (path[0].as_str(), path.get(1).map(String::as_str), earlier.transferred) {
@@ -182,7 +182,7 @@ fn actions(step: &StepDefinition) -> impl Iterator<Item = &ActionDefinition> {
     own.into_iter().chain(&step.undo)
 }
 
-/// Why a step may register null without halting the run.
+/// Returns the reason why a step's registered result may be null although the run continues, or `None` if it cannot be.
 fn null_reason(step: &StepDefinition) -> Option<&'static str> {
     if step.when.is_some() {
         return Some("has a \"when\" condition");
@@ -214,8 +214,8 @@ fn is_guarded_by_when(name: &str, step: &StepDefinition) -> bool {
     when.is_some_and(|when| has_null_check(name, &when))
 }
 
-/// Whether the expression compares the epoch or uses it as a whole value. An epoch inside a longer string is only part
-/// of a name.
+/// Whether the step uses `group.epoch` in a condition or as a whole parameter value. An epoch inside a longer string is
+/// only part of a name, so its stale value is harmless.
 fn uses_epoch_value(step: &StepDefinition, expression: &Expression) -> bool {
     let source = expression.source();
     let plain = without_spaces(source);

@@ -1,6 +1,6 @@
-//! Warns about groups that share a host and use a systemd unit that covers both groups' servers.
+//! Warns about two groups that share a host and use a systemd unit that covers both groups' servers.
 //!
-//! Each group is valid on its own, and works until one of them has to move its role.
+//! Each group is valid on its own. The problem appears only when one of the groups fails over.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -49,9 +49,9 @@ pub(super) fn lint(files: &[(String, String)]) -> Vec<ConfigDiagnostic> {
             for (other, message) in others.filter_map(|other| Some((other, unit_conflict(server, other, host)?))) {
                 // Warn once, even if the groups share several hosts.
                 if reported.insert((&server.group.name, server.component, &other.group.name, &other.unit)) {
-                    let place_of = ["components", server.component.as_str()].map(str::to_owned).to_vec();
+                    let component_key_path = ["components", server.component.as_str()].map(str::to_owned).to_vec();
                     let remedy = "give each group its own unit, such as postgresql@15-main".to_owned();
-                    let gap = GroupConfigIssue { key_path: place_of, code: SHARED_UNIT, message, remedy };
+                    let gap = GroupConfigIssue { key_path: component_key_path, code: SHARED_UNIT, message, remedy };
                     found.push(to_diagnostic(&server.file.0, &server.file.1, gap));
                 }
             }

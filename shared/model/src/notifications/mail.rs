@@ -1,7 +1,7 @@
 //! Formats notifications as an email. The coordinator sends it.
 
 use super::{
-    Notification,
+    AlertNotification,
     webhook::{message_id, truncate_text},
 };
 
@@ -17,9 +17,9 @@ pub struct NotificationEmail {
 }
 
 /// Formats a batch of simultaneous notifications, given most severe first.
-pub fn format_email(notifications: &[Notification]) -> NotificationEmail {
-    let headline = |notification: &Notification| format!("{} {}", notification.label(), notification.summary());
-    let entry = |notification: &Notification| {
+pub fn format_email(notifications: &[AlertNotification]) -> NotificationEmail {
+    let headline = |notification: &AlertNotification| format!("{} {}", notification.label(), notification.summary());
+    let entry = |notification: &AlertNotification| {
         let command = notification.command.as_ref().map_or_else(String::new, |command| format!("\n    {command}"));
         format!("{}\n{}{command}\n", headline(notification), notification.time_range())
     };

@@ -34,7 +34,7 @@ impl NotificationState {
 
 /// A message for a channel. It may summarize a host's report, but never includes task output.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Notification {
+pub struct AlertNotification {
     pub watch: WatchName,
     /// The alert's key, as in `baton status -o json`.
     pub key: String,
@@ -54,7 +54,7 @@ pub struct Notification {
     pub command: Option<String>,
 }
 
-impl Notification {
+impl AlertNotification {
     /// The message id, stable across retries.
     pub fn id(&self) -> String {
         let Self { watch, key, number, turn, .. } = self;

@@ -9,7 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::{Notification, NotificationChannel, NotificationSeverity, NotificationState};
+use super::{AlertNotification, NotificationChannel, NotificationSeverity, NotificationState};
 use crate::{
     digest::Digest,
     expression::{ExpressionError, ExpressionScope, render},
@@ -33,12 +33,12 @@ impl WebhookFormat {
         *self == WebhookFormat::Plain
     }
 
-    /// Whether simultaneous notifications are batched into one message, as in chat services.
+    /// Whether this format combines simultaneous notifications into one message. Only the chat services do.
     pub fn supports_batching(self) -> bool {
         matches!(self, WebhookFormat::Slack | WebhookFormat::Teams)
     }
 
-    /// Whether `secret` is the service's API key, which is sent with each request.
+    /// Whether this format uses the channel's `secret` setting as an API key, which is sent with each request.
     pub fn uses_api_key(self) -> bool {
         matches!(self, WebhookFormat::Pagerduty | WebhookFormat::Opsgenie)
     }
@@ -49,7 +49,7 @@ impl WebhookFormat {
 pub struct WebhookRequest {
     /// The message id, stable across retries.
     pub id: String,
-    /// Appended to the channel's URL.
+    /// The URL path and query to append to the channel's webhook URL.
     pub path: String,
     pub headers: Vec<(&'static str, String)>,
     pub body: Value,
@@ -58,17 +58,17 @@ pub struct WebhookRequest {
 /// PagerDuty's limit on the length of a summary, in characters.
 const PAGERDUTY_SUMMARY_MAX: usize = 1024;
 const OPSGENIE_MESSAGE_MAX: usize = 130;
-/// Maximum total text in one card, in characters. Teams accepts about 20 kB including markup; a workflow accepts a
-/// larger card but displays nothing.
+/// The maximum total text in one Microsoft Teams card, in characters. Teams displays cards of up to about 20 kB
+/// including markup. A Teams workflow accepts a larger card, but then displays nothing.
 const TEAMS_TEXT_MAX: usize = 8_000;
 /// The limit that incident services place on the length of a deduplication key, in bytes.
-const NAME_BYTES_MAX: usize = 255;
+const DEDUP_KEY_BYTES_MAX: usize = 255;
 
 /// Builds the request for one notification, or for several if the format supports batching. `key` is the service's API
 /// key, if any.
 pub fn build_request(
     channel: &NotificationChannel,
-    notifications: &[Notification],
+    notifications: &[AlertNotification],
     key: Option<&str>,
 ) -> Result<WebhookRequest, ExpressionError> {
     let id = message_id(notifications);
@@ -89,9 +89,9 @@ pub fn build_request(
     })
 }
 
-/// The id of a message. A single notification keeps its own id.
-pub(super) fn message_id(notifications: &[Notification]) -> String {
-    let ids: Vec<String> = notifications.iter().map(Notification::id).collect();
+/// Returns the id of a webhook message: the notification's own id, or a hash of all ids if the message is a batch.
+pub(super) fn message_id(notifications: &[AlertNotification]) -> String {
+    let ids: Vec<String> = notifications.iter().map(AlertNotification::id).collect();
     match ids.as_slice() {
         [id] => id.clone(),
         several => format!("msg_{}", &Digest::of_bytes(several.concat().as_bytes()).0[..32]),
@@ -99,14 +99,14 @@ pub(super) fn message_id(notifications: &[Notification]) -> String {
 }
 
 /// Formats a notification as two lines of Slack markup, which Mattermost also accepts.
-fn slack(notification: &Notification) -> String {
+fn slack(notification: &AlertNotification) -> String {
     let escaped = |text: &str| text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
     let command = notification.command.as_ref().map_or_else(String::new, |command| format!("  `{}`", escaped(command)));
     format!("*{}* {}\n{}{command}", notification.label(), escaped(&notification.summary()), notification.time_range())
 }
 
 /// An Adaptive Card for a Teams workflow. Text goes in `TextRun` elements, which are never interpreted as markup.
-fn teams(notifications: &[Notification]) -> Value {
+fn teams(notifications: &[AlertNotification]) -> Value {
     let line = |runs: Value| json!({ "type": "RichTextBlock", "inlines": runs });
     let run = |text: String| json!({ "type": "TextRun", "text": text });
     let text_max = TEAMS_TEXT_MAX / notifications.len().max(1);
@@ -143,8 +143,8 @@ fn teams(notifications: &[Notification]) -> Value {
     })
 }
 
-/// A PagerDuty Events API v2 event. Each alert maps to one incident, which is resolved with it.
-fn pagerduty(notification: &Notification, key: &str) -> Value {
+/// Builds a PagerDuty Events API v2 event. Each Baton alert opens one incident, which is resolved when the alert ends.
+fn pagerduty(notification: &AlertNotification, key: &str) -> Value {
     let name = dedup_key(notification);
     if notification.state == NotificationState::Ended {
         return json!({ "routing_key": key, "event_action": "resolve", "dedup_key": name });
@@ -162,7 +162,7 @@ fn pagerduty(notification: &Notification, key: &str) -> Value {
             "custom_details": notification.json_payload(),
         },
     });
-    // PagerDuty requires a string here, so omit the key instead of sending null.
+    // PagerDuty requires `group` to be a string, so omit the key instead of sending null.
     if let Some(group) = &notification.group {
         event["payload"]["group"] = group.as_str().into();
     }
@@ -170,7 +170,7 @@ fn pagerduty(notification: &Notification, key: &str) -> Value {
 }
 
 /// An Opsgenie Alert API request that creates or closes an alert.
-fn opsgenie(notification: &Notification, key: &str, id: String) -> WebhookRequest {
+fn opsgenie(notification: &AlertNotification, key: &str, id: String) -> WebhookRequest {
     let (alias, headers) = (dedup_key(notification), vec![("authorization", format!("GenieKey {key}"))]);
     if notification.state == NotificationState::Ended {
         let path = format!("/{}/close?identifierType=alias", percent_encode(&alias));
@@ -193,10 +193,10 @@ fn opsgenie(notification: &Notification, key: &str, id: String) -> WebhookReques
     WebhookRequest { id, path: String::new(), headers, body }
 }
 
-/// The alert's deduplication key, unique across installations.
-fn dedup_key(notification: &Notification) -> String {
+/// Returns the key by which an incident service deduplicates this alert. The key is unique across Baton installations.
+fn dedup_key(notification: &AlertNotification) -> String {
     let name = format!("{}/{}", notification.watch, notification.key);
-    if name.len() <= NAME_BYTES_MAX { name } else { Digest::of_bytes(name.as_bytes()).0 }
+    if name.len() <= DEDUP_KEY_BYTES_MAX { name } else { Digest::of_bytes(name.as_bytes()).0 }
 }
 
 pub(super) fn truncate_text(text: &str, characters_max: usize) -> String {

@@ -9,8 +9,8 @@ use crate::{
     yaml::{YamlEntry, YamlNode},
 };
 
-/// The keys that restrict access, each with the remedy for an empty value.
-const LIMITS: [(&str, &str); 6] = [
+/// The keys of the access file that restrict access. Each is paired with the advice shown when its value is empty.
+const RESTRICTION_KEYS: [(&str, &str); 6] = [
     ("access", "use access: {} to remove all restrictions"),
     ("others", "use viewer, operator, approver or admin, or remove the line"),
     ("groups", "list groups, or remove the line to allow all groups"),
@@ -51,7 +51,7 @@ pub(super) fn read(root: &YamlNode, faults: &mut DiagnosticSink<'_>) -> Option<A
 /// Rejects an access restriction that has no value. Such a key looks like a restriction, but would allow everything.
 fn check_limits(node: &YamlNode, faults: &mut DiagnosticSink<'_>) {
     for entry in node.entries().iter().filter(|entry| entry.node.is_null()) {
-        if let Some((key, remedy)) = LIMITS.into_iter().find(|(key, _)| *key == entry.key) {
+        if let Some((key, remedy)) = RESTRICTION_KEYS.into_iter().find(|(key, _)| *key == entry.key) {
             faults.add(
                 entry.at,
                 code::WRONG_VALUE,
@@ -64,8 +64,8 @@ fn check_limits(node: &YamlNode, faults: &mut DiagnosticSink<'_>) {
 
 fn check_name(operator: &YamlEntry, faults: &mut DiagnosticSink<'_>) {
     let name = &operator.key;
-    // Report only names that are well-formed but invalid for an operator. Schema validation has already rejected all
-    // other invalid names.
+    // Report only operator names that contain upper-case letters. Schema validation has already rejected all other
+    // invalid names.
     if OperatorName::new(name.as_str()).is_err() && GroupName::new(name.as_str()).is_ok() {
         let message = format!("{name:?} cannot match any certificate: certificate names are lower case");
         faults.add(operator.at, code::WRONG_VALUE, message, format!("use {}", name.to_lowercase()));
@@ -90,7 +90,8 @@ fn check_hosts(operator: &YamlEntry, faults: &mut DiagnosticSink<'_>) {
     }
 }
 
-/// Validates `same_as`, where a typo would let an operator approve their own runs.
+/// Validates `same_as`, which declares that two certificates belong to the same person. A typo in it would let an
+/// operator approve their own runs.
 fn check_same_as(operator: &YamlEntry, operators: &[YamlEntry], faults: &mut DiagnosticSink<'_>) {
     let Some((node, same)) = operator.node.get("same_as").and_then(|node| Some((node, node.text()?))) else { return };
     let name = &operator.key;

@@ -10,7 +10,7 @@ use crate::{diagnostic::code, yaml::YamlNode};
 
 pub(super) fn check(host: &str, node: &YamlNode, faults: &mut DiagnosticSink<'_>) {
     let Some(scalar) = node.scalar().filter(|scalar| scalar.value.is_string()) else { return };
-    // Stray characters were already reported, with a remedy.
+    // An address with a stray character has already been reported, so do not warn about it again.
     if scalar.plain && baton_encoding::find_stray_character(&scalar.raw).is_some() {
         return;
     }
@@ -29,7 +29,7 @@ pub(super) fn check_duplicate<'a>(
     faults: &mut DiagnosticSink<'_>,
 ) {
     let Some(address) = node.text().map(str::to_lowercase) else { return };
-    // Loopback addresses are shared when testing files on one machine.
+    // Allow duplicate loopback addresses, because they are normal when a configuration is tested on one machine.
     if address == "localhost" || address.parse::<IpAddr>().is_ok_and(|address| address.is_loopback()) {
         return;
     }

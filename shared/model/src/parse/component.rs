@@ -23,10 +23,12 @@ use crate::{
 
 const EVERY_MIN: TimeSpan = TimeSpan(100);
 const EVERY_MAX: TimeSpan = TimeSpan::from_secs(3600);
-/// The actions that an agent may use to stop a component on its own. Each can verify that it succeeded.
+/// The actions that an agent may use to stop a component without a command from the coordinator. Each of them can
+/// verify that the component has stopped.
 const STOP_ACTIONS: [&str; 4] = ["service.stop", "process.stop", "exec.run", "pg.stop"];
-/// The probe kinds from which a stop action can be derived.
-const STOPPABLE: [&str; 2] = ["service", "process"];
+/// The probe kinds that name a service or process, so that Baton can stop the component without an explicit `stop`
+/// action.
+const STOPPABLE_PROBE_KINDS: [&str; 2] = ["service", "process"];
 
 pub(super) fn read(
     components: &YamlNode,
@@ -63,7 +65,7 @@ fn read_component(
 ) -> Value {
     let schema = schema::component_types();
     let label = format!("component {:?}", entry.key);
-    // `stop` is an action and is parsed separately.
+    // Exclude the `stop` key from schema validation. Its value is an action, which is parsed separately below.
     let plain = match &entry.node.content {
         YamlContent::Map(entries) => {
             let rest = entries.iter().filter(|inner| inner.key != "stop").cloned().collect();
@@ -102,7 +104,7 @@ fn read_component(
         if let Value::Object(fields) = &mut decoded {
             fields.insert("stop".to_owned(), action);
         }
-    } else if is_exclusive(entry) && probe_kind(entry).is_some_and(|kind| !STOPPABLE.contains(&kind)) {
+    } else if is_exclusive(entry) && probe_kind(entry).is_some_and(|kind| !STOPPABLE_PROBE_KINDS.contains(&kind)) {
         let message = format!("{label} is exclusive but has no stop action");
         let remedy = "add stop: { service.stop: { name: … } }, or probe its service or process";
         faults.add(entry.at, code::MISSING_KEY, message, remedy);
@@ -175,7 +177,8 @@ fn check_numbers(entry: &YamlEntry, faults: &mut DiagnosticSink<'_>) {
     }
 }
 
-/// Checks that the lease duration is in range and that the group has an exclusive component.
+/// Checks that the lease duration is in range and that the group has an exclusive (primary-only) component to stop when
+/// the lease expires.
 pub(super) fn check_lease(root: &YamlNode, faults: &mut DiagnosticSink<'_>) {
     let Some(lease) = root.entry("lease") else { return };
     let exclusive = root.get("components").map_or(&[][..], YamlNode::entries).iter().any(is_exclusive);

@@ -95,7 +95,8 @@ fn apply_to_step(node: &YamlNode, defaults: &[YamlEntry]) -> YamlNode {
 /// Merges default parameters into a step's parameters. The step's values take precedence, and its `argv` is appended to
 /// the default `argv`.
 ///
-/// If both name a program, the defaults are ignored, because they were meant for a different program.
+/// If the defaults have an `argv` and the step's `argv` starts with an absolute path, the defaults are ignored. They
+/// were meant for a different program.
 fn merge_params(defaults: &YamlNode, own: &YamlNode) -> YamlNode {
     let first = |node: &YamlNode| node.get("argv").and_then(|argv| argv.items().first()?.text().map(str::to_owned));
     let names_program = first(own).is_some_and(|program| is_absolute(&program));

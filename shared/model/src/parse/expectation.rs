@@ -1,5 +1,5 @@
-//! Validates expressions that a host evaluates against only its own result: an action's `expect` and a probe's
-//! `stopped`.
+//! Validates the expressions that an agent evaluates locally: an action's `expect` and a probe's `stopped`. They can
+//! refer only to the result of that action or probe.
 
 use super::{DiagnosticSink, format_names, names::report_syntax_error};
 use crate::{diagnostic::code, expression::Expression, yaml::YamlNode};
@@ -10,7 +10,7 @@ pub(super) struct ActionResultVariables {
     usage_hint: &'static str,
 }
 
-/// A command's exit code and output.
+/// The variables that expose a command's exit code and output to an expression.
 pub(super) const COMMAND_VARIABLES: ActionResultVariables = ActionResultVariables {
     names: &["output", "lines", "stderr", "exit_code"],
     usage_hint: "examples: output == 'ready', size(lines), exit_code == 0",
@@ -31,7 +31,8 @@ impl ActionResultVariables {
         }
     }
 
-    /// Checks the expression under `key`.
+    /// Checks that the expression in `node` parses and uses only these variables. `key` names the setting in error
+    /// messages.
     pub(super) fn check(&self, node: &YamlNode, key: &str, faults: &mut DiagnosticSink<'_>) {
         let Some(text) = node.text().filter(|text| !text.contains("${")) else { return };
         let expression = match Expression::parse(text) {

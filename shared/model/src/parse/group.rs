@@ -337,7 +337,8 @@ fn check_automatic(root: &YamlNode, faults: &mut DiagnosticSink<'_>) {
                 );
             }
         }
-        // A group without members has already been reported.
+        // Without a `to` key, the failover target is unambiguous only in a group of two members. A group with no
+        // members has already been reported.
         None if members.len() != 2 && !members.is_empty() => {
             let message =
                 format!("\"automatic\" does not specify which of the {} members to fail over to", members.len());
@@ -347,8 +348,8 @@ fn check_automatic(root: &YamlNode, faults: &mut DiagnosticSink<'_>) {
     }
 }
 
-/// Checks that the automatic failover settings leave time for one probe after a run. A component that a run has just
-/// started counts as failed until its next probe.
+/// Checks that automatic failover waits longer than one probe interval after a run. A component that the run has just
+/// started counts as failed until its next probe, and would otherwise trigger a failover.
 fn check_grace_covers_probe_interval(group: &Group, root: &YamlNode, faults: &mut DiagnosticSink<'_>) {
     let (Some(AutomaticFailoverSetting::Policy(policy)), Some(at)) = (&group.automatic, root.entry("automatic")) else {
         return;

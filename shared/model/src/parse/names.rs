@@ -21,7 +21,7 @@ pub(crate) struct CrossFileReferences {
     pub(crate) connections: Vec<(String, SourcePosition)>,
     pub(crate) windows: Vec<(String, SourcePosition)>,
     pub(crate) selectors: Vec<(HostSelector, SourcePosition)>,
-    /// Defaults of inputs that name a member.
+    /// The member names that runbook inputs use as default values.
     pub(crate) members: Vec<(String, SourcePosition)>,
     /// A group's runbooks: local name, file path, and the position of the path.
     pub(crate) runbooks: Vec<(String, String, SourcePosition)>,
@@ -40,11 +40,11 @@ pub(crate) struct NamesInScope {
     /// Whether any input name is accepted. This is true for a group's connections, which may read the inputs of any
     /// runbook that uses them.
     pub(crate) any_input: bool,
-    /// The inputs that name a member.
+    /// The runbook inputs whose value is the name of a group member.
     pub(crate) members: BTreeSet<String>,
-    /// Names that later steps register, with their lines.
+    /// The result names that later steps register, each with its line number in the file.
     pub(crate) later: BTreeMap<String, u32>,
-    /// Whether this is inside a step with `for`, where `item` is defined.
+    /// Whether the expression is inside a step with a `for` loop, which defines the variable `item`.
     pub(crate) item: bool,
 }
 
@@ -201,7 +201,8 @@ impl NamesInScope {
     }
 }
 
-/// Starts a message about a referenced name, quoting the whole expression unless it is only that name.
+/// Builds the start of an error message, such as "EXPRESSION refers to NAME". The expression is not quoted if it
+/// consists only of that name.
 fn describe_reference(expression: &Expression, subject: &str) -> String {
     if expression.source() == subject {
         format!("the expression refers to {subject}")

@@ -19,7 +19,7 @@ use crate::{
     yaml::{YamlContent, YamlEntry, YamlNode},
 };
 
-/// The allowed range for the dead man's switch interval.
+/// The minimum of `alive.every`, the interval between heartbeats sent to a dead man's switch service.
 const EVERY_MIN: TimeSpan = TimeSpan::from_secs(10);
 const EVERY_MAX: TimeSpan = TimeSpan::from_secs(3600);
 
@@ -72,7 +72,8 @@ pub(super) fn read(
     .ok()
 }
 
-/// Converts secret templates to references, and restores each channel's `body` unresolved.
+/// Replaces each `${secret(..)}` template with a reference to the secret. Then puts back each channel's `body`
+/// template, which stays unevaluated until a notification is sent.
 fn resolve_secret_references(decoded: &Value, channels: &[YamlEntry]) -> Result<Value, String> {
     let rendered = render(decoded, &ExpressionScope::new(), &BTreeSet::new()).map_err(|error| error.to_string())?;
     let mut filled = rendered.value;
@@ -84,8 +85,8 @@ fn resolve_secret_references(decoded: &Value, channels: &[YamlEntry]) -> Result<
     Ok(filled)
 }
 
-/// The file without the channels' `body` keys, which are evaluated only when a notification is sent and are validated
-/// separately.
+/// Returns a copy of the YAML tree without the channels' `body` templates. They are validated separately, because they
+/// are evaluated only when a notification is sent.
 fn without_bodies(root: &YamlNode) -> YamlNode {
     let mut plain = root.clone();
     if let YamlContent::Map(entries) = &mut plain.content {
@@ -101,7 +102,7 @@ fn without_bodies(root: &YamlNode) -> YamlNode {
     plain
 }
 
-/// Checks that a body references only `notice`.
+/// Checks that a webhook's `body` template references no variable other than `notice`.
 fn check_body(body: &YamlNode, uses: &mut CrossFileReferences, faults: &mut DiagnosticSink<'_>) {
     let names = NamesInScope { known: BTreeSet::from(["notice".to_owned()]), ..NamesInScope::default() };
     SchemaValidator { root: &Value::Null, strings: YamlStringMode::Templates { names: &names, uses }, faults }
@@ -110,8 +111,8 @@ fn check_body(body: &YamlNode, uses: &mut CrossFileReferences, faults: &mut Diag
     check_fields(body, faults);
 }
 
-/// Warns about unknown notification fields, which prevent the channel from sending. This is not an error, so that the
-/// other channels of an already applied file keep working.
+/// Warns if a `body` template uses an unknown notification field, which prevents that channel from sending. An error
+/// would instead disable the other channels of a file that is already applied.
 fn check_fields(body: &YamlNode, faults: &mut DiagnosticSink<'_>) {
     body.items().iter().for_each(|item| check_fields(item, faults));
     body.entries().iter().for_each(|entry| check_fields(&entry.node, faults));

@@ -56,8 +56,8 @@ fn read_rule(
     if of_target {
         let because = StringTemplate::parse(&file.because).ok();
         let of_text = because.iter().flat_map(StringTemplate::expressions).flat_map(Expression::references);
-        let places = expect.references().into_iter().map(|root| (root, at("expect")));
-        for (_, at) in places.chain(of_text.map(|root| (root, at("because")))).filter(|(root, _)| root == "new") {
+        let references = expect.references().into_iter().map(|root| (root, at("expect")));
+        for (_, at) in references.chain(of_text.map(|root| (root, at("because")))).filter(|(root, _)| root == "new") {
             let remedy = "use \"candidate\", the member being evaluated";
             faults.add(
                 at,
@@ -90,7 +90,7 @@ fn parse_expectation(
     faults: &mut DiagnosticSink<'_>,
 ) -> Option<Expression> {
     let whole = StringTemplate::parse(text.trim()).ok().and_then(|template| template.single_expression().cloned());
-    // The content of `${}` has already been validated as a template.
+    // An expression written as `${…}` has already been validated during schema validation, so do not check it again.
     if let Some(expression) = whole {
         return Some(expression);
     }

@@ -138,8 +138,8 @@ fn check_input(entry: &YamlEntry, decoded: &Value, uses: &mut CrossFileReference
     }
     let at = default.node.at;
     if input.kind == RunbookInputType::Integer {
-        // The input is declared as an integer, so its default is meant to be a number. Drop the ambiguous-number
-        // warning at that position.
+        // The input is declared as an integer, so do not warn that its default value is parsed as a number instead of a
+        // string.
         faults.warnings.retain(|warning| (warning.line, warning.column) != (at.line, at.column));
     }
     match input.default.as_ref().map(|value| (value, input.check(value))) {
@@ -175,7 +175,7 @@ fn read_ready(
             faults.unknown_name(entry.at, message, &entry.key, file.inputs.keys().map(String::as_str), "remove it");
             continue;
         };
-        // A value is missing here only if it was invalid, which has already been reported.
+        // Skip an input whose value failed schema validation. That error has already been reported.
         let Some(value) = file.ready.inputs.get(&entry.key) else { continue };
         let typed = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         if let Err(error) = input.parse_value(&typed) {

@@ -23,10 +23,10 @@ use crate::{
 };
 
 /// The parsing rules that differ between the `samples` and `alike` sections of a group file.
-pub(super) struct SampleSectionParseRules {
+pub(super) struct GroupSectionSyntax {
     /// The section's key in the group file.
     key: &'static str,
-    /// What error messages call one entry of the section.
+    /// The noun that error messages use for one entry of the section: "sample" or "comparison".
     noun: &'static str,
     types: fn() -> &'static Value,
     every_min: TimeSpan,
@@ -35,7 +35,7 @@ pub(super) struct SampleSectionParseRules {
     permits: fn(&str) -> Result<(), (String, &'static str)>,
 }
 
-pub(super) const SAMPLES: SampleSectionParseRules = SampleSectionParseRules {
+pub(super) const SAMPLES: GroupSectionSyntax = GroupSectionSyntax {
     key: "samples",
     noun: "sample",
     types: schema::sample_types,
@@ -51,7 +51,7 @@ pub(super) const SAMPLES: SampleSectionParseRules = SampleSectionParseRules {
     },
 };
 
-pub(super) const COMPARISONS: SampleSectionParseRules = SampleSectionParseRules {
+pub(super) const COMPARISONS: GroupSectionSyntax = GroupSectionSyntax {
     key: "alike",
     noun: "comparison",
     types: schema::comparison_types,
@@ -69,7 +69,7 @@ pub(super) const COMPARISONS: SampleSectionParseRules = SampleSectionParseRules 
 
 /// Parses `section`, the node under the `samples` or `alike` key.
 pub(super) fn read(
-    kind: &SampleSectionParseRules,
+    kind: &GroupSectionSyntax,
     section: &YamlNode,
     root: &YamlNode,
     uses: &mut CrossFileReferences,
@@ -99,7 +99,7 @@ pub(super) fn read(
 }
 
 fn read_entry(
-    kind: &SampleSectionParseRules,
+    kind: &GroupSectionSyntax,
     entry: &YamlEntry,
     root: &YamlNode,
     uses: &mut CrossFileReferences,
@@ -142,10 +142,11 @@ fn read_entry(
     decoded
 }
 
-/// The keys of a user-defined sample whose expressions compute the replication status.
+/// The keys of a user-defined `samples` entry that compute replication status. Each holds an expression over the result
+/// of the entry's action.
 const STATUS_KEYS: [&str; 6] = ["healthy", "connected", "reason", "lag", "position", "objects"];
 
-/// Rejects replication status keys, such as `lag`, in a sample where they would have no effect.
+/// Rejects a replication status key, such as `lag`, if the `samples` entry lacks another key that it depends on.
 fn check_replication_keys(sample: &YamlNode, action: Option<&YamlEntry>, faults: &mut DiagnosticSink<'_>) {
     let name = action.and_then(|action| action.node.entries().first()).map_or("", |action| action.key.as_str());
     let is_built_in = ReplicationStatusSource::of_action(name).is_some();
@@ -174,8 +175,8 @@ fn result_fields(action: &str) -> &'static [&'static str] {
     }
 }
 
-/// Validates the sample's expression under `key`. The expression may refer only to the action's result, because
-/// coordinators evaluate it with no other variables.
+/// Validates one expression of a `samples` entry, such as `healthy` or `lag`. The expression may refer only to the
+/// result of the entry's action, because coordinators provide no other variables.
 fn check_expression(key: &str, node: &YamlNode, action: Option<&YamlEntry>, faults: &mut DiagnosticSink<'_>) {
     // Skip text that contains a `${…}` template, which has already been reported as an error.
     let Some(text) = node.text().filter(|text| !text.contains("${")) else { return };
@@ -197,7 +198,8 @@ fn check_expression(key: &str, node: &YamlNode, action: Option<&YamlEntry>, faul
 /// error message and a suggested fix.
 type AllowedActionCheck<'a> = &'a dyn Fn(&str) -> Result<(), (String, &'static str)>;
 
-/// Parses exactly one permitted action. Its parameters must not depend on which member is primary.
+/// Parses a YAML mapping that must contain exactly one action, which `permitted` must accept. The action's parameters
+/// must not refer to the `old` or `new` primary.
 pub(super) fn read_single_action(
     entry: &YamlEntry,
     label: &str,
@@ -265,7 +267,7 @@ pub(super) fn reject_old_and_new(node: &YamlNode, faults: &mut DiagnosticSink<'_
 /// Counts the hosts on which a `samples` or `alike` entry runs. Reports an error if the entry names an undefined host
 /// role.
 fn count_hosts(
-    kind: &SampleSectionParseRules,
+    kind: &GroupSectionSyntax,
     entry: &YamlEntry,
     root: &YamlNode,
     faults: &mut DiagnosticSink<'_>,

@@ -16,7 +16,7 @@ use crate::{
 
 /// Validates YAML nodes against a schema and its definitions.
 pub(super) struct SchemaValidator<'a, 'n, 'f> {
-    /// The document that `$ref` points into.
+    /// The root schema, which holds the definitions that `$ref` links point to.
     pub(super) root: &'a Value,
     pub(super) strings: YamlStringMode<'n>,
     pub(super) faults: &'a mut DiagnosticSink<'f>,
@@ -243,8 +243,8 @@ impl<'a> SchemaValidator<'a, '_, '_> {
         let unknown = || entries.iter().filter(|entry| !known.contains(&entry.key.as_str()));
         for key in fields.get("required").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str) {
             let is_present = entries.iter().any(|entry| entry.key == key);
-            // Detects whether an unknown key is a misspelling of this key, so that the key is not also reported as
-            // missing.
+            // If an unknown key is a misspelling of this required key, report only the misspelling and not the missing
+            // key.
             let misspelt = || unknown().any(|entry| closest_name(&entry.key, known.iter().copied()) == Some(key));
             if !is_present && !misspelt() {
                 let remedy = format!("add {key}: {}", self.example_value(key, &fields["properties"][key]));

@@ -50,7 +50,7 @@ const NON_ACTION_STEPS: &[&str] = &[
 /// The name of the step that checks that coordinators cannot connect to given endpoints. Coordinators execute it, not
 /// agents.
 pub(super) const UNREACHABLE: &str = "coordinators.unreachable";
-/// The step keys that this module parses directly. All other step keys are deserialized into [`StepOptions`].
+/// The YAML keys of a step that this module parses by hand. All other keys are deserialized into [`StepOptions`].
 const OWN_KEYS: &[&str] = &["name", "on", "when", "for", "undo", "refuse", "overwrites_data", "saved_to"];
 /// Actions allowed in prechecks in addition to those documented as read-only.
 const PRECHECK_ACTIONS: &[&str] = &["slony.caught_up", "slony.verify"];
@@ -217,8 +217,8 @@ impl StepParser<'_, '_> {
         Some((first, work))
     }
 
-    /// Replaces a template such as `${input.back}` with one that yields the member's name, if the referenced runbook
-    /// input has type `member`.
+    /// If `member` is a template such as `${input.back}` and that input has type `member`, rewrites it to
+    /// `${input.back.name}` so that it evaluates to the member's name.
     fn expand_member_input(&self, member: String) -> String {
         let whole = StringTemplate::parse(&member).ok().and_then(|template| template.single_expression().cloned());
         match whole.as_ref().and_then(|expression| expression.source().strip_prefix("input.")) {
@@ -249,8 +249,8 @@ impl StepParser<'_, '_> {
         if let (Some(expect), Some(over)) = (entry.node.get("expect"), ActionResultVariables::for_action(&entry.key)) {
             over.check(expect, "expect", self.faults);
         }
-        // A connection given as a string is the name of a connection in the group file, which is not available while a
-        // runbook is parsed.
+        // Validate the parameters fully only if all their values are known now. Templates are resolved later, and so
+        // are connection names, which refer to the group file.
         let named = |value: Option<&Value>| value.is_some_and(Value::is_string);
         let replicas = params.get("replicas").and_then(Value::as_array);
         let is_static = !params.to_string().contains("${")

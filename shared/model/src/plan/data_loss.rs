@@ -40,15 +40,15 @@ impl ExecutionPlan {
         let detaches_old = |step: &PlanStep| matches!(step.work, StepOperation::Transfer { detach_old: true, .. });
         match self.kind {
             RunbookKind::Forced => !self.verifies_no_loss(),
-            // The `adopt` runbook records a role change made outside Baton. It may lose writes if it detaches the old
-            // primary, which it does when that member was unreachable.
+            // The built-in `adopt` runbook records a change of primary that was made outside Baton. It detaches the old
+            // primary if that member was unreachable, and in that case writes may have been lost.
             RunbookKind::Planned => self.runbook.as_str() == ADOPT && self.steps().any(detaches_old),
             RunbookKind::Maintenance => false,
         }
     }
 
-    /// Whether the plan promotes only with `pg.promote`. That action prevents data loss, because it refuses to promote
-    /// a standby that may lack an acknowledged commit.
+    /// Whether the plan guarantees no data loss by promoting only with `pg.promote`. That action refuses to promote a
+    /// standby that may lack an acknowledged commit.
     pub fn verifies_no_loss(&self) -> bool {
         let tasks = || self.steps().flat_map(PlanStep::tasks).map(|task| task.action.as_str());
         let changes_other_database = |action: &str| {
@@ -66,16 +66,16 @@ impl ExecutionPlan {
     }
 
     fn owners_overwritten_by(&self, step: &PlanStep) -> BTreeSet<OverwrittenDataOwner> {
-        // Resuming SQL Server availability group data movement on a former primary counts as overwriting data: it
-        // discards the transactions that the new primary lacks.
+        // On a former SQL Server primary, `mssql.ag.resume` discards the transactions that the new primary lacks. It
+        // therefore counts as overwriting data.
         let rejoins =
             |task: &PlannedTask| self.member_of(&task.host).is_some_and(|member| self.rejoins_before_transfer(&member));
         let discards =
             |task: &PlannedTask| task.action == "mssql.ag.resume" && self.transfer_stage().is_some() && rejoins(task);
         let tasks =
             step.tasks().iter().filter(|task| step.overwrite.is_some() || overwrites_data(task) || discards(task));
-        // A host that belongs to no member loses data only if the step declares so. Built-in actions on such a host
-        // modify the remote server that they connect to.
+        // A shared host, which belongs to no member, loses data only if the step declares `overwrites_data`. Built-in
+        // actions on a shared host modify a remote server, not the host itself.
         let shared =
             |task: &PlannedTask| step.overwrite.is_some().then(|| OverwrittenDataOwner::SharedHost(task.host.clone()));
         tasks

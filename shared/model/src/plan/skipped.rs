@@ -18,8 +18,8 @@ pub struct SkippedHostTasks {
     /// The member that the host belongs to, or `None` for a shared host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member: Option<MemberName>,
-    /// The tasks to run when the host is back, in execution order. Tasks that the host did run after the first skipped
-    /// one are included, so that a skipped stop is still followed by its start.
+    /// The tasks to run when the host is reachable again, in execution order. The list also includes later tasks that
+    /// the host did run. Otherwise, replaying a skipped service stop would leave the service stopped.
     pub tasks: Vec<SkippedTask>,
 }
 

@@ -1,5 +1,5 @@
-//! Shows the standard input of a plan's commands. Destructive statements are often passed there rather than on the
-//! command line.
+//! Extracts the standard input of a plan's commands for display to the operator. Destructive statements are often
+//! passed on standard input instead of the command line.
 
 use std::sync::LazyLock;
 
@@ -14,9 +14,8 @@ use crate::{
 };
 
 /// Matches a secret reference in a template that has not been rendered yet.
-static SECRET: LazyLock<Regex> = LazyLock::new(|| {
-    Regex::new(r"\$\{\s*secret\(\s*'([^']*)'\s*\)\s*\}").expect("the pattern is fixed and a test uses it")
-});
+static SECRET: LazyLock<Regex> =
+    LazyLock::new(|| Regex::new(r"\$\{\s*secret\(\s*'([^']*)'\s*\)\s*\}").expect("valid regex"));
 
 /// A standard input text and the hosts whose commands receive it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,7 +1,7 @@
 //! A maintenance window in a plan: the time intervals in which a step may start, computed at planning time.
 //!
-//! Only absolute timestamps are stored, so all coordinators agree regardless of their time zone database. The plan's
-//! digest covers the intervals that were shown.
+//! The intervals are stored as absolute timestamps, so coordinators with different time zone databases still agree.
+//! They are part of the plan's digest.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -62,8 +62,8 @@ impl StepMaintenanceWindow {
         inside > usize::try_from(coordinators.max(1)).unwrap_or(usize::MAX) / 2
     }
 
-    /// Describes what the step is waiting for: `window maintenance, which opens 2026-11-22 01:00 UTC (02:00
-    /// Europe/Berlin)`.
+    /// Describes the maintenance window that a step is waiting for, such as `window maintenance, which opens 2026-11-22
+    /// 01:00 UTC (02:00 Europe/Berlin)`.
     pub fn describe_wait(&self, now: Moment) -> String {
         match self.next_opening(now) {
             _ if self.is_open(now) => {

@@ -17,9 +17,10 @@ use crate::{
     time::{Moment, TimeSpan},
 };
 
-/// The lag above which a standby is lagging, unless the sample or the server sets another limit.
+/// The default replication lag above which a standby counts as lagging. The group's `max_lag` setting or the database
+/// server can override it.
 const DEFAULT_MAX_LAG: TimeSpan = TimeSpan::from_secs(30);
-/// Maximum number of objects listed by name in a reason. The rest are only counted.
+/// The maximum number of unreplicated database objects that a message lists by name. The rest are only counted.
 const NAMED_OBJECTS_MAX: usize = 5;
 
 /// The results of one replication status query on all hosts of a group.
@@ -36,7 +37,7 @@ pub struct HostReplicationSample<'a> {
     pub member: &'a MemberName,
     pub host: &'a HostName,
     pub results: Option<&'a HostSamples>,
-    /// Why the latest request failed, if it did.
+    /// The error of the latest replication status query on this host, if it failed.
     pub failure: Option<&'a Fault>,
 }
 
@@ -117,13 +118,13 @@ pub struct MemberReplicationStatus {
     pub assessment: Option<StandbyPromotionReadiness>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<StandbyProblem>,
-    /// For a non-primary member: it accepts writes, or has writes that the primary never had.
+    /// Whether this member, although not the primary, accepts writes or has writes that the primary never had.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_own_writes: bool,
-    /// For the primary: why commits are blocked by a missing synchronous standby.
+    /// Set on the primary if its commits are blocked by a missing synchronous standby. Holds the explanation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blocked_commits: Option<String>,
-    /// For the primary: why it could not serve as a standby after a switchover.
+    /// Set on the primary if it could not become a standby after a switchover. Holds the explanation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cannot_follow: Option<String>,
 }
@@ -132,7 +133,7 @@ pub struct MemberReplicationStatus {
 struct LastKnownPrimaryStatus<'a> {
     sampled: &'a TimestampedHostSample,
     status: ReplicationStatus,
-    /// Whether the latest sample still reports the primary role.
+    /// Whether the host is still up and reports the primary role in its latest status sample.
     is_up: bool,
 }
 
@@ -187,8 +188,8 @@ impl<'a> ReplicationAssessor<'a> {
         let age = latest.map(|latest| self.now.since(latest.seen));
         match (host.failure, latest) {
             (Some(fault), _) => {
-                // A built-in replication query's result can exceed the size limit on a server with many databases. The
-                // discarded result does not indicate a replication problem.
+                // On a server with many databases, the result of a built-in replication status query can exceed the
+                // size limit and be discarded. That does not mean that replication has a problem.
                 let is_too_large = fault.code == error_code::SAMPLE_DISCARDED
                     && !matches!(self.sample.source, ReplicationStatusSource::Expressions(_));
                 let problem = if fault.is_refusal() || fault.is_unsupported() || is_too_large {
@@ -285,7 +286,8 @@ impl<'a> ReplicationAssessor<'a> {
         MemberReplicationStatus { assessment, problem, has_own_writes, ..self.member(host, status) }
     }
 
-    /// Returns the greater of the reported lag and the time that the standby has been behind a known primary position.
+    /// Computes a standby's replication lag. This is the lag that the server reports, or the time for which the standby
+    /// has been behind the primary's log position, whichever is greater.
     fn lag(
         &self,
         sampled: &TimestampedHostSample,
@@ -324,8 +326,8 @@ impl<'a> ReplicationAssessor<'a> {
             (_, ReplicationState::Paused) => return reported(StandbyProblem::Paused, "replication is paused"),
             (ReplicationRole::Standby, ReplicationState::Replicating | ReplicationState::Disconnected) => {}
         }
-        // Only a delayed PostgreSQL standby counts as not ready. Log shipping is always delayed, and its server
-        // enforces its own delay threshold.
+        // A replay delay makes only a PostgreSQL standby not ready. SQL Server log shipping is always delayed, and the
+        // server enforces its own limit on the delay.
         if status.mode == Some(ReplicationMode::Delayed) && self.sample.source == &ReplicationStatusSource::PostgreSql {
             return reported(StandbyProblem::Delayed, "it is a delayed standby");
         }
@@ -336,8 +338,8 @@ impl<'a> ReplicationAssessor<'a> {
             ));
         }
         let is_disconnected = status.state == ReplicationState::Disconnected;
-        // PostgreSQL blocks commits indefinitely while its synchronous standby is missing. SQL Server resumes them
-        // after a timeout.
+        // A disconnected synchronous PostgreSQL standby misses no writes, because the primary blocks commits until it
+        // returns. SQL Server gives no such guarantee, because it resumes commits after a timeout.
         let blocks_commits = status.mode == Some(ReplicationMode::Synchronous)
             && self.sample.source == &ReplicationStatusSource::PostgreSql;
         let interrupted = sampled.progress.interrupted_since;
@@ -363,8 +365,8 @@ impl<'a> ReplicationAssessor<'a> {
     }
 }
 
-/// Adds to the standby's status the database objects that it lacks: those that the primary does not replicate, and
-/// replicated ones that are absent on the standby.
+/// Adds the database objects that the standby lacks to its `not_replicated` list. These are the objects that the
+/// primary does not replicate, plus replicated objects that are absent on the standby.
 fn add_missing_objects(standby: &mut ReplicationStatus, primary: Option<&LastKnownPrimaryStatus<'_>>) {
     let Some(LastKnownPrimaryStatus { status: primary, .. }) =
         primary.filter(|_| standby.role == ReplicationRole::Standby)

@@ -18,8 +18,8 @@ const SUSPENDED_BY_FAILOVER: [&str; 3] =
     ["SUSPEND_FROM_PARTNER", "SUSPEND_FROM_REVALIDATION", "SUSPEND_FROM_XRF_UPDATE"];
 /// The last five digits of an LSN are the record number within a log block. Without them, the LSN fits in 64 bits.
 const RECORDS_PER_BLOCK: u128 = 100_000;
-/// A secondary whose log send queue is smaller than this is treated as having no lag. Commit times alone would mislead:
-/// the first commit after an idle hour would look like an hour of lag.
+/// A secondary whose log send queue is below this size, in kB, counts as having no lag. Comparing only commit times
+/// would report an hour of lag for the first commit after an idle hour.
 const BACKLOG_MIN_KB: u64 = 1024;
 
 #[derive(Deserialize)]
@@ -95,7 +95,8 @@ impl AvailabilityDatabaseReplica {
         server_time_ms(self.last_commit_time.as_deref()?)
     }
 
-    /// The log block of the last commit that a primary has written, or a secondary has redone.
+    /// Returns the replication position: the log block of the last commit that a primary has written or a secondary has
+    /// redone.
     fn position(&self) -> Option<u64> {
         u64::try_from(self.last_commit_lsn?.0 / RECORDS_PER_BLOCK).ok()
     }
@@ -127,8 +128,8 @@ pub(super) fn parse_status(data: &Value, primary: Option<&Value>) -> Option<Repl
             ReplicationMode::Synchronous
         }
     });
-    // Read this replica's database rows from the primary's sample, so that both sides of the lag comparison were
-    // measured at the same time.
+    // To compute the lag, use what the primary reports about this secondary's databases. That way, the primary's and
+    // the secondary's commit times were measured at the same moment.
     let remote_copies =
         || primary.iter().flat_map(|primary| &primary.databases).filter(|copy| copy.replica == replica.replica);
     let lag_of = |copy: &AvailabilityDatabaseReplica| {

@@ -1,4 +1,4 @@
-//! The replication status of a user-defined sample, computed by the sample's own expressions.
+//! Computes a host's replication status by evaluating user-defined expressions on the result of a user-defined query.
 
 use serde_json::{Map, Value};
 
@@ -9,8 +9,8 @@ use crate::{
     time::TimeSpan,
 };
 
-/// The parsed expressions that compute a replication status from a user-defined query. Only samples with a `healthy`
-/// key have them.
+/// The parsed expressions that compute a replication status from the result of a user-defined query. They exist only if
+/// the query's `samples` entry has a `healthy` key.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ReplicationStatusExpressions {
     primary: Option<Expression>,
@@ -113,7 +113,8 @@ impl ReplicationStatusExpressions {
     }
 }
 
-/// Clock skew can make a lag slightly negative, but -1 commonly means "unknown".
+/// Parses a replication lag in seconds. A slightly negative lag is caused by clock skew and becomes zero. A lag of -1
+/// or less is rejected, because servers commonly use -1 for "unknown".
 fn parse_lag(value: &Value) -> Result<Option<TimeSpan>, String> {
     match parse_number::<f64>("lag", "a number", value)? {
         Some(seconds) if !seconds.is_finite() || seconds <= -1.0 => Err(format!("the reported lag is {seconds}")),

@@ -13,10 +13,11 @@ use crate::{
 };
 
 const WAL_PAGE_BYTES: u64 = 8192;
-/// How far a standby may trail the primary's flush LSN and still count as caught up, if that LSN is on a WAL page
-/// boundary. Such an LSN may lie inside a record, which no standby can replay until the rest is flushed.
+/// If the primary's flush LSN is on a WAL page boundary, it may be in the middle of a record, which a standby cannot
+/// replay yet. In that case a standby may be this many bytes behind and still count as caught up.
 const PARTIAL_RECORD_BYTES: u64 = 64 * 1024;
-/// The JSON key that records when a replication sample showed that synchronous replication was no longer in effect.
+/// The JSON key in a stored `pg.synchronous` result that records when Baton noticed that synchronous replication was no
+/// longer in effect.
 const VOIDED_KEY: &str = "voided_ms";
 
 #[derive(Deserialize)]
@@ -167,8 +168,8 @@ fn divergence(standby: &PgServerState, primary: &PgServerState) -> Option<String
     if standby.system != primary.system {
         return Some(format!("its system identifier is {}, and the primary's is {}", standby.system, primary.system));
     }
-    // A standby on an older timeline will still switch to the primary's timeline if it is streaming, or if it is a
-    // delayed standby that is replaying WAL.
+    // An older timeline does not mean divergence if the standby is streaming or is a delayed standby, because it will
+    // still switch to the primary's timeline.
     let is_delayed = standby.delay_ms.is_some_and(|delay| delay > 0) && standby.timeline < primary.timeline;
     (standby.upstream.is_none() && !is_delayed && standby.timeline != primary.timeline).then(|| {
         format!("it is not streaming, and is on timeline {} instead of {}", standby.timeline, primary.timeline)
@@ -214,27 +215,29 @@ fn valid_proof(fact: &Value) -> Option<SynchronousReplicationProof> {
         .filter(|proof| proof.role.is_none() && !proof.standbys.is_empty())
 }
 
-/// Invalidates a stored proof of synchronous replication if the replication sample `data` from `host` contradicts it.
+/// Invalidates a stored proof of synchronous replication if the `pg.state` result `data` from `host` contradicts it.
 /// Returns whether the proof was invalidated.
 ///
-/// The proof is invalidated by adding a `role` field, which makes agents and runbooks of every release reject it.
-/// Deleting the proof is not enough, because older runbooks would fall back to another stored fact.
+/// The proof is marked invalid by adding a `role` field, which agents and runbooks of every Baton release reject. It is
+/// not deleted, because older runbooks would then fall back to another stored result.
 pub fn void_contradicted_proof(fact: &mut Value, host: &HostName, data: &Value, seen: Moment) -> bool {
     let Some((proof, server)) = valid_proof(fact).zip(PgServerState::parse(data)) else { return false };
     let is_same_primary = server.role == "primary"
         && server.system == proof.system
         && proof.host.as_ref().map_or(server.timeline == proof.timeline, |proven| proven == host.as_str())
         && server.timeline >= proof.timeline;
-    // The proof's timestamp and the sample's timestamp are comparable, because both come from the same host's clock.
+    // Ignore a server status that is older than the synchronous replication proof. Both timestamps come from the same
+    // host's clock, so they can be compared.
     let is_newer = proof.taken_ms.zip(server.taken_ms).is_none_or(|(proven, sampled)| sampled > proven);
-    // The proof stays valid only on the same timeline, so promoting the same server again also invalidates it.
+    // A synchronous replication proof is valid only for the PostgreSQL timeline on which it was taken. Promoting the
+    // same server again therefore invalidates it.
     let holds =
         server.timeline == proof.timeline && proof.standbys.iter().all(|standby| server.always_waits_for(standby));
     let is_contradicted = is_same_primary && is_newer && !holds;
     if is_contradicted {
         fact["role"] = "primary".into();
-        // Record the time, which raises an alert, only if the timeline is unchanged. A new timeline means a promotion,
-        // not a change to the synchronous replication settings.
+        // Recording the invalidation time raises an alert that synchronous replication was turned off. Skip the alert
+        // if the timeline changed, because the cause is then a promotion and not a changed setting.
         if server.timeline == proof.timeline {
             fact[VOIDED_KEY] = seen.0.into();
         }

@@ -1,4 +1,4 @@
-//! Tracks across samples how long a standby has been disconnected or lagging.
+//! Tracks how long a standby has been disconnected or lagging, across successive replication status queries.
 
 use std::collections::BTreeMap;
 
@@ -54,8 +54,8 @@ impl ReplicationProgress {
         match primary {
             _ if standby.is_behind(&self.awaited_positions) => Self { interrupted_since, ..self.clone() },
             Some((primary, primary_seen)) if standby.is_behind(&primary.positions) => {
-                // A standby that was down produced no samples, so assume that it lacks everything that the primary
-                // wrote since the standby was last seen.
+                // A standby that was down reported no status during that time. Assume that it lacks everything the
+                // primary wrote since the standby's last report.
                 let unobserved = (!is_replicating).then(|| primary_seen.since(seen));
                 Self {
                     primary: false,

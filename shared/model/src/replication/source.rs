@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::{ReplicationStatus, ReplicationStatusExpressions, STATUS_KEY, availability_group, postgresql};
 use crate::{group::HostSampleDefinition, ids::HostName};
 
-/// The replication technology that a sample describes.
+/// The replication technology that a status query reports on. It determines how the query's result is interpreted.
 #[derive(Debug, Clone, PartialEq)]
 pub enum ReplicationStatusSource {
     PostgreSql,
@@ -22,10 +22,11 @@ pub enum ReplicationStatusSource {
 }
 
 impl ReplicationStatusSource {
-    /// Returns the sample's replication source, or `None` if it is not a replication sample.
+    /// Returns how to interpret the result of this `samples` entry, or `None` if the entry does not report replication
+    /// status.
     pub fn of(sample: &HostSampleDefinition) -> Option<Self> {
-        // `primary: false` declares that the sampled database does not follow the group's primary role, so it is not a
-        // replication sample.
+        // `primary: false` declares that the queried database does not fail over with the group, so Baton does not
+        // assess its replication.
         if sample.primary.as_deref().is_some_and(|primary| primary.trim() == "false") {
             return None;
         }
@@ -58,9 +59,9 @@ impl ReplicationStatusSource {
         matches!(self, Self::Reported { .. } | Self::Expressions(_))
     }
 
-    /// Parses the replication status from `data`, a sample result of `host`. For a standby, `primary` is the last
-    /// sample in which the primary reported itself as primary. Returns `None` if the result contains no status, as with
-    /// an older agent.
+    /// Parses the replication status from `data`, the result of a status query on `host`. For a standby, `primary` is
+    /// the primary's last result in which it still had the primary role. Returns `None` if the result contains no
+    /// status, as happens with an older agent.
     pub fn read(&self, host: &HostName, data: &Value, primary: Option<&Value>) -> Option<ReplicationStatus> {
         match self {
             Self::PostgreSql => postgresql::parse_status(host, data, primary),

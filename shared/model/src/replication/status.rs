@@ -14,7 +14,7 @@ pub const STATUS_KEY: &str = "replication";
 #[serde(default)]
 pub struct ReplicationStatus {
     pub role: ReplicationRole,
-    /// The server that a standby replicates from, as the technology names it.
+    /// The server that a standby replicates from. The format of the name depends on the replication technology.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub upstream: Option<String>,
     /// The standby's replication state. It has no meaning for a primary.
@@ -24,8 +24,9 @@ pub struct ReplicationStatus {
     pub reason: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mode: Option<ReplicationMode>,
-    /// The log position of each replication stream, such as a database: written on a primary, applied on a standby. A
-    /// healthy standby must reach its primary's position within seconds, even if there are no further writes.
+    /// The log position of each replication stream, for example one per database. A primary reports what it has
+    /// written, and a standby what it has applied. A healthy standby must reach the primary's position within seconds,
+    /// even if no further writes happen.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub positions: BTreeMap<String, u64>,
     /// The age of the newest data on a standby. It may keep growing while the primary is down.
@@ -33,7 +34,7 @@ pub struct ReplicationStatus {
     pub lag: Option<TimeSpan>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lag_bytes: Option<u64>,
-    /// The server's own alert threshold for `lag`. A sample's `max_lag` takes precedence.
+    /// The database server's own alert threshold for `lag`. A `max_lag` setting in the group file takes precedence.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_lag: Option<TimeSpan>,
     /// The objects that this server replicates, such as `table public.orders`. A standby must have all objects of its
@@ -44,7 +45,8 @@ pub struct ReplicationStatus {
     /// fdb.public.audit`. Any entry, on the primary or the standby, makes the standby not ready for promotion.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub not_replicated: Vec<String>,
-    /// Side effects of a role transfer that do not block it. Shown in plans and `baton status GROUP`.
+    /// Warnings about side effects of a switchover or failover that do not block it. Shown in plans and in `baton
+    /// status GROUP`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
@@ -58,7 +60,7 @@ pub enum ReplicationRole {
     /// The server accepts writes but takes no part in replication, for example a copy that was recovered manually. If
     /// it is the group's recorded primary, this counts as `Primary`.
     Standalone,
-    /// The server is certainly not running.
+    /// The database server is known not to be running.
     Down,
     #[default]
     Unknown,
@@ -68,11 +70,11 @@ pub enum ReplicationRole {
 #[serde(rename_all = "snake_case")]
 pub enum ReplicationState {
     Replicating,
-    /// Receives nothing from the primary, as every healthy standby does once its primary has failed.
+    /// The standby receives nothing from the primary. A healthy standby also enters this state when its primary fails.
     Disconnected,
-    /// Does not apply changes until an operator resumes it.
+    /// The standby does not apply changes until an operator resumes replication.
     Paused,
-    /// Cannot apply changes, whether or not the primary is up.
+    /// The standby cannot apply changes, whether or not the primary is up.
     Broken,
     #[default]
     Unknown,

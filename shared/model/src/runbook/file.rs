@@ -38,7 +38,7 @@ pub(crate) struct RunbookFile {
     /// The default `on_failure` for steps. Does not apply to prechecks.
     #[serde(default)]
     #[expect(dead_code, reason = "known to the schema; put into the steps as they are read")]
-    on_failure: Option<DefaultOnFailure>,
+    on_failure: Option<DefaultStepFailurePolicy>,
     /// Settings for the periodic readiness check of this runbook.
     #[serde(default)]
     pub(crate) ready: RunbookReadinessSettings,
@@ -66,7 +66,8 @@ pub(crate) struct RunbookFile {
 
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-enum DefaultOnFailure {
+#[schemars(rename = "DefaultOnFailure")]
+enum DefaultStepFailurePolicy {
     Halt,
     Rollback,
 }

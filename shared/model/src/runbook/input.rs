@@ -121,7 +121,7 @@ mod tests {
         }
         assert_eq!(input.parse_value(r#"["a,b"]"#), Ok(json!(["a,b"])), "an item may have a comma");
         assert_eq!(input.parse_value("[a],b"), Ok(json!(["[a]", "b"])), "no JSON");
-        assert_eq!(input.parse_value("[a,b]"), Ok(json!(["a", "b"])), "a shell has taken the quotes");
+        assert_eq!(input.parse_value("[a,b]"), Ok(json!(["a", "b"])), "a shell has stripped the quotes");
         assert_eq!(input.parse_value("[::1]"), Ok(json!(["[::1]"])), "an address");
         assert_eq!(input.parse_value(""), Ok(json!([])));
         assert!(input.parse_value("[1, 2]").is_err(), "items must be strings");

@@ -38,7 +38,7 @@ pub struct GroupView {
     pub roles: BTreeMap<HostRole, Vec<HostView>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub open_run: Option<RunSummary>,
-    /// The last run, if it was aborted and its partial changes are unresolved.
+    /// The group's last run, if it was aborted and left partial changes that have not been resolved yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unfinished: Option<RunSummary>,
     /// The last automatic rollback. Cleared when a run succeeds or an operator acknowledges it.
@@ -46,30 +46,30 @@ pub struct GroupView {
     pub rollback: Option<RollbackRecord>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub skipped_hosts: Vec<SkippedHostView>,
-    /// The time at which a replication sample showed that synchronous replication was off, although a run had enabled
-    /// it.
+    /// The time at which monitoring showed that synchronous replication was off, although a run had enabled it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub synchronous_off_since: Option<Moment>,
     pub runbooks: Vec<RunbookView>,
     /// Restrictions on role transfers, such as a detached member or an unreviewed failover. Empty for a healthy group.
     pub limits: Vec<String>,
-    /// Problems that do not restrict role transfers: stale samples, or automatic failover that lacks fencing or could
-    /// not run.
+    /// Problems that do not block a switchover or failover. Examples are outdated replication status, or an automatic
+    /// failover that has no fencing or could not run.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
     /// Components that must run only on the primary but are running on another member (split brain). This is the
     /// group's most severe problem.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub dual_active: Vec<String>,
-    /// Set if two consecutive samples show a role change made outside Baton, or a second primary.
+    /// Set if two consecutive replication status checks show a second primary, or a change of primary made outside
+    /// Baton.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drift: Option<RoleDriftView>,
-    /// The time at which the cluster went through disaster recovery, if no operator has confirmed the group's primary
-    /// since. The group is blocked until the primary is confirmed.
+    /// The time of the coordinator cluster's disaster recovery, if no operator has confirmed this group's primary since
+    /// then. The group is blocked until an operator does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unsettled: Option<Moment>,
-    /// Evidence from a host that the coordinators' record of the group is outdated. While it is set, the group's
-    /// primary counts as unconfirmed.
+    /// Set if a host reports evidence that the coordinators' record of the group is outdated. The group's primary then
+    /// counts as unconfirmed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disputed: Option<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -99,7 +99,7 @@ pub struct GroupView {
     /// A pending or missed scheduled run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub booking: Option<ScheduledRunView>,
-    /// Outcomes of past runs, by runbook.
+    /// The number of past runs with each outcome, by runbook.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub ends: BTreeMap<RunbookName, RunResultCounts>,
     /// The group's alerts. Only set when a single group is requested; otherwise they are in [`super::SystemStatusView`].
@@ -140,7 +140,8 @@ pub struct ScheduledRunView {
 pub struct RoleDriftView {
     pub member: MemberName,
     pub since: Moment,
-    /// The recorded primary also reports the primary role, or it is unknown which member has newer data.
+    /// Whether the recorded primary also reports the primary role, or it is unknown which of the two members has newer
+    /// data.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub both: bool,
     /// A description of the role that each member reports for itself.
@@ -155,7 +156,7 @@ pub struct ComponentView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member: Option<MemberName>,
     pub exclusive: bool,
-    /// None if the leader has no report about it.
+    /// The component's health, or `None` if the leader has received no report about it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<ComponentHealth>,
     /// When the health last changed, by the host's clock.
@@ -204,8 +205,8 @@ pub struct SkippedHostView {
 pub struct LeaseView {
     pub lasts: TimeSpan,
     pub stop_within: TimeSpan,
-    /// The remaining lease time of each primary host at its agent's last report. `None` if it has no lease or is
-    /// unreachable.
+    /// The remaining lease time of each host of the primary, as last reported by its agent. `None` if the host has no
+    /// lease or is unreachable.
     pub holders: BTreeMap<HostName, Option<TimeSpan>>,
 }
 
@@ -219,7 +220,8 @@ pub struct AutoFailoverView {
     pub what: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paused: Option<ChangeAuthor>,
-    /// Set after an automatic failover. Further ones are blocked until a failback or until an operator re-arms it.
+    /// Set after an automatic failover. Further automatic failovers are blocked until a failback, or until an operator
+    /// re-arms them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limited: Option<FailoverDisarmedView>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -227,7 +229,7 @@ pub struct AutoFailoverView {
     /// Components whose failure triggers automatic failover.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub watches: Vec<ComponentName>,
-    /// The watched components for which a failure of any single one triggers failover.
+    /// The subset of the components in `watches` where a single failure is enough to trigger a failover.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub watches_any: Vec<ComponentName>,
 }
@@ -285,7 +287,7 @@ pub struct RunbookView {
     /// Whether the runbook transfers the primary role.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub transfers: bool,
-    /// Inputs without a default value.
+    /// The names of the runbook inputs that have no default value.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub asks: Vec<String>,
     /// The last successful role transfer with this runbook, if still in the history.
@@ -341,19 +343,22 @@ pub struct MemberView {
     /// The command that rejoins the member, if one of the group's runbooks can.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub way_back: Option<String>,
-    /// Whether the rejoin runbook also makes the member primary. If so, the suggested command only shows the plan.
+    /// Whether the runbook that rejoins this member also makes it primary. If so, the suggested command only shows the
+    /// plan and does not start a run.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub way_back_moves: bool,
-    /// The member is detached, but its hosts report replicating from the primary: it was rejoined outside Baton.
+    /// Whether the member is recorded as detached although its hosts replicate from the primary. This happens when it
+    /// was rejoined outside Baton.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub follows: bool,
-    /// `None` if no replication sample covers the member.
+    /// The member's replication status, or `None` if the group does not monitor its replication.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replication: Option<MemberReplicationStatus>,
     pub hosts: Vec<HostView>,
 }
 
-/// Configuration drift between a host and its counterpart on the primary, for one comparison.
+/// The configuration differences between a host and the corresponding host of the primary, for one comparison in the
+/// group file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigDriftView {
     /// The comparison's name in the group file.

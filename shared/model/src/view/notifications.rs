@@ -66,7 +66,7 @@ pub struct FailingNotificationChannelView {
     pub why: String,
 }
 
-/// `baton notifications test`: the result of each coordinator's test.
+/// One coordinator's result in the output of `baton notifications test`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NotificationTestResultView {
     pub coordinator: String,

@@ -17,7 +17,7 @@ const MODE_DEFAULT: u32 = 0o644;
 pub type FileVersion = (u64, u64, i64, i64);
 
 pub fn version(found: &Metadata) -> FileVersion {
-    // Include the inode: a replacement changes it even within one tick of the file system's clock.
+    // Include the inode, because replacing the file changes it even if the size and modification time stay the same.
     (found.ino(), found.size(), found.mtime(), found.mtime_nsec())
 }
 

@@ -21,15 +21,15 @@ use crate::private_files::{protect, share_as};
 const LOCK_RETRY_TIMEOUT: Duration = Duration::from_secs(2);
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Distinguishes a file from an earlier one at the same path.
+/// A file's creation time, size and last write time. Used to detect that the file at a path has changed.
 pub type FileVersion = (u64, u64, i64, i64);
 
 pub fn version(found: &Metadata) -> FileVersion {
     (found.creation_time(), found.file_size(), found.last_write_time().cast_signed(), 0)
 }
 
-/// Sets the ACL of a new file: a copy of the replaced file's (`old`), or owner-only if the mode requires it. An error
-/// names the failed step.
+/// Sets the ACL of a new file. The ACL is owner-only if the requested mode is, and is copied from the replaced file
+/// `old` if no mode is given. An error names the step that failed.
 pub fn apply_permissions(
     (_, new): (&File, &Path),
     options: &AtomicWriteOptions,
@@ -66,8 +66,8 @@ fn retry_while_locked<T>(call: impl Fn() -> io::Result<T>) -> io::Result<T> {
     }
 }
 
-/// Flushes a file's content to stable storage. For directories this is best effort: the file system does it
-/// automatically, and some reject the request.
+/// Flushes a file's content to stable storage. Errors are ignored for directories, because some Windows file systems
+/// reject the request and flush directories automatically.
 pub fn fsync_path(path: &Path) -> io::Result<()> {
     let open = || File::options().write(true).custom_flags(FILE_FLAG_BACKUP_SEMANTICS).open(path);
     if path.is_dir() {

@@ -67,8 +67,8 @@ pub struct CertificateAuthority {
 }
 
 impl CertificateAuthority {
-    /// Creates a CA in `directory`, creating the directory if needed. Never overwrites files. Reuses a key left without
-    /// a certificate by an interrupted call.
+    /// Creates a CA in `directory`, creating the directory if needed. Never overwrites files. If an interrupted call
+    /// left a key without a certificate, that key is reused.
     pub fn create(directory: &Path, options: &CaOptions, clock: &dyn Clock) -> Result<Self, CaError> {
         let (key_path, certificate_path) = (directory.join(CA_KEY_FILE), directory.join(CA_CERTIFICATE_FILE));
         let has_key = key_path.symlink_metadata().is_ok();
@@ -145,7 +145,8 @@ impl CertificateAuthority {
         self.not_after_unix_s
     }
 
-    /// Returns options with the given validity, capped at the CA's remaining lifetime.
+    /// Returns certificate options with the given validity, shortened if needed so that the certificate does not
+    /// outlive the CA.
     pub fn options_within(&self, validity: Duration, clock: &dyn Clock) -> CertificateOptions {
         let left = self.not_after_unix_s - i64::try_from(clock.now_unix_ms() / 1_000).unwrap_or(i64::MAX);
         // Subtract a second, because the clock may tick before the certificate is created.
@@ -197,8 +198,8 @@ impl CertificateAuthority {
         Ok(IssuedCertificate::new(identity, self.certificate_pem.clone(), certificate_pem, Some(key.serialize_pem())))
     }
 
-    /// Issues any identity's certificate for a key that never left its host. Only the public key of the request is
-    /// used; names that it asks for are ignored.
+    /// Issues a certificate for a certificate signing request, so that the private key never leaves its host. Only the
+    /// request's public key is used. Any names in the request are ignored.
     pub fn issue_for_request(
         &self,
         request_pem: &str,
@@ -231,8 +232,8 @@ impl CertificateAuthority {
         Ok(IssuedCertificate::new(invited, self.certificate_pem.clone(), certificate_pem, Some(key.serialize_pem())))
     }
 
-    /// Signs an arbitrary message. It must start with a domain separation prefix, so that the signature cannot be
-    /// reused.
+    /// Signs a message with the CA key. The message must start with a prefix that names its purpose (domain
+    /// separation), so that the signature is not valid for any other purpose.
     pub(super) fn sign_message(&self, message: &[u8]) -> Result<Vec<u8>, CaError> {
         Ok(self.issuer.key().sign(message)?)
     }
@@ -276,8 +277,8 @@ impl CertificateAuthority {
             Identity::Coordinator { .. } => {
                 vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth]
             }
-            // These certificates omit server authentication usage, so that they cannot be used to impersonate a
-            // coordinator.
+            // Agent, operator and invitation certificates allow only client authentication, so that they cannot be used
+            // to impersonate a coordinator.
             Identity::Agent { .. } | Identity::Operator { .. } | Identity::Invited { .. } => {
                 vec![ExtendedKeyUsagePurpose::ClientAuth]
             }

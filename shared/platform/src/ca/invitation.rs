@@ -1,8 +1,8 @@
-//! Invitations: one-line tokens with which a host requests its certificate. A token holds the coordinator addresses,
-//! the CA certificate and a single-use certificate.
+//! Invitations: one-line tokens with which a new host requests its certificate. A token holds the coordinator
+//! addresses, the CA certificate and a single-use certificate.
 //!
-//! Tokens are pasted through chats and terminals, so line breaks may appear anywhere. A truncated token is rejected,
-//! because the CA has signed the certificate and the coordinator list in it.
+//! Users paste tokens through chats and terminals, so the parser tolerates line breaks anywhere. A truncated token is
+//! detected, because its certificate and coordinator list are signed by the CA.
 
 use std::path::Path;
 
@@ -34,9 +34,9 @@ pub struct EnrollmentInvitation {
 impl EnrollmentInvitation {
     /// Encodes the invitation as a one-line token. Anyone who has the token can use it once to obtain a certificate.
     pub fn encode(issued: &IssuedCertificate, coordinators: &str) -> Zeroizing<String> {
-        let key = issued.key_pem().expect("an invitation is made with its key");
+        let key = issued.key_pem().expect("an invitation always includes its private key");
         let [certificate, key] = [issued.certificate_pem(), key].map(body);
-        // There are two CA certificates during a rotation.
+        // Include every trusted CA certificate. There are two while the CA is being rotated.
         let ca = certificates(issued.ca_pem()).map(|pem| body(&pem)).collect::<Vec<_>>().join(",");
         Zeroizing::new(format!("{TOKEN_PREFIX}{ca}.{certificate}.{key}@{coordinators}"))
     }
@@ -54,7 +54,7 @@ impl EnrollmentInvitation {
         let certificate = pem("CERTIFICATE", certificate);
         let key = Zeroizing::new(pem("PRIVATE KEY", key));
         let credentials = PemCredentials::new(Path::new("the invitation"), &ca, &certificate, &key);
-        // Verifies the certificate against the CA and the key.
+        // Check that the token's certificate is signed by its CA and matches its private key.
         TlsMaterial::of(&credentials).map_err(|_| invalid(CORRUPTED_REASON))?;
         let own = credentials.chain()?;
         // Read the coordinator list that is signed into the certificate. Invitations from earlier versions have none.

@@ -44,8 +44,8 @@ impl IssuedCertificate {
         self.key_pem.as_ref().map(|key| key.as_str())
     }
 
-    /// Writes `ca.pem`, `cert.pem` and `key.pem` into a directory, which is created (0700) if need be. Refuses when
-    /// any of them exists.
+    /// Writes `ca.pem`, `cert.pem` and `key.pem` into a directory, which is created with mode 0700 if needed. Fails if
+    /// any of the files already exists.
     pub fn write(&self, directory: &Path) -> Result<(), CaError> {
         for file in [CA_CERTIFICATE_FILE, CERTIFICATE_FILE, KEY_FILE] {
             let path = directory.join(file);
@@ -60,21 +60,22 @@ impl IssuedCertificate {
         Ok(())
     }
 
-    /// Renews an identity directory in place, replacing each file atomically. A certificate issued for a signing
-    /// request is rejected if it does not match the directory's key.
+    /// Replaces the certificate files in an existing directory, each atomically. If this certificate has no private key
+    /// of its own, it must match the key already in the directory.
     pub fn replace(&self, directory: &Path) -> Result<(), CaError> {
         self.install(directory, Some(0o600))
     }
 
-    /// Installs the renewed certificate from within the process that uses the identity directory. An existing key file
-    /// keeps its mode, so that users who could read it still can.
+    /// Installs a certificate that the running agent or coordinator has renewed itself. An existing key file keeps its
+    /// mode, so that users who could read it still can.
     pub(crate) fn renew(&self, directory: &Path) -> Result<(), CaError> {
         let is_new = directory.join(KEY_FILE).symlink_metadata().is_err();
         self.install(directory, is_new.then_some(0o600))
     }
 
-    /// Installs the certificate and key so that a crash leaves a usable pair. It writes the new key under a temporary
-    /// name, then the certificate, and replaces the old key last. If `key_mode` is `None`, the key file keeps its mode.
+    /// Installs the certificate and key in an order that leaves a usable pair after a crash: first the new key under a
+    /// temporary name, then the certificate, and finally the key under its real name. If `key_mode` is `None`, the key
+    /// file keeps its mode.
     fn install(&self, directory: &Path, key_mode: Option<u32>) -> Result<(), CaError> {
         let (key_path, next) = (directory.join(KEY_FILE), directory.join(NEXT_KEY_FILE));
         let is_ours = || certificate_matches_key(self.certificate_pem.as_bytes(), &key_path);

@@ -1,7 +1,7 @@
-//! The CA's ledger, `issued.jsonl`: one line for each invitation and each certificate signed on request.
+//! The CA's ledger, `issued.jsonl`: one line for each invitation token and for each certificate signed on request.
 //!
-//! An invitation is valid for only one key, even across a crash, so each line is synced before its invitation or
-//! certificate is released. Only one process has the file open at a time.
+//! The ledger ensures that an invitation is used for only one key, even across a crash. Each line is therefore synced
+//! to disk before its invitation or certificate is handed out. Only one process has the file open at a time.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -25,7 +25,7 @@ struct CaLedgerEntry {
     /// The serial number of the invitation's certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     invitation: Option<String>,
-    /// The public key that was signed; none for a new invitation.
+    /// The public key that the CA signed. `None` if this entry records a new invitation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     key: Option<String>,
 }
@@ -57,7 +57,7 @@ impl CaLedger {
             file.write_all(b"\n").map_err(fail("write"))?;
         }
         let mut invitations = BTreeMap::new();
-        // Skip lines truncated by a crash: their invitation or certificate was never released.
+        // Skip ledger lines that a crash cut short. The invitation or certificate of such a line was never handed out.
         for line in text.lines().filter(|line| line.ends_with('}')) {
             let line: CaLedgerEntry = serde_json::from_str(line)
                 .map_err(|error| CaError::Unusable { path: path.clone(), reason: error.to_string() })?;
@@ -102,7 +102,7 @@ mod tests {
 
     #[cfg(unix)]
     #[test]
-    fn ca_ledger_created_by_root_belongs_to_directory_owner() {
+    fn ca_ledger_file_created_by_root_gets_directory_owner() {
         use std::os::unix::fs::{MetadataExt as _, chown};
         const NOBODY: u32 = 65_534;
         let directory = tempfile::tempdir().unwrap();
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn ca_ledger_keeps_invitations_after_torn_write() {
+    fn ca_ledger_remains_readable_after_partially_written_entry() {
         let directory = tempfile::tempdir().unwrap();
         let clock = ManualClock::at_unix_ms(1_800_000_000_000);
         let identity: Identity = "baton://agent/db1".parse().unwrap();

@@ -1,7 +1,9 @@
-//! The requester's side of a certificate request, authenticated by a certificate or an invitation.
+//! The requester's side of a certificate request, which is authenticated by a current certificate or an invitation
+//! token.
 //!
-//! The new key is generated locally and never leaves this host. The current key signs the request, and the response
-//! must match the new key, so a relay can delay the request but not alter it.
+//! The new private key is generated locally and never leaves this host. The request is signed with the current key, and
+//! the returned certificate must match the new key. A coordinator that relays the request can therefore delay it, but
+//! not alter it.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -16,13 +18,14 @@ use super::{CERTIFICATE_FILE, CaError, IssuedCertificate, KEY_FILE, NEXT_KEY_FIL
 use crate::identity::{self, Identity, unix_s};
 use crate::tls::{PemCredentials, TlsMaterial, certificate_matches_key};
 
-/// The bytes that the current key signs. The domain separation prefix prevents reuse of the signature.
+/// Returns the bytes to sign for a certificate request. The fixed prefix ensures that the signature is not valid for
+/// any other kind of message.
 pub(super) fn signing_payload(request: &[u8]) -> Vec<u8> {
     [&b"baton certificate request\0"[..], request].concat()
 }
 
-/// Removes a pending key created before `unix_s_min`. A host is usually re-invited because its key was stolen, and the
-/// pending key may have been stolen too.
+/// Deletes the key of an unfinished certificate renewal if it was created before `unix_s_min`. A host usually gets a
+/// new invitation because its key was stolen, and this pending key may have been stolen too.
 pub(crate) fn discard_stale_pending_key(directory: &Path, unix_s_min: i64) -> Result<(), CaError> {
     let (next, fail) = (directory.join(NEXT_KEY_FILE), |verb, path| move |source| CaError::File { verb, path, source });
     let made = match next.metadata().and_then(|metadata| metadata.modified()) {

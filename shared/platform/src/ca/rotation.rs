@@ -1,7 +1,7 @@
 //! CA rotation. Both CAs are trusted during the rotation, so certificates can be replaced one at a time.
 //!
-//! The old CA signs a statement to trust the new one. Finally the new CA signs a statement to distrust the old one.
-//! Coordinators relay these statements and can delay but not alter them.
+//! To start, the old CA signs a statement that the new CA is trusted. To finish, the new CA signs a statement that the
+//! old CA is no longer trusted. Coordinators relay these statements and can delay them, but not alter them.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -44,17 +44,17 @@ pub struct CaRotation {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CaTrustState {
-    /// Trusts only the old CA.
+    /// The identity trusts only the old CA.
     Old,
-    /// Trusts both CAs and has a certificate from the old one.
+    /// The identity trusts both CAs, and its certificate is from the old CA.
     Both,
-    /// Has a certificate from the new CA.
+    /// The identity's certificate is from the new CA.
     New,
 }
 
 impl CaRotation {
-    /// Starts a rotation from the CA in `old`, which stops signing, to the one in `new`, which is created with
-    /// `options` if missing. Idempotent.
+    /// Starts a rotation from the CA in directory `old` to the CA in directory `new`. The old CA stops signing. If the
+    /// new CA does not exist, it is created with `options`. Idempotent.
     pub fn begin(old: &Path, new: &Path, options: &CaOptions, clock: &dyn Clock) -> Result<Self, CaError> {
         let refuse = |reason: &str| Err(CaError::Rotation(format!("{}: {reason}", old.display())));
         let before = certificate_of(old)?;
@@ -64,8 +64,8 @@ impl CaRotation {
             }
             mark_replaced(old, new)?;
             if rotation.is_finished() {
-                // Finish again, because an interrupted call may have left the old CA's certificate in the trust bundle
-                // given to new identities.
+                // Repeat the final step of the rotation. An interrupted call may have left the old CA's certificate in
+                // the trust bundle that new identities receive.
                 rotation.finish(new)?;
             }
             return Ok(rotation);
@@ -84,7 +84,7 @@ impl CaRotation {
         }
         let follows = authority.sign_message(&[TRUST_NEW_PREFIX, &*der(&after, new)?].concat())?;
         let rotation = Self { old: before, new: after, follows, ends: None };
-        // Identities issued from now on trust both CAs.
+        // Write both CA certificates to the new CA's trust bundle, so that identities issued from now on trust both.
         write_text(&new.join(CA_CERTIFICATE_FILE), &format!("{}{}", rotation.new, rotation.old))?;
         write_text(&new.join(ROTATION_FILE), &rotation.to_json())?;
         mark_replaced(old, new)?;
@@ -183,8 +183,8 @@ impl CaRotation {
 
 /// Marks the old CA as replaced, so that it no longer signs.
 fn mark_replaced(old: &Path, new: &Path) -> Result<(), CaError> {
-    let place = std::path::absolute(new).unwrap_or_else(|_| new.to_owned());
-    write_text(&old.join(REPLACED_FILE), &format!("{}\n", place.display()))
+    let new_ca_path = std::path::absolute(new).unwrap_or_else(|_| new.to_owned());
+    write_text(&old.join(REPLACED_FILE), &format!("{}\n", new_ca_path.display()))
 }
 
 /// The certificates in a PEM text, each with a line break at its end.

@@ -1,7 +1,7 @@
-//! Connects to a host name with several addresses, of which only one may be reachable.
+//! Connects to a host name that resolves to several addresses, of which only one may be reachable.
 //!
-//! A name counts as unreachable only after all its addresses were tried. A resolution failure is reported separately,
-//! because it says nothing about the service.
+//! The host counts as unreachable only after all its addresses were tried. A DNS failure is reported separately,
+//! because it does not show whether the service is running.
 
 use std::collections::BTreeSet;
 use std::io;

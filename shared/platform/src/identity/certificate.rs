@@ -42,7 +42,8 @@ pub struct CertificateValidity {
     pub begins_unix_s: i64,
     /// The `notAfter` time.
     pub ends_unix_s: i64,
-    /// The ID of the revocation after which the certificate was issued.
+    /// The revocation ID embedded in the certificate. It proves that the certificate was issued after that revocation,
+    /// which therefore does not apply to it.
     pub after_revocation: Option<RevocationId>,
 }
 

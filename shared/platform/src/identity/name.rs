@@ -1,6 +1,6 @@
-//! The names that certificates carry.
+//! Validated names of hosts, coordinators and operators, as they appear in certificates.
 //!
-//! Names appear in file names, log lines and URIs. One rule keeps them safe there without quoting.
+//! The allowed characters are safe in file names, log lines and URIs without quoting.
 
 use std::fmt;
 use std::str::FromStr;

@@ -28,7 +28,7 @@ pub enum PeerAuthError {
         /// Why the certificate is not usable.
         reason: CertificateIdentityError,
     },
-    /// The identity's kind is not allowed to make this call.
+    /// The caller is the wrong kind of client for this call, for example an operator where an agent is required.
     #[error(
         "BTN-0302 this call requires {wanted}, but the client certificate is for {seen}. Use the \
          certificate of {wanted}, issued by \"baton ca {verb}\"."
@@ -156,8 +156,8 @@ fn of_certificates(
     // The first certificate is the caller's; the rest belong to its issuers.
     let own = certificates.first().ok_or(PeerAuthError::NoCertificate)?;
     let (who, validity) = read_certificate(own).map_err(|reason| PeerAuthError::Unusable { reason })?;
-    // Check only the expiry time. The handshake has already checked `notBefore`, and rechecking it would reject clients
-    // after the clock is set back.
+    // Check only that the certificate has not expired. The TLS handshake already checked `notBefore`, and checking it
+    // again would reject connected clients after the clock is set back.
     if unix_s(now) <= validity.ends_unix_s {
         return Ok(who);
     }

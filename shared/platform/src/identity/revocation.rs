@@ -1,8 +1,8 @@
 //! Certificate revocation.
 //!
-//! A revocation names a subject and has a random ID. It covers all of that subject's certificates that do not carry the
-//! ID. The CA can only learn the ID after the revocation, so no clock is involved. Revocations by older versions have
-//! no ID and cover certificates issued before their timestamp.
+//! A revocation names a certificate subject and has a random ID. From then on, that subject's certificates are accepted
+//! only if they carry the ID. The CA cannot know the ID before the revocation, so this does not depend on any clock.
+//! Revocations made by older Baton versions have no ID, and revoke the certificates issued before their timestamp.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -53,15 +53,15 @@ impl FromStr for CertificateSubject {
     }
 }
 
-/// The reserved DNS domain under which a certificate stores its [`RevocationId`]. The ID is stored as a DNS name
-/// because every CA version copies DNS names when it renews a certificate.
+/// The reserved DNS domain used to embed a [`RevocationId`] in a certificate. The ID is stored as a DNS name, because
+/// the CA of every Baton version copies DNS names when it renews a certificate.
 const REVOCATION_DOMAIN: &str = ".revocation.baton.invalid";
 
 /// Identifies one revocation: eight hexadecimal digits. It is not a secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RevocationId(u32);
 
-/// Text that is not a [`RevocationId`].
+/// The error for a string that is not a valid [`RevocationId`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is not a revocation ID: expected eight hexadecimal digits, such as 3fa85f64")]
 pub struct RevocationIdError(String);
@@ -134,7 +134,7 @@ impl RevocationList {
         if let Some(id) = self.id_of(identity) {
             return validity.after_revocation != Some(id);
         }
-        // Certificates are backdated to tolerate clock skew, so add that back to get the issue time.
+        // Compute when the certificate was really issued. Its `notBefore` time is backdated by `CLOCK_SKEW_MAX`.
         let issued_at = validity.begins_unix_s.saturating_add(CLOCK_SKEW_MAX.as_secs() as i64);
         self.times.get(&identity.subject()).is_some_and(|since| issued_at < *since)
     }
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn certificate_revocation_with_id_ignores_issue_time() {
+    fn revocation_with_id_accepts_only_certificates_carrying_that_id() {
         let since = 1_800_000_000;
         let revoked =
             RevocationList::from_iter([("agent/db1".parse().unwrap(), since)]).with_ids([("agent/db1", "0000002a")]);
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn certificate_subject_accepts_only_kind_and_name() {
+    fn certificate_subject_must_be_identity_kind_and_valid_name() {
         for good in ["agent/db1.example.org", "coordinator/c1", "operator/ana"] {
             assert_eq!(good.parse::<CertificateSubject>().unwrap().to_string(), good);
         }

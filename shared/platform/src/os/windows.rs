@@ -26,7 +26,7 @@ use crate::random::RandomSource;
 pub const AGENT_CONFIGURATION: &str = r"C:\ProgramData\Baton\agent.toml";
 /// The state directory in the configuration that `baton-agent join` writes.
 pub const AGENT_STATE: &str = r"C:\ProgramData\Baton\state";
-/// How an administrator reloads the agent's configuration, as the end of a sentence.
+/// Text for error messages that says how an administrator reloads the agent's configuration.
 pub const RELOAD_HINT: &str = "runs \"sc.exe control BatonAgent paramchange\" on the host";
 /// The path of an operator's configuration, for messages.
 pub const PERSONAL_CONFIGURATION: &str = r"%APPDATA%\baton\config.toml";
@@ -45,7 +45,7 @@ pub fn boot_ms() -> u64 {
     unsafe { GetTickCount64() }
 }
 
-/// The time of the hardware clock, which programs cannot read on Windows.
+/// Always returns `None`, because programs cannot read the hardware clock on Windows.
 pub fn hardware_ms() -> Option<u64> {
     None
 }

@@ -14,15 +14,15 @@ use super::FileAccess;
 /// A numeric user ID.
 pub type UserId = u32;
 
-/// The suggested fix for a file that other users can access, worded to complete a sentence.
+/// Text for error messages that says how to fix a file that other users can access.
 pub const ADVICE: &str = "set its mode to 0600";
-/// Describes the permissions that a secret file needs, as the end of a sentence.
+/// Text for error messages that says which permissions a secret file needs.
 pub const SECRET_FILE_HINT: &str = "with mode 0600";
 
 /// Permission bits that a secret file must not have.
 const FORBIDDEN_MODE_BITS: u32 = 0o177;
-/// Permission bits that a systemd credential file must not have. Group read is allowed, because root owns these files
-/// and the service user's read access shows up as that bit.
+/// Permission bits that a systemd credential file must not have. The group read bit is allowed: root owns these files,
+/// and the read access granted to the service user shows up as that bit.
 const FORBIDDEN_IN_CREDENTIALS: u32 = 0o137;
 
 /// The effective user ID of this process.
@@ -30,8 +30,8 @@ pub fn this_user() -> UserId {
     rustix::process::geteuid().as_raw()
 }
 
-/// Returns the user that will run the program. When root runs only a configuration check, the owner of the `key` file
-/// is assumed to be that user.
+/// Returns the user that the service runs as, normally the current user. If the current user is root, for example
+/// during a configuration check, the owner of the `key` file is returned instead.
 pub fn user_with(key: &Path) -> UserId {
     match this_user() {
         0 => key.metadata().map_or(0, |key| key.uid()),
@@ -73,8 +73,8 @@ pub fn unsafe_permissions_reason(file: &File, user: UserId, is_credential: bool)
     if mode & forbidden != 0 {
         return Ok(Some(format!("its mode is {mode:04o}, which allows access by users other than its owner")));
     }
-    // Accept a root-owned file only if this process runs as `user`, because opening the file has then proved that
-    // `user` can read it.
+    // A file owned by root is acceptable only if this process runs as `user`. In that case, having opened the file
+    // proves that `user` can read it.
     let is_roots = owner == 0 && user == this_user();
     let wrong_owner = || format!("it is owned by user {owner}, but the program runs as user {user}");
     Ok((owner != user && !is_roots).then(wrong_owner))

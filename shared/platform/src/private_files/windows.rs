@@ -39,13 +39,13 @@ use super::FileAccess;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct UserId;
 
-/// The hint for a file that other users can access, as the end of a sentence.
+/// Text for error messages that says how to fix a file that other users can access.
 pub const ADVICE: &str = "restrict access to SYSTEM and Administrators";
-/// Describes the permissions that a secret file needs, as the end of a sentence.
+/// Text for error messages that says which permissions a secret file needs.
 pub const SECRET_FILE_HINT: &str = "and restrict access to SYSTEM and Administrators";
 
-/// The longest path, in UTF-16 units, for creating a directory with its own ACL. Longer paths inherit the ACL of such a
-/// directory.
+/// The longest path, in UTF-16 code units, at which a directory is created with its own ACL. A directory with a longer
+/// path inherits its parent's ACL.
 const NAME_MAX: usize = 240;
 /// The ACE types that grant access, unconditionally or conditionally.
 const ALLOW_ACE_TYPES: [u8; 2] = [0, 9];
@@ -58,7 +58,7 @@ const CONTROL_ACCESS_MASK: u32 = 0x0001_0000 | 0x0004_0000 | 0x0008_0000 | 0x100
 const WRITE_ACCESS_MASK: u32 = CONTROL_ACCESS_MASK | 0x2 | 0x4;
 /// The access mask for replacing a file in a directory. The right to add files is not enough for that.
 const REPLACE_ACCESS_MASK: u32 = CONTROL_ACCESS_MASK | 0x40;
-/// Matches any access, including inherit-only entries.
+/// An access mask that matches every ACL entry, including inherit-only ones.
 const ANY_ACCESS_MASK: u32 = u32::MAX;
 
 /// The user of this process.
@@ -66,7 +66,7 @@ pub fn this_user() -> UserId {
     UserId
 }
 
-/// The user who will run a program with this key.
+/// Returns the user that the service runs as. On Windows this is always the current user.
 pub fn user_with(_: &Path) -> UserId {
     UserId
 }
@@ -76,7 +76,7 @@ pub fn create_dir_all(path: &Path) -> io::Result<()> {
     let missing = path.ancestors().take_while(|ancestor| !ancestor.as_os_str().is_empty() && !ancestor.exists()).last();
     if let Some(first) = missing {
         match create_private(first) {
-            // Another process created it first.
+            // Another process created the directory first, which is fine.
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
             result => result?,
         }
@@ -101,9 +101,10 @@ fn create_private(path: &Path) -> io::Result<()> {
     check_bool(unsafe { CreateDirectoryW(name.as_ptr(), &attributes) })
 }
 
-/// Whether only trusted users can access the path. Entries created in such a directory keep the inherited ACL. An ACL
-/// naming the administrator who runs this program would be wrong there: the agent runs as SYSTEM and would treat that
-/// administrator as an untrusted user.
+/// Whether only trusted users can access the path.
+///
+/// New entries in such a directory keep the inherited ACL. Their own ACL would name the administrator who runs this
+/// program. The agent runs as SYSTEM and would treat that administrator as an untrusted user.
 fn is_private(path: &Path) -> bool {
     untrusted_user_with_access(path, ANY_ACCESS_MASK).is_ok_and(|other| other.is_none())
 }
@@ -122,7 +123,8 @@ pub fn options_for_group() -> OpenOptions {
 pub fn open(path: &Path) -> io::Result<File> {
     let file = File::options().read(true).custom_flags(FILE_FLAG_OPEN_REPARSE_POINT).open(path)?;
     let found = file.metadata()?;
-    // Deduplicated files are reparse points too. Reopen them without the flag, which would hide their content.
+    // Files deduplicated by Windows are also reparse points, and `FILE_FLAG_OPEN_REPARSE_POINT` hides their content.
+    // Reopen them without that flag.
     let is_deduplicated = found.file_attributes() & FILE_ATTRIBUTE_REPARSE_POINT != 0 && !found.is_symlink();
     if is_deduplicated { File::open(path) } else { Ok(file) }
 }
@@ -150,7 +152,7 @@ fn untrusted_user_with_access(path: &Path, rights: u32) -> io::Result<Option<Str
         )
     };
     check_error_code(status)?;
-    // The descriptor owns the ACL's memory.
+    // Keep the security descriptor alive until the end of the function, because it owns the ACL's memory.
     let _descriptor = SecurityDescriptor(descriptor);
     // SAFETY: as above.
     unsafe { find_untrusted_trustee(acl, rights, &TokenUserBuffer::of_this_process()?) }
@@ -174,7 +176,8 @@ pub fn unsafe_permissions_reason(file: &File, _: UserId, _is_credential: bool) -
         )
     };
     check_error_code(status)?;
-    // The descriptor owns the memory of the owner SID and the ACL.
+    // Keep the security descriptor alive until the end of the function, because it owns the memory of the owner SID and
+    // the ACL.
     let _descriptor = SecurityDescriptor(descriptor);
     let process_user = TokenUserBuffer::of_this_process()?;
     // SAFETY: the descriptor holds the owner.
@@ -187,7 +190,7 @@ pub fn unsafe_permissions_reason(file: &File, _: UserId, _is_credential: bool) -
     Ok(trustee.map(|trustee| format!("{trustee} can access it")))
 }
 
-/// The remedy for an [`unsafe_permissions_reason`].
+/// Returns the suggested fix for a secret file that [`unsafe_permissions_reason`] rejected.
 pub fn remedy(path: &Path, _: UserId) -> String {
     let file = path.display();
     // The `/reset` command removes permissions granted explicitly on the file.
@@ -201,7 +204,7 @@ pub fn is_exposed(path: &Path) -> io::Result<bool> {
     Ok(unsafe_permissions_reason(&File::open(path)?, UserId, false)?.is_some())
 }
 
-/// Always `None` on Windows, where missing access only shows when the file is opened.
+/// Always returns `None`. On Windows, missing access is detected only when the file is opened.
 pub fn refusal(_: &Metadata, _: UserId, _: FileAccess) -> Option<String> {
     None
 }
@@ -414,7 +417,8 @@ impl Drop for SecurityDescriptor {
     }
 }
 
-/// The user of an access token. The structure points to the SID stored after it, so it must not move.
+/// A buffer that holds the `TOKEN_USER` structure of a process's access token. The structure points into the same
+/// buffer, so it is boxed and never moves.
 struct TokenUserBuffer(Box<[u64; 32]>);
 
 impl TokenUserBuffer {

@@ -1,6 +1,7 @@
 //! Reads secrets from systemd's credentials, from a private directory, or from a command.
 //!
-//! A file that others can read is refused. No error contains a value or what a command printed.
+//! A secret file that other users can read is rejected. Error messages never contain a secret's value or a command's
+//! output.
 
 use std::{
     fs::File,
@@ -19,7 +20,7 @@ use crate::private_files::{self, UserId};
 /// The maximum size of a secret, which is enough for a password or a private key.
 pub const SECRET_BYTES_MAX: usize = 64 * 1024;
 
-/// A program that prints a secret: `argv`, then the secret's name as the last argument.
+/// An external command that prints a secret. It is run as `argv` with the secret's name appended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SecretCommand {
     pub argv: Vec<String>,
@@ -131,7 +132,8 @@ fn write_secret_hint(path: &Path) -> String {
     format!("Put its value into {} {}.", path.display(), private_files::SECRET_FILE_HINT)
 }
 
-/// Returns why this user could not use the file as a secret. Files whose names are not valid secret names are ignored.
+/// Checks a file in the secrets directory, and returns a warning if `user` could not use it as a secret. Files whose
+/// names are not valid secret names are ignored.
 pub(crate) fn check_secret_file(directory: &Path, name: &str, user: UserId) -> Option<String> {
     if !is_plain_name(name) {
         return None;

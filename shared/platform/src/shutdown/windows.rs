@@ -19,7 +19,8 @@ pub const RELOAD: &str = "paramchange";
 const INTERRUPT: i32 = 2;
 const TERMINATE: i32 = 15;
 
-/// The sender for [`SignalReceiver`], set once it starts listening.
+/// The channel that forwards service manager requests to the [`SignalReceiver`]. `None` until the receiver starts
+/// listening.
 static LISTENER: Mutex<Option<UnboundedSender<ProcessSignal>>> = Mutex::new(None);
 
 /// Forwards a service manager request. Returns whether the process is listening.

@@ -149,7 +149,7 @@ fn dropped_lines_warning(format: LogFormat, lost: u64) -> String {
     }
 }
 
-/// Flushes at exit, because the last lines often explain why the process stopped.
+/// Flushes the log queue when the process exits, because the last lines often explain why it stopped.
 extern "C" fn finish() {
     QUEUE.finish();
 }
@@ -195,7 +195,8 @@ mod tests {
                     expected += 1;
                 }
             }
-            // The queue now has space for another line.
+            // After 1000 lines have been read, the queue has space again. Write one more line, which also emits the
+            // warning about dropped lines.
             if read == 1000 {
                 queue.write_all(event(count).as_bytes()).unwrap();
             }

@@ -87,7 +87,7 @@ impl MtlsConnector {
         self.tls.revoke(revoked);
     }
 
-    /// The TLS identity that its connections present.
+    /// Returns the TLS identity that this connector presents to servers.
     pub fn tls(&self) -> &Arc<ReloadableTlsIdentity> {
         &self.tls
     }
@@ -97,13 +97,13 @@ impl MtlsConnector {
         self.tls.certificate_ends_unix_s()
     }
 
-    /// Whole days until the certificate expires, if it is due for renewal.
+    /// Returns the whole days until this process's certificate expires, or `None` if it is not yet close to expiry.
     pub fn days_to_renew(&self) -> Option<u64> {
         self.tls.material().days_to_renew(SystemTime::now())
     }
 
-    /// Returns a lazy channel to this address, which (re)connects with the current certificate. Keep one per peer: a
-    /// channel per call costs a handshake per call.
+    /// Returns a gRPC channel to this address, which connects on first use and reconnects with the current certificate.
+    /// Reuse the channel, because each new one needs its own TLS handshake.
     pub fn channel(&self, address: &HostPort) -> Channel {
         self.channel_and_peer(address).0
     }
@@ -111,10 +111,10 @@ impl MtlsConnector {
     /// Like [`MtlsConnector::channel`], but also returns a handle to the name of the connected coordinator, taken from
     /// its certificate.
     pub fn channel_and_peer(&self, address: &HostPort) -> (Channel, ConnectedCoordinatorName) {
-        // Use the `http` scheme, because the connection handed to tonic is already encrypted. No connect timeout is set
-        // here, because it would race with the one in `connect`.
+        // Use the `http` scheme, because this connector does the TLS itself and hands tonic an encrypted stream. Do not
+        // set tonic's connect timeout, because it would race with the one in `connect`.
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
-            .expect("an Address has only characters that a URI may have")
+            .expect("a HostPort contains only characters that are valid in a URI")
             .http2_keep_alive_interval(self.options.keepalive_interval)
             .keep_alive_timeout(self.options.keepalive_timeout)
             .keep_alive_while_idle(true);

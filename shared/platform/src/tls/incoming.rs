@@ -33,8 +33,8 @@ const ACCEPT_ERROR_LOG_INTERVAL: Duration = Duration::from_secs(10);
 pub struct TlsAcceptOptions {
     /// The timeout for a client's first byte, and separately for its handshake.
     pub handshake_timeout: Duration,
-    /// The maximum number of connections that have not finished their handshake; more wait in the kernel's backlog. An
-    /// idle one costs only a file descriptor, so a thousand of them do not block other clients.
+    /// The maximum number of accepted connections that have not finished their TLS handshake. Further connections wait
+    /// in the kernel's backlog. The limit can be high, because an idle connection costs only a file descriptor.
     pub callers_max: usize,
     /// The maximum number of concurrent handshakes. Each starts with the client's first byte and uses about 20 kB.
     pub handshakes_max: usize,
@@ -114,8 +114,8 @@ impl Stream for IncomingTlsConnections {
             && let Poll::Ready(ended) = Pin::new(accepting).poll(cx)
         {
             self.accepting = None;
-            // Propagate a panic. Otherwise the server would treat the end of the stream as a shutdown and wait for its
-            // open connections.
+            // Propagate a panic of the accept task. Otherwise the gRPC server would treat the end of this stream as a
+            // normal shutdown, and wait for its open connections to close.
             if let Some(panic) = ended.err().and_then(|error| error.try_into_panic().ok()) {
                 std::panic::resume_unwind(panic);
             }
@@ -164,10 +164,12 @@ async fn accept_all(
         let tls = tls.clone();
         let (slots, sender, stop, handshake_timeout) =
             (slots.clone(), sender.clone(), stop.clone(), options.handshake_timeout);
-        // Not joined: the task ends on timeout, on cancellation, or when the receiver is dropped.
+        // The handshake task needs no join handle. It ends by itself on timeout, on cancellation, or when the server
+        // stops receiving connections.
         tokio::spawn(async move {
             let handshake = async {
-                // Hold the permit until the server takes the connection, to apply backpressure.
+                // Hold the semaphore permit until the server takes the connection, so that a busy server slows down
+                // accepting.
                 let _caller = caller;
                 match timeout(handshake_timeout, io.read_first_byte()).await {
                     Ok(Ok(())) => {}
@@ -178,7 +180,7 @@ async fn accept_all(
                         return tracing::info!(%peer, "patience" = ?handshake_timeout, "connection dropped: timed out waiting for the first byte");
                     }
                 }
-                // This wait is bounded, because every running handshake has a deadline.
+                // Waiting for a handshake slot needs no timeout, because every running handshake has its own.
                 let _slot = slots.acquire_owned().await.expect("this semaphore is never closed");
                 let acceptor = TlsAcceptor::from(tls.server_config());
                 match timeout(handshake_timeout, acceptor.accept(io)).await {
@@ -188,7 +190,9 @@ async fn accept_all(
                         let end = watch_invalidation(connection.get_ref().1.peer_certificates(), tls.revoked());
                         drop(sender.send(CertificateCheckedStream::new(connection, end)).await);
                     }
-                    Ok(Err(error)) => tracing::info!(%peer, "TLS handshake failed: {}", HandshakeError(&error)),
+                    Ok(Err(error)) => {
+                        tracing::info!(%peer, "TLS handshake failed: {}", TlsHandshakeErrorDisplay(&error))
+                    }
                     Err(_) => {
                         tracing::info!(%peer, patience = ?handshake_timeout, "connection dropped: TLS handshake timed out")
                     }
@@ -203,9 +207,9 @@ async fn accept_all(
 }
 
 /// Formats a handshake error. A missing client certificate gets its error code; other errors use the rustls message.
-struct HandshakeError<'a>(&'a io::Error);
+struct TlsHandshakeErrorDisplay<'a>(&'a io::Error);
 
-impl std::fmt::Display for HandshakeError<'_> {
+impl std::fmt::Display for TlsHandshakeErrorDisplay<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let reason = self.0.get_ref().and_then(|error| error.downcast_ref::<rustls::Error>());
         match reason {
@@ -240,7 +244,7 @@ impl AcceptErrorLog {
     }
 }
 
-/// A byte stream that knows the addresses of both sides.
+/// An accepted connection's byte stream, together with its local and remote addresses.
 pub struct AcceptedStream {
     io: BoxedByteStream,
     /// The first byte, which was read ahead and is returned by the next read.
@@ -257,8 +261,8 @@ impl AcceptedStream {
     }
 }
 
-/// Uses `TcpConnectInfo` for every transport, because `Request::peer_certs` and `Request::remote_addr` look for that
-/// type.
+/// Reports `TcpConnectInfo` even on a simulated network, because tonic's `Request::peer_certs` and
+/// `Request::remote_addr` look for that type.
 impl Connected for AcceptedStream {
     type ConnectInfo = TcpConnectInfo;
 

@@ -226,7 +226,8 @@ fn client_verifier(
     roots: &Arc<RootCertStore>,
     provider: &Arc<CryptoProvider>,
 ) -> Result<Arc<dyn ClientCertVerifier>, rustls::server::VerifierBuilderError> {
-    // No `allow_unauthenticated`: a client without a certificate fails the handshake.
+    // Client certificates are mandatory. `allow_unauthenticated` is deliberately not called, so a client without one
+    // fails the handshake.
     WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone()).build()
 }
 
@@ -235,7 +236,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn expiry_warning_starts_only_near_end_of_certificate_lifetime() {
+    fn certificate_expiry_warning_starts_only_shortly_before_expiry() {
         let left = |lasts: i64, days: i64| days_to_renew(0, lasts * 86_400, (lasts - days) * 86_400);
         assert_eq!([365, 90].map(|lasts| left(lasts, 21)), [None; 2]);
         assert_eq!([left(365, 20), left(365, 0), left(365, -9)], [Some(20), Some(0), Some(0)]);

@@ -20,7 +20,7 @@ use crate::ca::{CA_CERTIFICATE_FILE, CERTIFICATE_FILE, KEY_FILE};
 use crate::identity::{CertificateSubject, Identity, RevocationId, RevocationList, read_certificate, reject_revoked};
 use crate::private_files;
 
-/// How often the files are polled for changes, at the cost of three `stat` calls.
+/// How often the certificate files are polled for changes. Each poll costs three `stat` calls.
 pub const RELOAD_PERIOD_DEFAULT: Duration = Duration::from_secs(30);
 
 /// The result of reloading the certificate files.
@@ -32,18 +32,22 @@ pub enum CertificateReloadOutcome {
     Kept,
 }
 
-/// The current [`TlsMaterial`] of an identity directory, and the certificate revocation list. A reload affects only new
-/// connections. An open connection lasts until the peer's certificate expires or is revoked.
+/// This process's current TLS certificates and key, loaded from an identity directory, and the certificate revocation
+/// list.
+///
+/// A reload affects only new connections. An open connection lasts until the peer's certificate expires or is revoked.
 #[derive(Debug)]
 pub struct ReloadableTlsIdentity {
     directory: PathBuf,
     current: ArcSwap<TlsMaterial>,
-    /// The files' metadata just before they were last read.
+    /// The metadata of the certificate and key files, recorded just before they were last read.
     last_stamp: ArcSwap<IdentityFileVersions>,
     problem: ArcSwapOption<String>,
     revoked: watch::Sender<Arc<RevocationList>>,
-    /// The revocation IDs seen in client certificates, by subject. The map cannot grow without bound, because only the
-    /// CA can create subjects.
+    /// The revocation ID from each client's certificate, by subject. A certificate reissued after a revocation carries
+    /// the ID of that revocation.
+    ///
+    /// The map cannot grow without bound, because only the CA can create subjects.
     presented: Mutex<BTreeMap<CertificateSubject, RevocationId>>,
 }
 
@@ -85,7 +89,6 @@ impl ReloadableTlsIdentity {
         Arc::new(Self { directory, current, last_stamp: stamp, problem, revoked, presented: Mutex::default() })
     }
 
-    /// The identity directory.
     pub fn directory(&self) -> &Path {
         &self.directory
     }
@@ -105,7 +108,8 @@ impl ReloadableTlsIdentity {
         Ok(request)
     }
 
-    /// Remembers the revocation ID in the verified certificate of a client.
+    /// Records the revocation ID in a client's verified certificate. A certificate has this ID only if it was reissued
+    /// after a revocation.
     pub(super) fn record_client(&self, chain: Option<&[CertificateDer<'_>]>) {
         if let Some((identity, validity)) = chain.and_then(|chain| read_certificate(chain.first()?).ok())
             && let Some(id) = validity.after_revocation
@@ -114,7 +118,8 @@ impl ReloadableTlsIdentity {
         }
     }
 
-    /// The latest revocation ID that this subject has presented to this process in a client certificate.
+    /// Returns the revocation ID in the client certificate that `subject` most recently presented with one. The ID
+    /// names the revocation after which that certificate was issued.
     pub fn presented_revocation(&self, subject: &CertificateSubject) -> Option<RevocationId> {
         self.presented.lock().unwrap_or_else(PoisonError::into_inner).get(subject).copied()
     }
@@ -133,7 +138,6 @@ impl ReloadableTlsIdentity {
         u64::try_from(self.current.load().not_after_unix_s()).unwrap_or_default()
     }
 
-    /// This process's identity.
     pub fn identity(&self) -> Identity {
         self.current.load().identity().clone()
     }

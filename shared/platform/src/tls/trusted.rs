@@ -35,8 +35,10 @@ impl<Io> CertificateCheckedStream<Io> {
         Self { io, end: Some(end) }
     }
 
-    /// Fails if the peer's certificate has expired or been revoked. It is called on every read and write, and a read is
-    /// always pending, so the failure is immediate.
+    /// Fails if the peer's certificate has expired or been revoked.
+    ///
+    /// Every read and write calls this check. A connection always has a pending read, so even an idle connection fails
+    /// immediately.
     fn check_still_valid(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         if let Some(end) = &mut self.end {
             let Poll::Ready(reason) = end.as_mut().poll(cx) else { return Ok(()) };
@@ -134,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn certificate_remaining_time_includes_last_second() {
+    fn time_until_certificate_expiry_includes_last_valid_second() {
         let lasts = |now: i64| time_until_expiry(1_060, now).map(|left| left.as_secs());
         assert_eq!([1_000, 1_060, 1_061, 9_999].map(lasts), [Some(61), Some(1), None, None]);
     }

@@ -43,7 +43,7 @@ impl UnresponsiveListener {
             callers.spawn(TcpStream::connect(address));
         }
         let queued = timeout(DEADLINE, callers.join_next()).await.expect("one connection fits in the backlog");
-        let queued = queued.expect("there are callers").unwrap().unwrap();
+        let queued = queued.expect("connection attempts were started").unwrap().unwrap();
         Self { address, _listener: listener, _queued: queued, _callers: callers }
     }
 }
@@ -65,7 +65,8 @@ async fn connect_falls_back_to_reachable_address_of_host() {
     let refusing = closed([127, 0, 0, 3]).await;
     for order in [vec![silent.address, serving], vec![refusing, silent.address, serving], vec![serving]] {
         let names = StaticDnsResolver(order);
-        let connected = timeout(DEADLINE, connect(&names, NAME, 1)).await.expect("in time").unwrap();
+        let connected =
+            timeout(DEADLINE, connect(&names, NAME, 1)).await.expect("connects before the deadline").unwrap();
         assert_eq!(connected.peer_addr().unwrap(), serving);
         let reached = reach(&names, NAME, 1, DEADLINE).await.unwrap();
         assert_eq!(reached.peer_addr().unwrap(), serving);
@@ -79,7 +80,9 @@ async fn host_is_unreachable_only_after_all_addresses_fail() {
     // DNS may return the same address twice for one host name.
     let names = StaticDnsResolver(vec![silent.address, refusing, silent.address]);
     let time_limit = std::time::Duration::from_millis(300);
-    let Err(DialError::Tried(attempts)) = reach(&names, NAME, 1, time_limit).await else { panic!("nobody listens") };
+    let Err(DialError::Tried(attempts)) = reach(&names, NAME, 1, time_limit).await else {
+        panic!("no address should accept the connection")
+    };
     let mut tried: Vec<&str> = attempts.iter().map(|attempt| attempt.address.as_str()).collect();
     tried.sort_unstable();
     assert_eq!(tried, ["127.0.0.1", "127.0.0.3"]);

@@ -118,7 +118,7 @@ fn ca_key_created_by_root_belongs_to_directory_owner() {
     let directory = tempfile::tempdir().unwrap();
     // Only root can chown the directory.
     if chown(directory.path(), Some(NOBODY), Some(NOBODY)).is_err() {
-        assert!(std::env::var_os("CI").is_none(), "to give a directory away needs root");
+        assert!(std::env::var_os("CI").is_none(), "changing the owner of a directory requires root");
         eprintln!("NOT TRIED: to give a directory away needs root");
         return;
     }
@@ -195,7 +195,7 @@ fn coordinator_certificate_rejects_invalid_or_missing_address() {
 }
 
 #[test]
-fn csr_signing_ignores_requested_names() {
+fn signed_certificate_ignores_names_requested_in_csr() {
     let installation = TestPki::new();
     let key = rcgen::KeyPair::generate().unwrap();
     let mut params = rcgen::CertificateParams::new(vec!["c1.example.org".to_owned()]).unwrap();
@@ -210,7 +210,7 @@ fn csr_signing_ignores_requested_names() {
     let issued = sign(&request).unwrap();
     assert!(issued.key_pem().is_none());
     assert_eq!(identity::of_certificate(&der(&issued)).unwrap(), host);
-    // Adding the certificate to the directory with the key completes the identity.
+    // Writing the signed certificate into the directory that holds its private key makes a complete identity directory.
     let directory = installation.path().join("joined");
     std::fs::create_dir(&directory).unwrap();
     std::fs::write(directory.join("key.pem"), key.serialize_pem()).unwrap();

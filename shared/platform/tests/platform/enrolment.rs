@@ -66,12 +66,13 @@ fn invitation_can_be_reused_only_with_same_key() {
     let (begin, end) = token.split_at(100);
     let invitation = EnrollmentInvitation::decode(&format!(" {begin}\n{end}\n")).unwrap();
     assert_eq!(invitation.coordinators, example_coordinators());
-    let [first, second] = ["first", "second"].map(|place| installation.path().join(place));
+    let [first, second] = ["first", "second"].map(|dir_name| installation.path().join(dir_name));
 
     let pending_key = KeyAwaitingCertificate::new(&invitation.credentials, &first).unwrap();
     assert_eq!(*pending_key.identity(), parse_identity("baton://agent/db1"));
     installation.answer(pending_key.request()).unwrap();
-    // Simulate a CA crash before it responded, followed by a host restart.
+    // Simulate a CA that crashed before its response arrived: the restarted host sends the request again with the same
+    // key.
     let again = KeyAwaitingCertificate::new(&invitation.credentials, &first).unwrap();
     let answer = installation.answer(again.request()).unwrap();
     again.accept_certificate(&answer, SystemTime::now()).unwrap().write(&installation.path().join("db1")).unwrap();
@@ -81,7 +82,7 @@ fn invitation_can_be_reused_only_with_same_key() {
     let other = KeyAwaitingCertificate::new(&invitation.credentials, &second).unwrap();
     let refused = installation.answer(other.request()).unwrap_err();
     assert_eq!(refused, CertificateSigningRejection::Used(parse_identity("baton://agent/db1")));
-    // Without the ledger, the CA cannot know whether the invitation was used.
+    // Delete the CA's ledger of issued certificates. The CA then cannot know whether the invitation was already used.
     std::fs::remove_file(installation.path().join("ca/issued.jsonl")).unwrap();
     assert_eq!(
         installation.answer(pending_key.request()).unwrap_err(),
@@ -103,12 +104,14 @@ fn invitation_parsing_rejects_truncation_and_accepts_old_format() {
         format!("{}{}", &token[..300], &token[340..]),
         format!("{}{}", &token[..key_ends - 40], &token[key_ends..]),
     ] {
-        let Err(refused) = EnrollmentInvitation::decode(&broken) else { panic!("it is taken: {broken}") };
+        let Err(refused) = EnrollmentInvitation::decode(&broken) else {
+            panic!("a damaged invitation was accepted: {broken}")
+        };
         let refused = refused.to_string();
         assert!(refused.starts_with("BTN-0326 ") && refused.contains("truncated or altered in transit"), "{refused}");
     }
 
-    // Old format: the certificate does not list the coordinators.
+    // Build an invitation in the old format, whose certificate does not list the coordinator addresses.
     let directory = installation.identity_directory("baton://invited/agent/db1", &[]);
     let [ca, certificate, key] = ["ca.pem", "cert.pem", "key.pem"].map(|name| {
         let pem = std::fs::read_to_string(directory.join(name)).unwrap();
@@ -119,7 +122,7 @@ fn invitation_parsing_rejects_truncation_and_accepts_old_format() {
 }
 
 #[test]
-fn pasted_invitation_tolerates_wrapping_and_quoting() {
+fn pasted_invitation_is_parsed_despite_line_wrapping_and_quotes() {
     let installation = TestPki::new();
     let coordinators = ["c1.example.org:7400", "c2.example.org:7400"].map(|text| text.parse::<HostPort>().unwrap());
     let token = installation.invite("baton://agent/db1", &[], &coordinators);
@@ -277,7 +280,7 @@ async fn start_fake_coordinator(installation: &Arc<TestPki>) -> HostPort {
 }
 
 #[tokio::test]
-async fn invitation_enrolls_only_the_invited_host_once() {
+async fn invitation_enrolls_only_one_key_for_the_invited_host() {
     let installation = Arc::new(TestPki::new());
     let address = start_fake_coordinator(&installation).await;
     let token = installation.invite("baton://agent/db1", &[], std::slice::from_ref(&address));
@@ -304,10 +307,10 @@ async fn invitation_enrolls_only_the_invited_host_once() {
 fn agent_on_coordinator_host_gets_separate_identity_directory() {
     let installation = TestPki::new();
     let at = |name: &str| installation.path().join(name);
-    let place = |kind: &str| enrolment::default_identity_dir(&at("agent.toml"), kind);
-    assert_eq!(place("agent"), at("identity"), "the host has none yet");
+    let dir_name = |kind: &str| enrolment::default_identity_dir(&at("agent.toml"), kind);
+    assert_eq!(dir_name("agent"), at("identity"), "the host has none yet");
     std::fs::rename(installation.identity_directory("baton://coordinator/c1", &["127.0.0.1"]), at("identity")).unwrap();
-    assert_eq!([place("agent"), place("coordinator")], [at("agent-identity"), at("identity")]);
+    assert_eq!([dir_name("agent"), dir_name("coordinator")], [at("agent-identity"), at("identity")]);
 }
 
 #[tokio::test]
@@ -325,7 +328,7 @@ async fn enrollment_error_shows_invitation_validity_when_clock_is_wrong() {
 }
 
 #[tokio::test]
-async fn new_invitation_discards_older_pending_key() {
+async fn enrolling_with_new_invitation_discards_old_pending_key() {
     let installation = Arc::new(TestPki::new());
     let address = start_fake_coordinator(&installation).await;
     let directory = installation.path().join("db1");
@@ -345,7 +348,7 @@ async fn new_invitation_discards_older_pending_key() {
 }
 
 #[tokio::test]
-async fn certificate_renews_automatically_after_third_of_lifetime() {
+async fn certificate_is_renewed_automatically_after_one_third_of_its_lifetime() {
     let installation = Arc::new(TestPki::new());
     let address = start_fake_coordinator(&installation).await;
     let directory = installation.path().join("db1");
@@ -357,10 +360,11 @@ async fn certificate_renews_automatically_after_third_of_lifetime() {
     let (old, stop) = (tls.certificate_ends_unix_s(), CancellationToken::new());
     let every = Duration::from_millis(10);
     let coordinators = move || vec![address.clone()];
-    let keeping = enrolment::run_renewal_loop(tls.clone(), connector(tls.clone()), coordinators, every, stop.clone());
-    let keeping = tokio::spawn(keeping);
+    let renewal_task =
+        enrolment::run_renewal_loop(tls.clone(), connector(tls.clone()), coordinators, every, stop.clone());
+    let renewal_task = tokio::spawn(renewal_task);
     wait_until("another certificate is in use", async || tls.certificate_ends_unix_s() > old).await;
     assert!(!tls.material().is_renewal_due(SystemTime::now()));
     stop.cancel();
-    keeping.await.unwrap();
+    renewal_task.await.unwrap();
 }

@@ -44,7 +44,7 @@ async fn foreign_client(
         // The server sends its HTTP/2 preface unprompted.
         connection.read_u8().await.map(drop)
     };
-    tokio::time::timeout(DEADLINE, connect).await.expect("a connection that hangs")
+    tokio::time::timeout(DEADLINE, connect).await.expect("the connection attempt finishes before the deadline")
 }
 
 #[tokio::test]
@@ -90,7 +90,8 @@ async fn server_rejects_client_certificate_from_other_ca() {
     let stranger = other.identity_directory("baton://agent/db1", &[]);
     let server = TestGrpcServer::start(installation.coordinator(), TlsAcceptOptions::default()).await;
     let error = foreign_client(&server.address, &trusted, Some(&stranger), &rustls::version::TLS13).await.unwrap_err();
-    // Both CAs have the same name, so the failure is due to the signature.
+    // Both CAs have the same name, so the server rejects the client certificate because of its signature, not its
+    // issuer name.
     assert!(error_chain(&error).contains("received fatal alert"), "{}", error_chain(&error));
 }
 

@@ -109,7 +109,7 @@ pub fn connector(tls: Arc<ReloadableTlsIdentity>) -> MtlsConnector {
 /// Makes one health check call over the channel.
 pub async fn call(channel: tonic::transport::Channel) -> Result<(), tonic::Status> {
     let check = async { HealthClient::new(channel).check(tonic_health::pb::HealthCheckRequest::default()).await };
-    tokio::time::timeout(DEADLINE, check).await.expect("a call that hangs").map(drop)
+    tokio::time::timeout(DEADLINE, check).await.expect("the call finishes before the deadline").map(drop)
 }
 
 /// Formats an error with its full source chain.

@@ -27,7 +27,8 @@ async fn connect_idle(address: &HostPort) -> TcpStream {
 #[tokio::test]
 async fn idle_clients_do_not_block_other_handshakes() {
     let installation = TestPki::new();
-    // Long enough that waiting for an idle client would exceed the test's deadline.
+    // The handshake timeout is longer than the test's deadline, so the test fails if the server waits for an idle
+    // client.
     let options = TlsAcceptOptions { handshake_timeout: DEADLINE * 10, handshakes_max: 8, ..Default::default() };
     let server = TestGrpcServer::start(installation.coordinator(), options).await;
     let mut held = Vec::new();
@@ -59,7 +60,7 @@ async fn idle_clients_at_connection_limit_are_dropped_on_timeout() {
     let mut first = connect_idle(&server.address).await;
     let _second = connect_idle(&server.address).await;
     call(connector(installation.agent()).channel(&server.address)).await.unwrap();
-    assert!(began.elapsed() >= time_limit, "both places were taken until then");
+    assert!(began.elapsed() >= time_limit, "both connection slots were in use until the timeout");
     let end = timeout(DEADLINE, first.read(&mut [0])).await.expect("the silent caller is dropped");
     assert!(matches!(end, Ok(0) | Err(_)), "{end:?}");
 }
@@ -71,7 +72,10 @@ async fn connect_to_unresponsive_server_times_out() {
     let address = HostPort::from(unresponsive.local_addr().unwrap());
     let options = ConnectOptions { connect_timeout: Duration::from_millis(200), ..Default::default() };
     let connector = MtlsConnector::new(Arc::new(TcpDialer), installation.agent(), options);
-    let error = timeout(DEADLINE, connector.connect(&address)).await.expect("bounded").unwrap_err();
+    let error = timeout(DEADLINE, connector.connect(&address))
+        .await
+        .expect("the connection attempt times out before the test deadline")
+        .unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::TimedOut);
     assert_eq!(call(connector.channel(&address)).await.unwrap_err().code(), tonic::Code::Unavailable);
 }
@@ -130,7 +134,7 @@ async fn cancelling_incoming_stream_closes_listener() {
     let address = incoming.local_addr().unwrap();
     let _silent = TcpStream::connect(address).await.unwrap();
     stop.cancel();
-    assert!(timeout(DEADLINE, incoming.next()).await.expect("it ends").is_none());
+    assert!(timeout(DEADLINE, incoming.next()).await.expect("the stream ends after cancellation").is_none());
     assert!(TcpStream::connect(address).await.is_err());
 }
 

@@ -1,4 +1,4 @@
-//! Tests the warnings about paths named in a configuration.
+//! Tests the warnings about unusable files and directories that a configuration file refers to.
 
 use std::{fs, os::unix::fs::PermissionsExt, path::Path};
 
@@ -42,7 +42,7 @@ fn unusable_configured_path_produces_warning_with_position() {
 }
 
 #[test]
-fn exposed_secret_file_produces_warning_without_value() {
+fn world_readable_secret_file_produces_warning_without_revealing_secret() {
     let directory = tempfile::tempdir().expect("a directory");
     for (name, mode) in [("closed", 0o600), ("open", 0o644), ("old~", 0o644)] {
         put(&directory.path().join(name), "hunter2", mode);
@@ -73,11 +73,11 @@ fn unwritable_data_directory_is_detected_before_startup() {
     for good in [at("data"), at("data/new/deep")] {
         assert_eq!(check_data_directory(&good, "log", this_user()), None, "{}", good.display());
     }
-    assert_eq!(fs::read_dir(at("data")).expect("listed").count(), 0, "nothing stays there");
-    let found = check_data_directory(&at("plain"), "log", this_user()).expect("a file is no folder");
+    assert_eq!(fs::read_dir(at("data")).expect("listed").count(), 0, "the check leaves no files behind");
+    let found = check_data_directory(&at("plain"), "log", this_user()).expect("a file is not a valid data directory");
     assert_eq!(found, UnwritableDirectory { reason: "it is not a directory".to_owned(), prevents_start: true });
 
-    // Simulate root checking for a program that runs as another user.
+    // Simulate root checking the data directory on behalf of a service that runs as another user.
     fs::set_permissions(at("data"), fs::Permissions::from_mode(0o755)).expect("set");
     let prevents = |dir: &str| {
         let found = check_data_directory(&at(dir), "log", this_user() + 1).expect("it belongs to this user");
@@ -86,5 +86,5 @@ fn unwritable_data_directory_is_detected_before_startup() {
     };
     assert_eq!([prevents("data"), prevents("data/new")], [true, false], "its service manager may make the new one");
     put(&at("data/log"), "", 0o600);
-    assert!(!prevents("data"), "what is there may be enough for a start");
+    assert!(!prevents("data"), "the existing files may be enough to start");
 }

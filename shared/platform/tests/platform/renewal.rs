@@ -69,8 +69,8 @@ async fn reload_with_unusable_files_keeps_old_certificate() {
     let other_identity = installation.identity_directory("baton://coordinator/c2", ADDRESSES);
     let foreign = other.identity_directory(IDENTITY, ADDRESSES);
 
-    type CorruptFiles<'a> = Box<dyn Fn() + 'a>;
-    let corruptions: [(&str, CorruptFiles<'_>); 6] = [
+    type FileCorruptionFn<'a> = Box<dyn Fn() + 'a>;
+    let corruptions: [(&str, FileCorruptionFn<'_>); 6] = [
         ("no PEM", Box::new(|| std::fs::write(directory.join("cert.pem"), "garbage").unwrap())),
         (
             "cut off",
@@ -86,7 +86,7 @@ async fn reload_with_unusable_files_keeps_old_certificate() {
         assert_eq!(tls.reload(), CertificateReloadOutcome::Kept, "{case}");
         assert_eq!(served_certificate(&connector, &server.address).await, good, "{case}");
         copy(&spare, &directory, &all);
-        assert_eq!(tls.reload(), CertificateReloadOutcome::Renewed, "{case}, mended");
+        assert_eq!(tls.reload(), CertificateReloadOutcome::Renewed, "{case}, repaired");
     }
 }
 
@@ -139,7 +139,7 @@ async fn certificate_watcher_reloads_on_file_change() {
     .await;
     assert_eq!(tls.reload_error(), None);
     stop.cancel();
-    tokio::time::timeout(DEADLINE, watching).await.expect("the watch ends with its token").unwrap();
+    tokio::time::timeout(DEADLINE, watching).await.expect("the watcher stops when cancelled").unwrap();
 }
 
 #[tokio::test]

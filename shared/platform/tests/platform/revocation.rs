@@ -25,11 +25,11 @@ async fn client_with_revoked_certificate_is_rejected_until_reissued() {
     let channel = connector(installation.agent()).channel(&server.address);
     let watching = HealthClient::new(channel.clone()).watch(HealthCheckRequest::default()).await;
     let mut watching = watching.unwrap().into_inner();
-    watching.message().await.unwrap().expect("how it is now");
+    watching.message().await.unwrap().expect("the initial health status");
 
     let (revoked, since) = revoked("agent/db1");
     coordinator.revoke(revoked);
-    let ended = timeout(DEADLINE, watching.message()).await.expect("it does not go on");
+    let ended = timeout(DEADLINE, watching.message()).await.expect("the stream ends after revocation");
     assert!(ended.is_err(), "{ended:?}");
     // The first call may still use the connection that was just closed.
     wait_until("the call is rejected with the reason", async || {

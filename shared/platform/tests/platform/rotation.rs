@@ -24,7 +24,7 @@ use crate::installation::*;
 
 const DAY: Duration = Duration::from_secs(86_400);
 
-/// An installation whose CA is being rotated to the one in `new`.
+/// A test PKI whose CA is being replaced by a new CA, stored in the subdirectory `new`.
 struct CaRotationFixture {
     installation: TestPki,
     rotation: Mutex<CaRotation>,
@@ -66,7 +66,7 @@ impl CaRotationFixture {
 }
 
 #[test]
-fn identity_trusts_both_cas_until_rotation_finishes() {
+fn host_trusts_old_and_new_ca_until_rotation_finishes() {
     let fixture = CaRotationFixture::begin();
     let db1 = fixture.installation.identity_directory("baton://agent/db1", &[]);
     assert_eq!(fixture.progress(&db1), (CaTrustState::Old, 1));
@@ -91,7 +91,7 @@ fn forged_ca_rotation_record_is_ignored() {
     fixture.renew("baton://agent/db2", &[], &db2);
     let path = fixture.new_authority().join("succession.json");
     let mut forged: serde_json::Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
-    // Reuse a real signature of the old CA for a different statement.
+    // Forge the record that ends the rotation by reusing the old CA's real signature from the record that started it.
     forged["ends"] = forged["follows"].clone();
     forged["follows"] = serde_json::json!([1, 2, 3]);
     std::fs::write(&path, forged.to_string()).unwrap();
@@ -112,8 +112,8 @@ fn starting_ca_rotation_stops_old_ca_from_signing() {
     assert_eq!(begin(&old, &new).unwrap(), *fixture.rotation.lock().unwrap());
     let refused = CertificateAuthority::open(&old).unwrap_err().to_string();
     assert!(refused.starts_with("BTN-0338 ") && refused.contains(new.to_str().unwrap()), "{refused}");
-    assert!(matches!(begin(&old, &third), Err(CaError::Replaced { .. })), "it has a successor");
-    assert!(matches!(begin(&new, &third), Err(CaError::Rotation(_))), "it must finish first");
+    assert!(matches!(begin(&old, &third), Err(CaError::Replaced { .. })), "the old CA has already been replaced");
+    assert!(matches!(begin(&new, &third), Err(CaError::Rotation(_))), "the current rotation must finish first");
     fixture.end();
     begin(&new, &third).unwrap();
     let other = TestPki::new();
@@ -135,7 +135,8 @@ fn interrupted_ca_rotation_resumes_on_next_call() {
     }
     let mut succession = begin();
     assert_eq!(std::fs::read(new.join("ca-key.pem")).unwrap(), key);
-    // Simulate an interruption after the old CA's retirement was signed, while the trust bundle still lists both CAs.
+    // Simulate an interruption while the rotation was finishing: the record that retires the old CA is signed, but the
+    // trust bundle still lists both CAs.
     let both = std::fs::read(new.join("ca.pem")).unwrap();
     succession.finish(&new).unwrap();
     std::fs::write(new.join("ca.pem"), both).unwrap();
@@ -207,10 +208,10 @@ async fn renewal_loop_completes_ca_rotation_automatically() {
         let (material, succession) = (tls.material(), fixture.rotation.lock().unwrap());
         (succession.progress(material.authorities()), material.authorities().len()) == wanted
     };
-    wait_until("it has a certificate of the new authority", async || has_progress((CaTrustState::New, 2))).await;
+    wait_until("the agent has a certificate from the new CA", async || has_progress((CaTrustState::New, 2))).await;
     fixture.renew("baton://coordinator/c1", &addresses, &c1);
     server.reload();
     fixture.end();
-    wait_until("it trusts that one alone", async || has_progress((CaTrustState::New, 1))).await;
+    wait_until("the agent trusts only the new CA", async || has_progress((CaTrustState::New, 1))).await;
     stop.cancel();
 }

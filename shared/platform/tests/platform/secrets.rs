@@ -14,7 +14,7 @@ fn put(path: &Path, text: &str, mode: u32) {
 }
 
 #[tokio::test]
-async fn exposed_secret_file_is_rejected_without_leaking_value() {
+async fn secret_file_with_loose_permissions_is_rejected_without_leaking_value() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("fdb");
     for (mode, good) in [(0o600, true), (0o400, true), (0o640, false), (0o604, false), (0o700, false)] {
@@ -82,7 +82,7 @@ async fn failed_secret_command_does_not_leak_its_output() {
     let good = SecretStore::new(command("echo value-of-$0"));
     assert_eq!(good.read("fdb").await.expect("a value").expose(), "value-of-fdb");
     let bad = SecretStore::new(command("echo hunter2; echo hunter2 >&2; exit 3"));
-    let fault = bad.read("fdb").await.expect_err("it failed");
+    let fault = bad.read("fdb").await.expect_err("the secret command fails");
     assert!(fault.code == "BTN-0423" && !fault.to_string().contains("hunter2"), "{fault}");
 }
 

@@ -40,7 +40,8 @@ async fn second_sigint_exits_immediately() {
         kill_process(getpid(), Signal::INT).unwrap();
         stop.cancelled().await;
         kill_process(getpid(), Signal::INT).unwrap();
-        // Time out, so that a surviving child process is not left behind.
+        // The second SIGINT should end this child process. The timeout ensures that it still exits if the signal does
+        // not.
         tokio::time::timeout(DEADLINE, std::future::pending::<()>())
             .await
             .expect("the second request ends this process");

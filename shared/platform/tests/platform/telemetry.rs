@@ -5,7 +5,8 @@ use std::process::{Command, Output};
 
 use baton_platform::telemetry::{self, FILTER_VARIABLE, LogFormat, LogOptions, LogTarget};
 
-/// The environment variable that passes the log file path to the child process. Its presence identifies the child.
+/// The environment variable that passes the log file path to the child process. A process that finds it set knows that
+/// it is the child.
 const LOG: &str = "BATON_TEST_LOG";
 
 fn child(filter: Option<&str>, log: &str) -> Output {

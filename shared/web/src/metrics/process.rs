@@ -28,7 +28,8 @@ impl ProcessMetrics {
         Self { started_unix_ms }
     }
 
-    /// Writes the metrics. `identity` and the expiry time are those of the process's certificate.
+    /// Writes the process metrics to `page`. `identity` and `certificate_expiry_unix_s` describe this process's TLS
+    /// certificate.
     pub fn write_metrics(&self, page: &mut MetricsWriter, identity: &str, certificate_expiry_unix_s: u64) {
         page.write_series(&BUILD, [([env!("CARGO_PKG_VERSION")], 1.0)]);
         page.write_series(&CERTIFICATE, [([identity], certificate_expiry_unix_s as f64)]);

@@ -12,8 +12,8 @@ pub fn accepts(page: &str) {
     let mut command = Command::new(&program);
     command.args(["check", "metrics"]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut promtool = command.spawn().unwrap_or_else(|error| panic!("{program}: {error}"));
-    promtool.stdin.take().expect("it reads").write_all(page.as_bytes()).expect("it reads all of it");
-    let output = promtool.wait_with_output().expect("it ends");
+    promtool.stdin.take().expect("it reads").write_all(page.as_bytes()).expect("promtool reads the whole input");
+    let output = promtool.wait_with_output().expect("promtool exits");
     let messages = [output.stdout, output.stderr].concat();
     assert!(output.status.success() && messages.is_empty(), "{}", String::from_utf8_lossy(&messages));
 }

@@ -1,10 +1,12 @@
-//! pg_auto_failover: a monitor, which is itself a PostgreSQL server, and a keeper on each host.
+//! Benchmark driver for pg_auto_failover. It runs a monitor, which is itself a PostgreSQL server, and a keeper process
+//! on each host.
 //!
-//! The monitor accepts timings down to one millisecond (pg_auto_failover.c). Those used here are the shortest at which
-//! it still decides on more than one health check, because keepers always report once per second.
-//! `primary_demote_timeout` is how long the monitor waits for a lost primary to stop. A primary that is merely
-//! partitioned always takes up to 20 s to stop. With 1 s, two servers can therefore accept writes, but commits on the
-//! old one hang in synchronous replication.
+//! The monitor accepts timings down to one millisecond (pg_auto_failover.c), but keepers always report once per second.
+//! The timings used here are the shortest at which the monitor still bases a decision on more than one health check.
+//!
+//! `primary_demote_timeout` is how long the monitor waits for a lost primary to stop. A primary that is only
+//! partitioned takes up to 20 s to stop. With a timeout of 1 s, two servers can therefore accept writes, but commits on
+//! the old primary hang in synchronous replication.
 
 use std::{
     fs,
@@ -21,8 +23,8 @@ use baton_lab::{
 };
 
 use super::{
-    contender::{FailoverTool, OutageEvent},
-    external_process::{ExternalToolCommand, ExternalToolDaemon},
+    compared_tool::{FailoverTool, OutageEvent},
+    external_process::{HaToolCommand, HaToolDaemonProcess},
     until, with_logs,
 };
 use crate::installed;
@@ -37,16 +39,16 @@ const TIMES: [(&str, u32); 7] = [
     ("primary_demote_timeout", 1_000),
     ("startup_grace_period", 1),
 ];
-/// The setup timeout. Setup includes a base backup of the first server.
+/// The time allowed for setting up each server. Setting up the standby includes a base backup of the primary.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub struct PgAutoFailoverCluster {
-    // Field order determines drop order.
-    keepers: Vec<ExternalToolDaemon>,
-    monitor: ExternalToolDaemon,
+    // Fields are dropped in declaration order, so the keepers are killed before the monitor and the PostgreSQL servers.
+    keepers: Vec<HaToolDaemonProcess>,
+    monitor: HaToolDaemonProcess,
     world: PostgresTestServers,
     program: PathBuf,
-    /// The monitor's address, for keepers and commands.
+    /// The connection URI of the pg_auto_failover monitor, used by the keepers and by `pg_autoctl` commands.
     uri: String,
     version: String,
 }
@@ -57,7 +59,7 @@ impl PgAutoFailoverCluster {
         let Some(program) = installed::program("pg_autoctl").filter(|_| extension.is_file()) else {
             anyhow::bail!("not installed: apt-get install --no-install-recommends postgresql-15-auto-failover");
         };
-        let output = ExternalToolCommand::new(&program, &["--version"]).output()?;
+        let output = HaToolCommand::new(&program, &["--version"]).output()?;
         let version = output.lines().next().unwrap_or_default().trim().to_owned();
         let world = PostgresTestServers::build(directory, programs).await?;
         // Stop the servers, because the pg_auto_failover keepers start them from now on.
@@ -82,7 +84,7 @@ impl PgAutoFailoverCluster {
         let file = data.join("postgresql.conf");
         fs::write(&file, fs::read_to_string(&file)? + &times)?;
         let run = call(&program, &["run", "--pgdata", &shown], &home);
-        let mut monitor = ExternalToolDaemon::new("pg_autoctl", "monitor", run, directory);
+        let mut monitor = HaToolDaemonProcess::new("pg_autoctl", "monitor", run, directory);
         monitor.start(&world.registry)?;
         let mut keepers = Vec::new();
         for server in &world.servers {
@@ -92,10 +94,10 @@ impl PgAutoFailoverCluster {
             let location = ["--pgdata", &data, "--pgport", &at, "--hostname", address, "--listen", address];
             let own = ["--pghost", &socket, "--name", name, "--monitor", &uri, "--run"];
             make_home(home)?;
-            // Keep this command, because it is also used to restart the keeper later.
+            // The same `create postgres --run` command both creates the keeper and restarts it later.
             let call =
                 call(&program, &[&["create", "postgres"][..], &location[..], &common[..], &own[..]].concat(), home);
-            keepers.push(ExternalToolDaemon::new("pg_autoctl", name, call, directory));
+            keepers.push(HaToolDaemonProcess::new("pg_autoctl", name, call, directory));
         }
         let mut cluster = Self { keepers, monitor, world, program, uri, version };
         let done = cluster.start_all().await;
@@ -122,12 +124,11 @@ fn make_home(home: &Path) -> Result<()> {
 }
 
 /// Builds a command that keeps all its files, and the server's socket, under `home`.
-fn call(program: &Path, args: &[&str], home: &Path) -> ExternalToolCommand {
+fn call(program: &Path, args: &[&str], home: &Path) -> HaToolCommand {
     let below = |subdirectory: &str| home.join(subdirectory).display().to_string();
     let socket = home.display().to_string();
-    let call = ExternalToolCommand::new(program, args)
-        .with_env("PGHOST", socket.clone())
-        .with_env("PG_REGRESS_SOCK_DIR", socket);
+    let call =
+        HaToolCommand::new(program, args).with_env("PGHOST", socket.clone()).with_env("PG_REGRESS_SOCK_DIR", socket);
     let call = call.with_env("XDG_CONFIG_HOME", below("config")).with_env("XDG_DATA_HOME", below("share"));
     call.with_env("XDG_RUNTIME_DIR", below("run"))
 }
@@ -147,7 +148,7 @@ impl FailoverTool for PgAutoFailoverCluster {
     }
 
     fn switch_over(&mut self, _old: usize, _new: usize) -> Result<()> {
-        ExternalToolCommand::new(&self.program, &["perform", "switchover", "--monitor", &self.uri]).output().map(drop)
+        HaToolCommand::new(&self.program, &["perform", "switchover", "--monitor", &self.uri]).output().map(drop)
     }
 
     fn crash_host(&mut self, host: usize) -> Result<()> {
@@ -172,7 +173,7 @@ impl FailoverTool for PgAutoFailoverCluster {
     }
 
     fn log_tail(&self) -> String {
-        let all = self.keepers.iter().chain([&self.monitor]).map(ExternalToolDaemon::log_tail);
+        let all = self.keepers.iter().chain([&self.monitor]).map(HaToolDaemonProcess::log_tail);
         format!("{}\n{}", all.collect::<Vec<_>>().join("\n"), self.world.log_tails())
     }
 }

@@ -1,11 +1,11 @@
-//! Benchmark driver for Baton, which the lab installs on a running PostgreSQL pair.
+//! Benchmark driver for Baton. The test lab installs Baton on a running PostgreSQL primary and standby.
 
 use std::{path::Path, time::Duration};
 
 use anyhow::Result;
 use baton_lab::{
     packages::DatabaseBinaries,
-    postgresql::{LEASE, MEMBERS, NAME, PostgresLabInstallation, PostgresTestServers},
+    postgresql::{LEASE, MEMBERS, NAME, PostgresServersWithBaton, PostgresTestServers},
     story::{
         ScenarioReporter,
         command::{self, RunOutputVerbosity},
@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use super::{
     BENCHMARK, FAILOVER_TIMEOUT,
-    contender::{FailoverTool, OutageEvent},
+    compared_tool::{FailoverTool, OutageEvent},
 };
 use crate::installation::binaries;
 
@@ -23,13 +23,13 @@ use crate::installation::binaries;
 const GRACE: Duration = Duration::from_secs(4);
 
 pub struct BatonBenchmarkDriver {
-    lab: PostgresLabInstallation,
+    lab: PostgresServersWithBaton,
     printer: ScenarioReporter,
     /// Whether automatic failover is enabled.
     auto_failover_enabled: bool,
-    /// The latest run before the injected fault.
+    /// The ID of the group's most recent run before the failure was injected. Used to recognize the new failover run.
     previous_run: Option<String>,
-    /// The run that moved the primary in this round.
+    /// The ID of the switchover or failover run in the current benchmark round. Its step timings are reported.
     transfer_run: Option<String>,
 }
 
@@ -37,7 +37,7 @@ impl BatonBenchmarkDriver {
     pub async fn start(directory: &Path, programs: &DatabaseBinaries) -> Result<Self> {
         let binaries = binaries()?;
         let world = PostgresTestServers::build(directory, programs).await?;
-        let lab = PostgresLabInstallation::take_over(world, directory, binaries, |line| eprintln!("{line}"))?;
+        let lab = PostgresServersWithBaton::take_over(world, directory, binaries, |line| eprintln!("{line}"))?;
         Ok(Self {
             lab,
             printer: ScenarioReporter::new(BENCHMARK),

@@ -11,28 +11,28 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use baton_lab::{
     postgresql::servers,
-    processes::{ProcessRegistry, TestChildProcess},
+    processes::{TestChildProcess, TestProcessRegistry},
 };
 use rustix::process::{Pid, Signal, kill_process_group};
 
 /// Number of log lines included in an error message.
 const LOG_TAIL_LINES: usize = 8;
 
-/// A program with its arguments and environment.
+/// A command line and its environment for running a third-party HA tool.
 #[derive(Debug, Clone)]
-pub struct ExternalToolCommand {
+pub struct HaToolCommand {
     program: PathBuf,
     arguments: Vec<String>,
     environment: Vec<(&'static str, String)>,
 }
 
-impl fmt::Display for ExternalToolCommand {
+impl fmt::Display for HaToolCommand {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.program.display(), self.arguments.join(" "))
     }
 }
 
-impl ExternalToolCommand {
+impl HaToolCommand {
     pub fn new(program: &Path, arguments: &[&str]) -> Self {
         let arguments = arguments.iter().map(|argument| (*argument).to_owned()).collect();
         Self { program: program.to_owned(), arguments, environment: Vec::new() }
@@ -68,24 +68,24 @@ impl ExternalToolCommand {
     }
 }
 
-/// A daemon on one host, killed on drop.
-pub struct ExternalToolDaemon {
+/// A daemon of a third-party HA tool, such as Patroni or repmgrd, on one host. Dropping it kills the process.
+pub struct HaToolDaemonProcess {
     name: String,
     host: String,
-    command: ExternalToolCommand,
+    command: HaToolCommand,
     log: PathBuf,
     daemon: Option<TestChildProcess>,
 }
 
-impl ExternalToolDaemon {
+impl HaToolDaemonProcess {
     /// Creates the daemon without starting it. `log` is the directory for its log file.
-    pub fn new(name: &str, host: &str, call: ExternalToolCommand, log: &Path) -> Self {
+    pub fn new(name: &str, host: &str, call: HaToolCommand, log: &Path) -> Self {
         let log = log.join(format!("{name}-{host}.log"));
         Self { name: name.to_owned(), host: host.to_owned(), command: call, log, daemon: None }
     }
 
     /// Starts the daemon unless it is already running.
-    pub fn start(&mut self, registry: &ProcessRegistry) -> Result<()> {
+    pub fn start(&mut self, registry: &TestProcessRegistry) -> Result<()> {
         if self.daemon.as_mut().is_none_or(|daemon| daemon.exit_status().is_some()) {
             let command = self.command.command()?;
             self.daemon = Some(TestChildProcess::start(registry, &self.name, Some(&self.host), command, &self.log)?);
@@ -111,7 +111,7 @@ impl ExternalToolDaemon {
     }
 }
 
-impl Drop for ExternalToolDaemon {
+impl Drop for HaToolDaemonProcess {
     fn drop(&mut self) {
         self.kill();
     }

@@ -22,8 +22,8 @@ use baton_lab::{
 use serde_json::json;
 
 use super::{
-    contender::{FailoverTool, OutageEvent},
-    external_process::{ExternalToolCommand, ExternalToolDaemon},
+    compared_tool::{FailoverTool, OutageEvent},
+    external_process::{HaToolCommand, HaToolDaemonProcess},
     until, with_logs,
 };
 use crate::installed;
@@ -39,9 +39,9 @@ const RETRY_TIMEOUT: u32 = 3;
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(90);
 
 pub struct PatroniBenchmarkDriver {
-    // Field order determines drop order.
-    agents: Vec<ExternalToolDaemon>,
-    etcd: ExternalToolDaemon,
+    // Fields are dropped in declaration order, so Patroni is killed before etcd and the PostgreSQL servers.
+    agents: Vec<HaToolDaemonProcess>,
+    etcd: HaToolDaemonProcess,
     world: PostgresTestServers,
     patronictl: PathBuf,
     configuration: PathBuf,
@@ -54,26 +54,26 @@ impl PatroniBenchmarkDriver {
         let [Some(program), Some(control), Some(etcd)] = found else {
             anyhow::bail!("not installed: apt-get install --no-install-recommends patroni etcd-server");
         };
-        let version = ExternalToolCommand::new(&program, &["--version"]).output()?.trim().to_owned();
+        let version = HaToolCommand::new(&program, &["--version"]).output()?.trim().to_owned();
         let world = PostgresTestServers::build(directory, programs).await?;
         // From now on Patroni starts the servers.
         world.servers.iter().try_for_each(|server| server.run_init_script("stop"))?;
         let etcd_address = world.network.address(3).to_string();
         let mut etcd =
-            ExternalToolDaemon::new("etcd", "etcd", etcd_command(directory, &etcd, &etcd_address)?, directory);
+            HaToolDaemonProcess::new("etcd", "etcd", etcd_command(directory, &etcd, &etcd_address)?, directory);
         etcd.start(&world.registry)?;
         let mut agents = Vec::new();
         for server in &world.servers {
             let file = directory.join(format!("{}.yml", server.name));
             fs::write(&file, configuration(server, &etcd_address, programs))?;
-            let call = ExternalToolCommand::new(&program, &[&file.display().to_string()]);
-            agents.push(ExternalToolDaemon::new("patroni", &server.name, call, directory));
+            let call = HaToolCommand::new(&program, &[&file.display().to_string()]);
+            agents.push(HaToolDaemonProcess::new("patroni", &server.name, call, directory));
         }
         // The first Patroni agent reads the cluster-wide settings from this file. Afterwards the settings are stored
         // only in etcd.
         let common = world.servers[0].data().join("patroni.dynamic.json");
         fs::write(&common, dynamic_configuration())?;
-        // `pg_rewind` replaces this file, and fails without permission to do so.
+        // Give the file to the postgres user, because `pg_rewind` replaces it and fails without permission to do so.
         servers::chown_to_postgres(&common)?;
         let configuration = directory.join(format!("{}.yml", world.servers[0].name));
         let mut patroni = Self { agents, etcd, world, patronictl: control, configuration, version };
@@ -82,7 +82,7 @@ impl PatroniBenchmarkDriver {
         Ok(patroni)
     }
 
-    /// Starts both agents. The second joins as a replica once the first holds the leader lock.
+    /// Starts Patroni on both hosts. The second host joins as a replica once the first holds the leader lock.
     async fn start_all(&mut self) -> Result<()> {
         self.agents[0].start(&self.world.registry)?;
         until(STARTUP_TIMEOUT, "primary", async || self.world.servers[0].is_writable().await).await?;
@@ -92,7 +92,7 @@ impl PatroniBenchmarkDriver {
 }
 
 /// Builds the command for a single etcd node without TLS.
-fn etcd_command(directory: &Path, program: &Path, address: &str) -> Result<ExternalToolCommand> {
+fn etcd_command(directory: &Path, program: &Path, address: &str) -> Result<HaToolCommand> {
     let data = directory.join("etcd");
     fs::create_dir_all(&data)?;
     servers::chown_to_postgres(&data)?;
@@ -107,7 +107,7 @@ fn etcd_command(directory: &Path, program: &Path, address: &str) -> Result<Exter
         ("--initial-cluster", format!("etcd={}", url(ETCD_PEER_PORT))),
     ];
     let args: Vec<&str> = options.iter().flat_map(|(option, value)| [*option, value.as_str()]).collect();
-    Ok(ExternalToolCommand::new(program, &args))
+    Ok(HaToolCommand::new(program, &args))
 }
 
 fn dynamic_configuration() -> String {
@@ -119,7 +119,7 @@ fn dynamic_configuration() -> String {
     .to_string()
 }
 
-/// An agent's configuration. Patroni reads YAML, and JSON is valid YAML.
+/// Builds the Patroni configuration for one server. The result is JSON, which Patroni accepts because it is valid YAML.
 fn configuration(server: &PostgresServer, etcd: &str, programs: &DatabaseBinaries) -> String {
     let PostgresServer { name, address, port, home, .. } = server;
     let (api, own) = (format!("{address}:{API_PORT}"), format!("{address}:{port}"));
@@ -146,13 +146,13 @@ fn configuration(server: &PostgresServer, etcd: &str, programs: &DatabaseBinarie
     .to_string()
 }
 
-/// Whether Patroni's load balancer health check endpoint `page` returns 200.
+/// Whether Patroni's load balancer health check at `/{endpoint}` returns 200.
 fn health_check_passes(server: &PostgresServer, endpoint: &str) -> Result<bool> {
     let Ok(mut stream) = TcpStream::connect((server.address.as_str(), API_PORT)) else { return Ok(false) };
     stream.set_read_timeout(Some(Duration::from_secs(5)))?;
     write!(stream, "GET /{endpoint} HTTP/1.0\r\n\r\n")?;
     let mut response = Vec::new();
-    // The status line is enough, even if the connection breaks afterwards.
+    // Ignore read errors: only the HTTP status line is needed, and the connection may break after it.
     let _ = stream.read_to_end(&mut response);
     let first = String::from_utf8_lossy(&response).lines().next().unwrap_or_default().to_owned();
     Ok(first.contains(" 200 "))
@@ -178,7 +178,7 @@ impl FailoverTool for PatroniBenchmarkDriver {
         let (file, to) = (self.configuration.display().to_string(), &self.world.servers[new].name);
         let args = ["-c", &file, "switchover", super::BENCHMARK, "--candidate", to, "--force"];
         // `patronictl` exits with 0 even if the switchover was refused.
-        let output = ExternalToolCommand::new(&self.patronictl, &args).output()?;
+        let output = HaToolCommand::new(&self.patronictl, &args).output()?;
         ensure!(output.contains("Successfully"), "patronictl switchover: {}", output.trim());
         Ok(())
     }
@@ -202,7 +202,7 @@ impl FailoverTool for PatroniBenchmarkDriver {
     }
 
     fn log_tail(&self) -> String {
-        let agents: Vec<String> = self.agents.iter().map(ExternalToolDaemon::log_tail).collect();
+        let agents: Vec<String> = self.agents.iter().map(HaToolDaemonProcess::log_tail).collect();
         format!("{}\n{}\n{}", agents.join("\n"), self.etcd.log_tail(), self.world.log_tails())
     }
 }

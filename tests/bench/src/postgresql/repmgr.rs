@@ -18,15 +18,15 @@ use baton_lab::{
 };
 
 use super::{
-    contender::{FailoverTool, OutageEvent},
-    external_process::{ExternalToolCommand, ExternalToolDaemon},
+    compared_tool::{FailoverTool, OutageEvent},
+    external_process::{HaToolCommand, HaToolDaemonProcess},
     with_logs,
 };
 
 const MONITOR_INTERVAL_SECS: u32 = 1;
 const RECONNECT_ATTEMPTS: u32 = 1;
-/// Waits until the node record has replicated to the standby. A daemon started earlier reads the stale record and
-/// exits.
+/// The `repmgr standby register` flag that waits until the node record has replicated to the standby. A `repmgrd` that
+/// starts earlier reads the stale record and exits.
 const WAIT_SYNC_FLAG: &str = "--wait-sync=60";
 /// A fake `ssh` that runs the command on this machine.
 const SSH: &str = "#!/bin/sh
@@ -42,8 +42,8 @@ exec sh -c \"$*\"
 ";
 
 pub struct RepmgrBenchmarkDriver {
-    // Field order determines drop order.
-    daemons: Vec<ExternalToolDaemon>,
+    // Fields are dropped in declaration order, so the `repmgrd` daemons are killed before the PostgreSQL servers.
+    daemons: Vec<HaToolDaemonProcess>,
     world: PostgresTestServers,
     /// The `repmgr` binary. Each host runs it with its own configuration.
     program: PathBuf,
@@ -57,7 +57,7 @@ impl RepmgrBenchmarkDriver {
         if !program.is_file() || !daemon.is_file() {
             anyhow::bail!("not installed: apt-get install --no-install-recommends postgresql-15-repmgr");
         }
-        let version = ExternalToolCommand::new(&program, &["--version"]).output()?.trim().to_owned();
+        let version = HaToolCommand::new(&program, &["--version"]).output()?.trim().to_owned();
         let bin_directory = directory.join("bin");
         fs::create_dir_all(&bin_directory)?;
         fs::write(bin_directory.join("ssh"), SSH)?;
@@ -79,10 +79,10 @@ impl RepmgrBenchmarkDriver {
             let file = config_path(directory, server);
             fs::write(&file, configuration(server, number, &program, &file))?;
             let args = ["-f", &file.display().to_string(), "--daemonize=false", "--no-pid-file"];
-            daemons.push(ExternalToolDaemon::new(
+            daemons.push(HaToolDaemonProcess::new(
                 "repmgrd",
                 &server.name,
-                ExternalToolCommand::new(&daemon, &args),
+                HaToolCommand::new(&daemon, &args),
                 directory,
             ));
         }
@@ -103,7 +103,7 @@ impl RepmgrBenchmarkDriver {
         let file = config_path(&self.directory, &self.world.servers[host]).display().to_string();
         let path = std::env::var("PATH").unwrap_or_default();
         let path = format!("{}:{path}", self.directory.join("bin").display());
-        let call = ExternalToolCommand::new(&self.program, &[&["-f", &file][..], args].concat());
+        let call = HaToolCommand::new(&self.program, &[&["-f", &file][..], args].concat());
         call.with_env("PATH", path).output().map(drop)
     }
 }
@@ -152,7 +152,8 @@ impl FailoverTool for RepmgrBenchmarkDriver {
         self.world.servers[host].power_off()
     }
 
-    /// repmgr leaves rejoining to the operator. A new base backup is the most reliable method.
+    /// Rebuilds the old primary from a new base backup. repmgr leaves rejoining to the operator, and this is the most
+    /// reliable method.
     fn rejoin_old_primary(&mut self, _event: OutageEvent, old: usize, new: usize) -> Result<()> {
         let servers = &self.world.servers;
         self.daemons[old].kill();
@@ -162,7 +163,7 @@ impl FailoverTool for RepmgrBenchmarkDriver {
     }
 
     fn log_tail(&self) -> String {
-        let daemons: Vec<String> = self.daemons.iter().map(ExternalToolDaemon::log_tail).collect();
+        let daemons: Vec<String> = self.daemons.iter().map(HaToolDaemonProcess::log_tail).collect();
         format!("{}\n{}", daemons.join("\n"), self.world.log_tails())
     }
 }

@@ -1,14 +1,14 @@
-//! Switchover by a bare script that does only what PostgreSQL requires, with no checks.
+//! Benchmark driver for a bare script that does only what PostgreSQL requires for a switchover, with no checks.
 //!
-//! After an injected fault the script starts immediately. No operator is that fast, so this is a lower bound and not a
-//! competitor.
+//! After an injected failure, the script promotes the standby immediately. No operator is that fast, so the result is a
+//! lower bound on downtime.
 
 use std::path::Path;
 
 use anyhow::Result;
 use baton_lab::{packages::DatabaseBinaries, postgresql::PostgresTestServers};
 
-use super::contender::{FailoverTool, OutageEvent};
+use super::compared_tool::{FailoverTool, OutageEvent};
 
 pub struct ShellScriptBenchmarkDriver {
     world: PostgresTestServers,

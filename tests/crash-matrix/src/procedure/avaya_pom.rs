@@ -1,7 +1,7 @@
-//! Avaya POM: its database switches over within one data centre while POM is stopped.
+//! Crash test fixture for Avaya POM, whose database switches over within one data centre while POM is stopped.
 //!
-//! Effects are counted from POM's own journals, the statements that SQL Server received, and the writes that it
-//! acknowledged to a client.
+//! A run's effects are counted from POM's own journals, the statements that SQL Server received, and the writes that
+//! SQL Server acknowledged to a client.
 
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
@@ -10,17 +10,17 @@ use async_trait::async_trait;
 use baton_lab::{
     cluster::{TestBatonCluster, poll_until},
     pom::{AVAILABILITY_GROUP, AvayaPomLab, AvayaPomLabOptions, DATABASE, GROUP, POM_SERVERS, PORT, SERVERS, SERVICE},
-    processes::ProcessRegistry,
+    processes::TestProcessRegistry,
     sqlserver::{self, SqlServerWriter, world},
 };
 
 use super::{CrashTestBinaries, DynRunbookFixture, RunbookFixture, args, record_group_status};
 use crate::{
+    crash_target::ProcessToCrash,
     drive::{ClusterEnvironment, complete},
     end_state::{AllowedEndStateDifference, EndStateToleranceRule, ObservedEndState},
     limits::{SETUP_RUN_TIMEOUT, SHORT_TIMEOUT, STABILIZE_TIMEOUT},
     log::LoggedTaskId,
-    party::CrashTarget,
 };
 
 /// The SQL statements to count, each with the name under which its count is recorded in the final state.
@@ -31,7 +31,8 @@ const STATEMENTS: [(&str, &str); 3] = [
 ];
 const WINDOW: [&str; 2] = ["--override", "window=a test"];
 const RESUME: &str = "resume-data-movement";
-/// Kept slow because the simulated server scans all rows on each insert, and four runbooks may share one environment.
+/// The pause between the test client's writes. Writes are kept slow because the simulated SQL Server scans all rows on
+/// each insert, and four runbooks may share one test environment.
 const WRITE_INTERVAL: Duration = Duration::from_millis(50);
 
 const TOLERANCES: [AllowedEndStateDifference; 4] = [
@@ -62,7 +63,8 @@ struct AvayaPomFixture {
     writer: Option<SqlServerWriter>,
     pom: AvayaPomLab,
     runbook: &'static str,
-    /// The journal lengths and statement counts before the run started.
+    /// The length of each POM server's journal before the run started. `statement_counts` holds the SQL statement
+    /// counts at that time.
     journals: BTreeMap<&'static str, usize>,
     statement_counts: BTreeMap<&'static str, usize>,
 }
@@ -144,7 +146,8 @@ fn instance(machine: &str) -> &'static str {
 }
 
 impl AvayaPomFixture {
-    /// Resets the counters, so that only effects from now on are counted.
+    /// Records the current journal lengths and SQL statement counts, so that only the effects of the next run are
+    /// counted.
     async fn reset_counters(&mut self, runbook: &'static str) -> Result<()> {
         self.runbook = runbook;
         self.writer.as_ref().context("the client writes")?.wait_for_writes(10, SHORT_TIMEOUT).await?;
@@ -157,12 +160,12 @@ impl AvayaPomFixture {
         Ok(())
     }
 
-    /// Returns how often all instances together have received this statement.
+    /// Returns the total number of times that the SQL Server instances have received this statement.
     fn statement_count(&self, statement: &str) -> usize {
         SERVERS.iter().map(|server| self.pom.instances.requests_containing(server.1, statement).len()).sum()
     }
 
-    /// Only the `stop` runbook leaves POM stopped.
+    /// Whether POM should be running after the run. Only the `stop` runbook leaves it stopped.
     fn pom_runs_at_the_end(&self) -> bool {
         self.runbook != "stop"
     }
@@ -183,7 +186,7 @@ impl RunbookFixture for AvayaPomFixture {
         args(&[own, &WINDOW].concat())
     }
 
-    fn process_handles(&mut self) -> (&mut TestBatonCluster, &ProcessRegistry) {
+    fn process_handles(&mut self) -> (&mut TestBatonCluster, &TestProcessRegistry) {
         (&mut self.pom.cluster, self.pom.fleet.registry())
     }
 
@@ -298,7 +301,7 @@ impl RunbookFixture for AvayaPomFixture {
         expected
     }
 
-    fn tolerances(&self, party: CrashTarget) -> &'static [AllowedEndStateDifference] {
-        if party != CrashTarget::Database || matches!(self.runbook, "start" | "stop") { &[] } else { &TOLERANCES }
+    fn tolerances(&self, party: ProcessToCrash) -> &'static [AllowedEndStateDifference] {
+        if party != ProcessToCrash::Database || matches!(self.runbook, "start" | "stop") { &[] } else { &TOLERANCES }
     }
 }

@@ -1,7 +1,7 @@
-//! Teradata Data Mover: primary and secondary servers with real PostgreSQL repositories. Only one side may be active at
-//! a time.
+//! Crash test fixture for Teradata Data Mover: a primary and a secondary site with real PostgreSQL repositories. Only
+//! one site may be active at a time.
 //!
-//! Effects are counted from the services' own journals, the responses that clients got, and the jobs in the
+//! A run's effects are counted from the services' own journals, the responses that clients got, and the jobs in the
 //! repositories.
 
 use std::{collections::BTreeMap, path::Path};
@@ -17,7 +17,7 @@ use baton_lab::{
     },
     horizon::properties,
     packages,
-    processes::ProcessRegistry,
+    processes::TestProcessRegistry,
     story::command,
 };
 use serde_json::Value;
@@ -25,11 +25,11 @@ use serde_json::Value;
 use super::{CrashTestBinaries, DynRunbookFixture, RunbookFixture, args, record_group_status};
 use crate::{
     agent_log::AgentLogExcerpt,
+    crash_target::ProcessToCrash,
     drive::{ClusterEnvironment, complete},
     end_state::{AllowedEndStateDifference, EndStateToleranceRule, ObservedEndState},
     limits::{SETUP_RUN_TIMEOUT, SHORT_TIMEOUT, STABILIZE_TIMEOUT},
     log::LoggedTaskId,
-    party::CrashTarget,
 };
 
 const fn lease_tolerance(facts: &'static str, leases: &'static str) -> AllowedEndStateDifference {
@@ -123,7 +123,7 @@ pub async fn build(
     let mut lab = DataMoverInstallation::build(directory, installed, helper, binaries, &setting, |_| {}).await?;
     lab.disable_rollback()?;
     for side in DataMoverSite::BOTH {
-        lab.world.start(side).await?;
+        lab.data_mover.start(side).await?;
     }
     let client = lab.start_client()?;
     if runbook != "configure" {
@@ -140,12 +140,13 @@ pub async fn build(
 }
 
 impl DataMoverFixture {
-    /// Resets the counters, so that only effects from now on are counted.
+    /// Records the current lengths of the service journal and the agent logs, so that only the effects of the next run
+    /// are counted.
     fn reset_counters(&mut self, runbook: &'static str) -> Result<()> {
         self.runbook = runbook;
         // For the `configure` runbook, count effects from the start of the journal. Services initially run on both
         // sites, and either the agent or the runbook may stop those on the inactive site.
-        self.journal = if runbook == "configure" { 0 } else { self.lab.world.effects()?.len() };
+        self.journal = if runbook == "configure" { 0 } else { self.lab.data_mover.effects()?.len() };
         self.logs.clear();
         for machine in DataMoverSite::BOTH.map(DataMoverSite::machines).concat() {
             let length = self.agent_log(machine)?.length();
@@ -187,8 +188,8 @@ impl RunbookFixture for DataMoverFixture {
         true
     }
 
-    fn process_handles(&mut self) -> (&mut TestBatonCluster, &ProcessRegistry) {
-        (&mut self.lab.cluster, self.lab.world.fleet.registry())
+    fn process_handles(&mut self) -> (&mut TestBatonCluster, &TestProcessRegistry) {
+        (&mut self.lab.cluster, self.lab.data_mover.fleet.registry())
     }
 
     /// Returns the machine of the repository database at the site where the task runs.
@@ -198,19 +199,19 @@ impl RunbookFixture for DataMoverFixture {
 
     async fn kill_database(&mut self, machine: &str) -> Result<bool> {
         let side = Self::side(machine).context("a server of Data Mover")?;
-        Ok(self.lab.world.kill_repository(side)? > 0)
+        Ok(self.lab.data_mover.kill_repository(side)? > 0)
     }
 
     async fn start_database(&mut self, machine: &str) -> Result<()> {
         let side = Self::side(machine).context("a server of Data Mover")?;
-        if self.lab.world.repository(side).endpoint().connect().await.is_ok() {
+        if self.lab.data_mover.repository(side).endpoint().connect().await.is_ok() {
             return Ok(());
         }
-        self.lab.world.start_repository(side).await
+        self.lab.data_mover.start_repository(side).await
     }
 
     fn database_names(&self, machine: &str) -> Vec<String> {
-        let side = Self::side(machine).map(|side| self.lab.world.repository(side).address.ip().to_string());
+        let side = Self::side(machine).map(|side| self.lab.data_mover.repository(side).address.ip().to_string());
         side.into_iter().chain([machine.to_owned()]).collect()
     }
 
@@ -245,20 +246,21 @@ impl RunbookFixture for DataMoverFixture {
             for (_, service) in services().into_iter().filter(|(of, _)| *of == machine) {
                 let (_, component, name) =
                     FINAL_CHECKS.into_iter().find(|(of, ..)| *of == service).context("a service")?;
-                // Do not restart a service that no step checks, or one that was stopped before its check.
+                // Restart a service only if its agent stopped it after the run's last check of it. Skip a service that
+                // no step checks.
                 let steps = view["steps"].as_array().into_iter().flatten();
                 let step = steps.filter(|step| step["name"].as_str().is_some_and(|one| one.starts_with(name)));
                 let Some(step) = step.filter_map(|step| step["id"].as_str()).next_back() else { continue };
                 let stopped = log.was_stopped_after(NAME, component, run, step);
-                if stopped && !self.lab.world.fleet.is_running(machine, service) {
-                    self.lab.world.start_service(machine, service).await?;
+                if stopped && !self.lab.data_mover.fleet.is_running(machine, service) {
+                    self.lab.data_mover.start_service(machine, service).await?;
                 }
             }
         }
         Ok(())
     }
 
-    fn tolerances(&self, party: CrashTarget) -> &'static [AllowedEndStateDifference] {
+    fn tolerances(&self, party: ProcessToCrash) -> &'static [AllowedEndStateDifference] {
         match self.active() {
             _ if !party.can_isolate_agents() => &[],
             DataMoverSite::Primary => &ON_PRIMARY,
@@ -279,14 +281,14 @@ impl RunbookFixture for DataMoverFixture {
         let fresh = self.client.wait_for_accepted_jobs(active.server(), 5, STABILIZE_TIMEOUT).await?;
         state.record("clients are served in epoch", fresh.epoch);
         for side in DataMoverSite::BOTH {
-            state.record(format!("runs on the {} side", side.name()), self.lab.world.running_on(side).join(", "));
-            let text = self.lab.world.properties(side)?;
+            state.record(format!("runs on the {} side", side.name()), self.lab.data_mover.running_on(side).join(", "));
+            let text = self.lab.data_mover.properties(side)?;
             for name in ["cluster.mode", "cluster.epoch", "jobs.max.concurrent"] {
                 let value = properties::value(&text, name).unwrap_or_else(|| "not set".to_owned());
                 state.record(format!("{name} on {}", side.server()), value);
             }
         }
-        let effects = self.lab.world.effects()?.split_off(self.journal);
+        let effects = self.lab.data_mover.effects()?.split_off(self.journal);
         // Ignore requests to start or stop a service that was already in that state, because they change nothing.
         let effects = effects.into_iter().filter(|(_, _, verb)| verb == "start" || verb == "stop");
         state.count(effects.map(|(machine, service_name, verb)| format!("{verb} of {service_name} on {machine}")));
@@ -312,7 +314,7 @@ impl RunbookFixture for DataMoverFixture {
             let of_secondary = record.acknowledged.iter().filter(|one| one.epoch == 2);
             let kept = checker::check_durability(
                 of_secondary,
-                &self.lab.world.repository(DataMoverSite::Primary).jobs().await?,
+                &self.lab.data_mover.repository(DataMoverSite::Primary).jobs().await?,
             );
             state.record("jobs that are lost or altered", kept.missing.len() + kept.altered.len());
             state.record("jobs that were brought home", kept.present > 0);

@@ -1,6 +1,8 @@
-//! Genesys Framework: two sites with an availability group between them. One site is lost and returns.
+//! Crash test fixture for Genesys Framework: two sites with a SQL Server availability group between them. One site is
+//! lost and later returns.
 //!
-//! Effects are counted from the components' own journals, and from both instances' received statements, state and msdb.
+//! A run's effects are counted from the components' own journals, and from each SQL Server instance's received
+//! statements, state and msdb history.
 
 use std::path::Path;
 
@@ -13,18 +15,18 @@ use baton_lab::{
         installation::{ACCEPT_DATA_LOSS, NAME},
         site::{ADDED_DATABASE, DATABASES, GROUP},
     },
-    processes::ProcessRegistry,
+    processes::TestProcessRegistry,
     sqlserver::SERVICE,
-    story::genesys::GenesysSnapshot,
+    story::genesys::GenesysStateSnapshot,
 };
 
 use super::{CrashTestBinaries, DynRunbookFixture, RunbookFixture, args, record_group_status};
 use crate::{
+    crash_target::ProcessToCrash,
     drive::{ClusterEnvironment, complete},
     end_state::{AllowedEndStateDifference, EndStateToleranceRule, ObservedEndState},
     limits::{SETUP_RUN_TIMEOUT, SHORT_TIMEOUT, STABILIZE_TIMEOUT},
     log::LoggedTaskId,
-    party::CrashTarget,
 };
 
 /// The SQL statements to count, each with the name under which its count is recorded in the final state.
@@ -110,14 +112,14 @@ pub async fn build(
             lab.boot(GenesysSite::One)?;
         }
         "add-database" => {
-            let mut session = lab.world.database(GenesysSite::One, "master").connect().await?;
+            let mut session = lab.genesys.database(GenesysSite::One, "master").connect().await?;
             session.run(&format!("CREATE DATABASE [{ADDED_DATABASE}]")).await?;
         }
         _ => {}
     }
     if runbook == "reseed" {
-        // Node 1 has new disks, so its databases are gone.
-        lab.world.instances.control().change(|world| {
+        // Simulate new disks on the SQL Server at site one: delete its databases, so that they must be reseeded.
+        lab.genesys.instances.control().change(|world| {
             let server = world.servers.get_mut(&GenesysSite::One.instance()).expect("Node 1 is in this world");
             DATABASES.iter().for_each(|database| drop(server.databases.remove(*database)));
         })?;
@@ -132,7 +134,8 @@ fn failover() -> Vec<String> {
     args(&["failover", NAME, ACCEPT_DATA_LOSS])
 }
 
-/// Kills site one, including its coordinator. Waits until a new leader has noticed the loss.
+/// Kills every process at site one, including its Baton coordinator. Waits until a new leader reports the site's hosts
+/// as disconnected.
 fn crash_site_one(lab: &mut GenesysInstallation) -> Result<()> {
     lab.crash(GenesysSite::One)?;
     lab.cluster.wait_for_leader(SHORT_TIMEOUT)?;
@@ -148,10 +151,11 @@ fn crash_site_one(lab: &mut GenesysInstallation) -> Result<()> {
 }
 
 impl GenesysFrameworkFixture {
-    /// Resets the counters, so that only effects from now on are counted.
+    /// Records the current journal length, SQL statement counts and msdb history, so that only the effects of the next
+    /// run are counted.
     fn reset_counters(&mut self, runbook: &'static str) -> Result<()> {
         self.runbook = runbook;
-        self.journal = self.lab.world.effects()?.len();
+        self.journal = self.lab.genesys.effects()?.len();
         self.statement_counts = self.statements().into_iter().map(|(_, times)| times).collect();
         self.msdb_counts = self.msdb_history()?.into_iter().map(|(_, kinds)| kinds.len()).collect();
         Ok(())
@@ -162,16 +166,17 @@ impl GenesysFrameworkFixture {
         let of = |site: GenesysSite| {
             STATEMENTS.iter().map(move |(fact, statement)| {
                 let instance = site.instance();
-                let times = self.lab.world.instances.requests_containing(&instance, statement).len();
+                let times = self.lab.genesys.instances.requests_containing(&instance, statement).len();
                 (format!("{fact} sent to {instance}"), times)
             })
         };
         GenesysSite::BOTH.into_iter().flat_map(of).collect()
     }
 
-    /// Returns the backup and restore types per instance and database, in order.
+    /// Returns the backup and restore history of each database on each SQL Server instance, as a string with one msdb
+    /// type letter per operation (D for full, L for log).
     fn msdb_history(&self) -> Result<Vec<(String, String)>> {
-        let world = self.lab.world.instances.control().world()?;
+        let world = self.lab.genesys.instances.control().world()?;
         let mut found = Vec::new();
         for site in GenesysSite::BOTH {
             let instance = site.instance();
@@ -202,8 +207,8 @@ impl RunbookFixture for GenesysFrameworkFixture {
         }
     }
 
-    fn process_handles(&mut self) -> (&mut TestBatonCluster, &ProcessRegistry) {
-        (&mut self.lab.cluster, self.lab.world.fleet.registry())
+    fn process_handles(&mut self) -> (&mut TestBatonCluster, &TestProcessRegistry) {
+        (&mut self.lab.cluster, self.lab.genesys.fleet.registry())
     }
 
     fn database(&self, task: &LoggedTaskId) -> Result<Option<String>> {
@@ -211,11 +216,11 @@ impl RunbookFixture for GenesysFrameworkFixture {
     }
 
     async fn kill_database(&mut self, machine: &str) -> Result<bool> {
-        self.lab.world.fleet.kill(machine, SERVICE)
+        self.lab.genesys.fleet.kill(machine, SERVICE)
     }
 
     async fn start_database(&mut self, machine: &str) -> Result<()> {
-        self.lab.world.fleet.service(machine, SERVICE, "start").await.map(drop)
+        self.lab.genesys.fleet.service(machine, SERVICE, "start").await.map(drop)
     }
 
     fn database_names(&self, machine: &str) -> Vec<String> {
@@ -240,11 +245,12 @@ impl RunbookFixture for GenesysFrameworkFixture {
     async fn end_state(&mut self) -> Result<ObservedEndState> {
         let mut state = ObservedEndState::default();
         record_group_status(&self.lab.cluster, NAME, &mut state)?;
-        for (fact, value) in GenesysSnapshot::of(&self.lab.world)?.facts() {
+        for (fact, value) in GenesysStateSnapshot::of(&self.lab.genesys)?.facts() {
             state.record(fact, value);
         }
-        let effects = self.lab.world.effects()?.split_off(self.journal);
-        // Starts of SQL Server itself are not counted: the killed server is restarted, or a step finds it running.
+        let effects = self.lab.genesys.effects()?.split_off(self.journal);
+        // Do not count starts of SQL Server itself. After a kill, either the test or a runbook step may be the one that
+        // restarts it.
         let effects =
             effects.into_iter().filter(|(_, component, verb)| !verb.ends_with("-again") && component != SERVICE);
         state.count(effects.map(|(machine, component, verb)| format!("{verb} of {component} on {machine}")));
@@ -254,7 +260,7 @@ impl RunbookFixture for GenesysFrameworkFixture {
         for ((fact, kinds), before) in self.msdb_history()?.into_iter().zip(&self.msdb_counts) {
             state.record(fact, kinds.get(*before..).context("msdb history must not shrink")?);
         }
-        let world = self.lab.world.instances.control().world()?;
+        let world = self.lab.genesys.instances.control().world()?;
         for site in GenesysSite::BOTH {
             let copy = world.copy(&site.instance(), GROUP, ADDED_DATABASE).and_then(|copy| copy.hadr.as_ref());
             let membership = copy.map_or("is in no group", |hadr| {
@@ -268,7 +274,7 @@ impl RunbookFixture for GenesysFrameworkFixture {
     async fn wait_for_database_recovery(&mut self) -> Result<()> {
         let lab = &self.lab;
         poll_until(STABILIZE_TIMEOUT, "at most one primary", || {
-            let primaries = lab.world.instances.control().primaries(GROUP)?;
+            let primaries = lab.genesys.instances.control().primaries(GROUP)?;
             ensure!(primaries.len() <= 1, "primaries are {primaries:?}");
             Ok(())
         })
@@ -306,7 +312,7 @@ impl RunbookFixture for GenesysFrameworkFixture {
         expected
     }
 
-    fn tolerances(&self, party: CrashTarget) -> &'static [AllowedEndStateDifference] {
-        if party == CrashTarget::Database { &TOLERANCES } else { &[] }
+    fn tolerances(&self, party: ProcessToCrash) -> &'static [AllowedEndStateDifference] {
+        if party == ProcessToCrash::Database { &TOLERANCES } else { &[] }
     }
 }

@@ -1,7 +1,7 @@
-//! VMware Horizon DaaS: appliance pairs with real PostgreSQL and Slony-I. One appliance is lost, its standby takes
-//! over, and it returns.
+//! Crash test fixture for VMware Horizon DaaS: appliance pairs with real PostgreSQL and Slony-I. One appliance is lost,
+//! its standby takes over, and the lost appliance returns.
 //!
-//! Effects are counted from the appliances' own scripts, the database contents and the files.
+//! A run's effects are counted from the appliances' own scripts, the database contents and the configuration files.
 
 use std::{
     fs,
@@ -19,18 +19,18 @@ use baton_lab::{
         power::ApplianceBootOptions,
         verification::{self, primaries, read_node_status},
     },
-    installation::{HorizonInstallation, HorizonLabSize},
+    installation::{HorizonEnvironmentSize, HorizonInstallation},
     packages,
-    processes::{ProcessRegistry, kill_until_gone, registry},
+    processes::{TestProcessRegistry, kill_until_gone, registry},
 };
 
 use super::{CrashTestBinaries, DynRunbookFixture, RunbookFixture, args, record_group_status};
 use crate::{
+    crash_target::ProcessToCrash,
     drive::{ClusterEnvironment, complete},
     end_state::{AllowedEndStateDifference, EndStateToleranceRule, ObservedEndState},
     limits::{SETUP_RUN_TIMEOUT, SHORT_TIMEOUT, STABILIZE_TIMEOUT},
     log::LoggedTaskId,
-    party::CrashTarget,
 };
 
 const TOLERANCES: [AllowedEndStateDifference; 2] = [
@@ -77,7 +77,7 @@ pub async fn build(
     let (helper, binaries) = (programs.helper.clone(), programs.binaries.clone());
     let tenant = runbook == "promote-tenant";
     let organization = if tenant { HorizonOrganization::Tenant } else { HorizonOrganization::Provider };
-    let size = HorizonLabSize { tenant, thousands: 1 };
+    let size = HorizonEnvironmentSize { tenant, thousands: 1 };
     let mut lab = HorizonInstallation::build(directory, installed, helper, binaries, size, |_| {}).await?;
     let group = lab.group(organization);
     if runbook == "switchover" {
@@ -114,7 +114,7 @@ fn disable_rollback(lab: &HorizonInstallation, organization: HorizonOrganization
     lab.cluster.json(&["apply", &group.display().to_string(), "--reason", "halt instead of rolling back"]).map(drop)
 }
 
-/// Boots the lost appliance with all its services.
+/// Boots the crashed Horizon appliance with all its services, and starts its Baton agent.
 async fn boot_lost_appliance(lab: &mut HorizonInstallation, organization: HorizonOrganization) -> Result<()> {
     let a = lab.world.appliance(organization, AppliancePairMember::A).clone();
     lab.world.boot(&a, ApplianceBootOptions::EVERYTHING).await?;
@@ -123,7 +123,7 @@ async fn boot_lost_appliance(lab: &mut HorizonInstallation, organization: Horizo
 }
 
 impl HorizonDaasFixture {
-    /// Resets the counters, so that only effects from now on are counted.
+    /// Records the current journal lengths of both appliances, so that only the effects of the next run are counted.
     fn reset_counters(&mut self, runbook: &'static str) -> Result<()> {
         self.runbook = runbook;
         for (number, side) in SIDES.into_iter().enumerate() {
@@ -141,7 +141,7 @@ impl HorizonDaasFixture {
         found.with_context(|| format!("there is no appliance {machine}"))
     }
 
-    /// Returns the running appliances, with the final primary first.
+    /// Returns the appliances that are running after the run, with the primary first.
     fn running_sides(&self) -> &'static [AppliancePairMember] {
         match self.runbook {
             "rejoin" | "switchover" => &[AppliancePairMember::B, AppliancePairMember::A],
@@ -149,7 +149,7 @@ impl HorizonDaasFixture {
         }
     }
 
-    /// Records the state of an appliance's services, slons, files and databases.
+    /// Records the state of an appliance's services, Slony daemons and databases.
     async fn record_appliance(&self, side: AppliancePairMember, state: &mut ObservedEndState) -> Result<()> {
         let world = &self.lab.world;
         let appliance = self.appliance(side);
@@ -182,7 +182,8 @@ impl HorizonDaasFixture {
         Ok(sessions > 0)
     }
 
-    /// Records the files that the runbooks edit, with addresses replaced by names.
+    /// Records the contents of the properties files that the runbooks edit. Addresses and ports are replaced by
+    /// placeholders, because they differ between test environments.
     fn record_files(&self, state: &mut ObservedEndState) -> Result<()> {
         let (a, b) = (self.appliance(AppliancePairMember::A), self.appliance(AppliancePairMember::B));
         for (path, text) in self.lab.properties()? {
@@ -219,7 +220,7 @@ impl RunbookFixture for HorizonDaasFixture {
         }
     }
 
-    fn process_handles(&mut self) -> (&mut TestBatonCluster, &ProcessRegistry) {
+    fn process_handles(&mut self) -> (&mut TestBatonCluster, &TestProcessRegistry) {
         (&mut self.lab.cluster, self.lab.world.registry())
     }
 
@@ -251,9 +252,10 @@ impl RunbookFixture for HorizonDaasFixture {
         address.into_iter().chain([machine.to_owned()]).collect()
     }
 
-    /// Returns the error codes that a database crash may cause. Direct errors are an unreachable server and a broken
-    /// session. Follow-up errors are a failed av-setup, a service that is not ready, stalled replication, and a MOVE
-    /// SET timeout.
+    /// Returns the error codes that a database crash may cause.
+    ///
+    /// The direct errors are an unreachable server and a broken session. The follow-up errors are a failure of
+    /// Horizon's av-setup script, a service that is not ready, stalled replication, and a timeout of Slony's MOVE SET.
     fn tolerated_error_codes(&self) -> &'static [&'static str] {
         &[
             "BTN-0710", "BTN-0714", "BTN-0733", "BTN-0533", "BTN-0460", "BTN-0505", "BTN-0507", "BTN-0776", "BTN-0771",
@@ -313,7 +315,8 @@ impl RunbookFixture for HorizonDaasFixture {
         let client = self.lab.world.superuser(b, ApplianceDatabase::Fdb).connect().await?;
         let setups: i64 = client.query_one("select count(*) from av_setup_run", &[]).await?.get(0);
         state.record("av-setups in the primary's database", setups);
-        // The service provider's primary records which appliances have primary capabilities.
+        // Read which appliances have primary capabilities from the service provider's primary appliance. Horizon stores
+        // that there for every organization.
         let provider = match self.organization {
             HorizonOrganization::Provider => b,
             HorizonOrganization::Tenant => {
@@ -365,7 +368,7 @@ impl RunbookFixture for HorizonDaasFixture {
         expected
     }
 
-    fn tolerances(&self, party: CrashTarget) -> &'static [AllowedEndStateDifference] {
-        if party == CrashTarget::Database { &TOLERANCES } else { &[] }
+    fn tolerances(&self, party: ProcessToCrash) -> &'static [AllowedEndStateDifference] {
+        if party == ProcessToCrash::Database { &TOLERANCES } else { &[] }
     }
 }

@@ -1,7 +1,8 @@
-//! Persistent Chat: mgc is log-shipped to a second data centre. The first one is lost and returns.
+//! Crash test fixture for Persistent Chat, whose `mgc` database is log-shipped to a second data centre. The first data
+//! centre is lost and later returns.
 //!
-//! Effects are counted from the instances' msdb, the management shell's topology, and the writes acknowledged to
-//! clients.
+//! A run's effects are counted from the SQL Server instances' msdb history, the management shell's topology, and the
+//! writes acknowledged to clients.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,7 +17,7 @@ use baton_lab::{
     persistent_chat::{
         COMPLIANCE, DATABASE, GROUP, PersistentChatLab, PersistentChatSite, log_backups::is_unbroken_chain,
     },
-    processes::ProcessRegistry,
+    processes::TestProcessRegistry,
     sqlserver::{
         SERVICE, SqlServerWriter,
         control::{
@@ -34,7 +35,7 @@ use crate::{
     log::LoggedTaskId,
 };
 
-/// The failover target, and the site that is lost.
+/// The site that the test fails over to. `LOST_SITE` is the site that the test crashes.
 const TARGET_SITE: PersistentChatSite = PersistentChatSite::Dallas;
 const LOST_SITE: PersistentChatSite = PersistentChatSite::Atlanta;
 /// The failback step that starts the first log shipping job.
@@ -64,15 +65,17 @@ struct PersistentChatFixture {
     writer: Option<SqlServerWriter>,
     chat: PersistentChatLab,
     runbook: &'static str,
-    /// The rows in the log backups when the failover starts. For the failback, the writer tracks its rows.
+    /// The IDs of the rows that the log backups contain when the failover starts. These rows must survive the failover.
+    /// The failback test uses the writer's acknowledged rows instead.
     covered: BTreeSet<i64>,
-    /// The last row written before the site was lost.
+    /// The ID of the last row written before the primary site was lost.
     last: i64,
     before: OperationCountsBeforeRun,
     shipped: Instant,
 }
 
-/// Counts before the run: backups and restores of mgc per site, and changes made by cmdlets.
+/// Operation counts taken before the run: backups and restores of the `mgc` database per site, and changes made by
+/// PowerShell cmdlets.
 struct OperationCountsBeforeRun {
     backups: [usize; 2],
     restored: [usize; 2],
@@ -114,7 +117,7 @@ pub async fn build(
     Ok(Box::new(PersistentChatFixture { writer, chat, runbook, covered, last, before, shipped: Instant::now() }))
 }
 
-/// Boots the lost site, and starts a client that writes to the other one.
+/// Boots the crashed site, and starts a client that writes to the site that took over.
 async fn boot_lost_site(chat: &mut PersistentChatLab, last: i64) -> Result<SqlServerWriter> {
     chat.boot(LOST_SITE).await?;
     // Write slowly enough that the final log backup can run between two writes, but keep writing while it is taken.
@@ -145,7 +148,7 @@ impl OperationCountsBeforeRun {
 }
 
 impl PersistentChatFixture {
-    /// Returns the site where mgc is active after the run.
+    /// Returns the site where the `mgc` database is active after the run.
     fn final_site(&self) -> PersistentChatSite {
         if self.runbook == "failover" { TARGET_SITE } else { LOST_SITE }
     }
@@ -154,8 +157,10 @@ impl PersistentChatFixture {
         if self.runbook == "failover" { &[TARGET_SITE] } else { &PersistentChatSite::BOTH }
     }
 
-    /// Records one site's restores and backups of mgc since the run started. At least one log shipping job must have
-    /// succeeded. More are harmless, because they run on a schedule.
+    /// Records one site's backups and restores of the `mgc` database since the run started.
+    ///
+    /// After a failback, at least one log shipping job must have succeeded. The exact number is not compared, because
+    /// the jobs run on a schedule.
     fn record_msdb(&self, site: PersistentChatSite, state: &mut ObservedEndState) -> Result<()> {
         let number = usize::from(site == TARGET_SITE);
         let restored = self.chat.restore_history(site, DATABASE)?.split_off(self.before.restored[number]);
@@ -204,7 +209,7 @@ impl RunbookFixture for PersistentChatFixture {
         }
     }
 
-    fn process_handles(&mut self) -> (&mut TestBatonCluster, &ProcessRegistry) {
+    fn process_handles(&mut self) -> (&mut TestBatonCluster, &TestProcessRegistry) {
         (&mut self.chat.cluster, self.chat.fleet.registry())
     }
 
@@ -249,7 +254,7 @@ impl RunbookFixture for PersistentChatFixture {
         Ok(self.chat.control().world()?.faults.iter().map(|fault| fault.statement.clone()).collect())
     }
 
-    /// Runs the log shipping schedule, which restarts a job interrupted by its instance's crash.
+    /// Simulates the log shipping schedule, so that a job interrupted by a SQL Server crash runs again.
     async fn run_background_work(&mut self, way: &RunExecutionTrace) -> Result<()> {
         if self.runbook == "failback"
             && way.ordered.contains(FIRST_SHIPPING_STEP)

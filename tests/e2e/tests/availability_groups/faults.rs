@@ -27,7 +27,7 @@ pub enum ReplicaFault {
     NotJoined,
 }
 
-/// One database of a secondary replica.
+/// A database on a secondary replica, into which a test can inject faults.
 pub struct SecondaryDatabase<'a> {
     pub fleet: &'a SimulatedMachineFleet,
     pub control: &'a SqlServerSimulationController,
@@ -56,8 +56,8 @@ impl SecondaryDatabase<'_> {
         let (instance, database) = (self.instance, self.database);
         match fault {
             ReplicaFault::Stopped => assert!(self.fleet.kill(self.machine, SERVICE).expect("killed")),
-            // Freeze the instance through the simulation state. SIGSTOP could stop its process while it holds the lock
-            // that all simulated instances share.
+            // Simulate the hang by changing the simulator's state. SIGSTOP is unsafe here: it could stop the process
+            // while it holds the lock that all simulated instances share.
             ReplicaFault::Frozen => self.change(|world| {
                 world.clients.insert(instance.to_owned(), ClientConnectionMode::Silent);
                 world.cut_link(self.primary, instance);

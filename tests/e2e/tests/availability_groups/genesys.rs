@@ -1,4 +1,5 @@
-//! Genesys Framework: unhealthy secondaries, a forced failover onto one, and the writes that a switchback discards.
+//! Tests for Genesys Framework with an unhealthy SQL Server secondary: forced failovers, switchbacks, and the writes
+//! that a switchback discards.
 
 use std::{path::Path, time::Duration};
 
@@ -11,7 +12,7 @@ use baton_lab::{
         site::{CONFIG, GROUP, MESSAGE, SCS},
     },
     horizon,
-    sqlserver::{SERVICE, SqlServerWriter, world::group::ClusterType, writer},
+    sqlserver::{SERVICE, SqlServerWriter, world::group::AvailabilityGroupClusterType, writer},
 };
 use baton_system_tests::table_tests;
 use serde_json::Value;
@@ -26,8 +27,8 @@ const SWITCHBACK: [&str; 3] = ["run", NAME, "switchback"];
 const RESEED: [&str; 3] = ["run", NAME, "reseed"];
 
 table_tests! {
-    /// Each replica fault, with the suggested fix that is expected if the failover is refused even though data loss was
-    /// accepted.
+    /// Test cases for a forced failover. Each has a replica fault and, if Baton must refuse the failover, the fix that
+    /// the refusal must suggest.
     const CASES: (ReplicaFault, Option<&str>);
     mod forced_failover => check_forced_failover;
     suspended: (ReplicaFault::Suspended, None),
@@ -39,14 +40,14 @@ table_tests! {
     stopped: (ReplicaFault::Stopped, Some("Start SQL Server")),
 }
 
-/// Installs Framework and starts it at site 1.
+/// Installs a simulated Genesys Framework and starts it at site 1.
 async fn install(directory: &Path) -> GenesysInstallation {
     let helper = horizon::find_lab_binary().expect("cargo builds baton-lab before this test");
     let binaries = BatonBinaries::locate().expect("the programs");
     let lab = GenesysInstallation::build(directory, helper, binaries, GenesysSimulationSpeed::Quick, |_| {})
         .await
         .expect("an installation");
-    shorten_session_timeout(lab.world.instances.control());
+    shorten_session_timeout(lab.genesys.instances.control());
     operator(&lab).run_to(&["run", NAME, "start"], "succeeded");
     lab
 }
@@ -56,14 +57,14 @@ fn operator(lab: &GenesysInstallation) -> GroupCliRunner<'_> {
 }
 
 fn node2<'a>(lab: &'a GenesysInstallation, database: &'a str) -> SecondaryDatabase<'a> {
-    let (fleet, control) = (&lab.world.fleet, lab.world.instances.control());
+    let (fleet, control) = (&lab.genesys.fleet, lab.genesys.instances.control());
     SecondaryDatabase { fleet, control, machine: "node2", instance: "NODE2", primary: "NODE1", database }
 }
 
 fn assert_serving(lab: &GenesysInstallation, site: GenesysSite) {
-    assert_eq!(lab.world.instances.control().primaries(GROUP).expect("the primaries"), [site.instance()]);
+    assert_eq!(lab.genesys.instances.control().primaries(GROUP).expect("the primaries"), [site.instance()]);
     for service in [CONFIG, SCS, MESSAGE] {
-        assert!(lab.world.fleet.is_running(&site.conf(), service), "{service} is down at {}", site.name());
+        assert!(lab.genesys.fleet.is_running(&site.conf(), service), "{service} is down at {}", site.name());
     }
 }
 
@@ -83,7 +84,7 @@ async fn install_with_load(directory: &Path) -> GenesysInstallation {
     let lab = install(directory).await;
     lab.edit("group.yaml", "every: 1s", "every: 1s, max_lag: 4s").expect("a lower threshold");
     lab.edit("group.yaml", "tls: trust", "tls: trust, connect_timeout: 3s").expect("a shorter timeout");
-    lab.world.instances.control().set_load("logs1", 5).expect("a load");
+    lab.genesys.instances.control().set_load("logs1", 5).expect("a load");
     lab
 }
 
@@ -97,7 +98,7 @@ async fn check_forced_failover((fault, remedy): (ReplicaFault, Option<&str>)) {
     secondary.inject(fault);
     let (assessment, reason) = fault.expected_status();
     operator.wait_for_assessment("site2", assessment, reason);
-    lab.world.fleet.kill("node1", SERVICE).expect("killed");
+    lab.genesys.fleet.kill("node1", SERVICE).expect("killed");
 
     if let Some(remedy) = remedy {
         operator.assert_refused(&FAILOVER, remedy);
@@ -122,7 +123,7 @@ async fn switchback_to_unhealthy_secondary_stops_no_services() {
     let directory = tempfile::tempdir().expect("a directory");
     let lab = install_with_load(directory.path()).await;
     let (operator, secondary) = (operator(&lab), node2(&lab, "logs1"));
-    let stops = || lab.world.effects().expect("the journals").into_iter().filter(|effect| effect.2 == "stop").count();
+    let stops = || lab.genesys.effects().expect("the journals").into_iter().filter(|effect| effect.2 == "stop").count();
 
     for &(fault, _) in CASES {
         eprintln!("{fault:?}");
@@ -141,7 +142,7 @@ async fn switchback_to_unhealthy_secondary_stops_no_services() {
             }
             // Test a failover instead of a switchback, because a switchback would start the stopped instance.
             ReplicaFault::Stopped => operator.assert_refused(&FAILOVER, "Start SQL Server"),
-            // A suspended replica is tested separately below.
+            // The suspended replica is tested after this loop.
             ReplicaFault::Suspended => {}
             ReplicaFault::RedoStalled => unreachable!("not in this table"),
         }
@@ -155,11 +156,11 @@ async fn switchback_to_unhealthy_secondary_stops_no_services() {
         }
     }
 
-    // A switchback resumes a suspended copy before it stops anything.
+    // A switchback resumes data movement for a suspended database before it stops any service.
     operator.wait_for_assessment("site2", "ready", "");
     secondary.inject(ReplicaFault::Suspended);
     operator.wait_for_assessment("site2", "not_ready", "suspended");
-    refuse_next_failover(lab.world.instances.control(), "NODE2");
+    refuse_next_failover(lab.genesys.instances.control(), "NODE2");
     // The run ends as "aborted" rather than "rolled back", because resuming data movement and taking backups cannot be
     // undone.
     operator.run_to(&SWITCHBACK, "aborted");
@@ -172,7 +173,7 @@ async fn switchback_to_unhealthy_secondary_stops_no_services() {
 async fn switchback_after_abort_writes_new_backup_files() {
     let directory = tempfile::tempdir().expect("a directory");
     let lab = install(directory.path()).await;
-    lab.world.instances.control().set_load("logs1", 5).expect("a load");
+    lab.genesys.instances.control().set_load("logs1", 5).expect("a load");
     node2(&lab, "logs1").inject(ReplicaFault::SendStalled);
     abort_switchback_at(&lab, "Wait until Node 1 is Synchronized");
     node2(&lab, "logs1").repair(ReplicaFault::SendStalled).await;
@@ -184,17 +185,17 @@ async fn switchback_after_abort_writes_new_backup_files() {
 async fn switchback_discards_unreplicated_writes_only_if_loss_is_accepted() {
     let directory = tempfile::tempdir().expect("a directory");
     let lab = install(directory.path()).await;
-    let (operator, control) = (operator(&lab), lab.world.instances.control());
-    let config = lab.world.database(GenesysSite::One, "config");
+    let (operator, control) = (operator(&lab), lab.genesys.instances.control());
+    let config = lab.genesys.database(GenesysSite::One, "config");
     writer::prepare(&config).await.expect("a table");
     node2(&lab, "config").inject(ReplicaFault::SendStalled);
     let client = SqlServerWriter::start(vec![config], Duration::from_millis(25));
     client.wait_for_writes(3, WAIT_TIMEOUT).await.expect("writes");
     let acknowledged = client.stop().await.acknowledged;
-    lab.world.fleet.kill("node1", SERVICE).expect("killed");
+    lab.genesys.fleet.kill("node1", SERVICE).expect("killed");
     operator.run_to(&FAILOVER, "succeeded");
     control.heal().expect("healed");
-    lab.world.fleet.service("node1", SERVICE, "start").await.expect("started");
+    lab.genesys.fleet.service("node1", SERVICE, "start").await.expect("started");
 
     operator.assert_refused(&SWITCHBACK, "--accept-data-loss");
     operator.assert_refused(&RESEED, "--accept-data-loss");
@@ -212,7 +213,7 @@ async fn forced_failover_reports_database_missing_from_availability_group() {
     node2(&lab, "logs1").inject(ReplicaFault::Suspended);
     node2(&lab, "logs2").inject(ReplicaFault::NotJoined);
     node2(&lab, "config").inject(ReplicaFault::Disconnected);
-    lab.world.fleet.kill("node1", SERVICE).expect("killed");
+    lab.genesys.fleet.kill("node1", SERVICE).expect("killed");
 
     let view = operator(&lab).run_to(&FAILOVER, "succeeded");
     assert!(view["steps"].to_string().contains("not joined, and so unavailable: logs2"), "{view}");
@@ -233,24 +234,24 @@ async fn forced_failover_reports_database_missing_from_availability_group() {
 async fn forced_failover_halts_when_pacemaker_manages_availability_group() {
     let directory = tempfile::tempdir().expect("a directory");
     let lab = install(directory.path()).await;
-    let set_cluster_type = |cluster: ClusterType| {
-        let changed = lab.world.instances.control().change(|world| {
+    let set_cluster_type = |cluster: AvailabilityGroupClusterType| {
+        let changed = lab.genesys.instances.control().change(|world| {
             world.groups.get_mut(GROUP).expect("the availability group").cluster = cluster;
         });
         changed.expect("the simulator's state");
     };
-    lab.world.fleet.kill("node1", SERVICE).expect("killed");
+    lab.genesys.fleet.kill("node1", SERVICE).expect("killed");
 
-    set_cluster_type(ClusterType::External);
+    set_cluster_type(AvailabilityGroupClusterType::External);
     let view = operator(&lab).run_to(&FAILOVER, "halted");
     assert!(baton_crashes::drive::summarize_run(&view).contains("cluster_type != 'EXTERNAL'"), "{}", view["why"]);
     assert!(
-        lab.world.fleet.is_running("conf1", CONFIG)
-            && lab.world.instances.requests_containing("NODE2", "force_failover").is_empty()
+        lab.genesys.fleet.is_running("conf1", CONFIG)
+            && lab.genesys.instances.requests_containing("NODE2", "force_failover").is_empty()
     );
     operator(&lab).abort(view["id"].as_str().expect("the run's id"));
 
-    set_cluster_type(ClusterType::None);
+    set_cluster_type(AvailabilityGroupClusterType::None);
     operator(&lab).run_to(&FAILOVER, "succeeded");
     assert_serving(&lab, GenesysSite::Two);
 }

@@ -97,7 +97,8 @@ async fn failed_switchover_restarts_avaya_pom() {
     assert_serving(&pom, "POMDB1").await;
     operator.wait_for_alert("rollback");
 
-    // A failure after the failover: moving the database back suspends the copy on db2.
+    // Make a step fail after the database has failed over. The rollback fails the database back, which suspends data
+    // movement on db2.
     let transfer = "  - role.transfer: {}\n";
     let failing = "  - name: Fail after the failover\n    on: new.database\n    mssql.ag.role: \
                    { group: POM, connection: \"${host.vars.connection}\", is: secondary }\n";
@@ -119,7 +120,8 @@ async fn diverged_replica_is_resumed_only_if_data_loss_accepted() {
     let pom = install(directory.path()).await;
     let (operator, control) = (GroupCliRunner { cluster: &pom.cluster, group: GROUP }, pom.instances.control());
 
-    // An administrator forces a failover, without Baton, to a copy that lacks acknowledged writes.
+    // Simulate an administrator who bypasses Baton and forces a failover to a replica that is missing acknowledged
+    // writes.
     db2(&pom).inject(ReplicaFault::Suspended);
     let client = pom.start_writer();
     client.wait_for_writes(5, WAIT_TIMEOUT).await.expect("writes");

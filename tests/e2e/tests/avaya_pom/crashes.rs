@@ -18,7 +18,7 @@ use crate::driver::{
 /// The effects of a run, as recorded outside Baton.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct AvayaPomRunEffects {
-    /// The starts and stops by (server, verb), from POM's own journals.
+    /// The number of POM starts and stops, keyed by server and verb. The counts come from POM's own journals.
     pom: BTreeMap<(String, String), usize>,
     failovers: usize,
     /// The number of SET HADR RESUME statements sent.
@@ -27,7 +27,7 @@ struct AvayaPomRunEffects {
     primaries: Vec<String>,
     role: String,
     epoch: u64,
-    /// The reason that the group gives for the old primary being detached.
+    /// The reason that `baton status` shows for detaching the old primary.
     detach_reason: String,
     /// Whether the previous primary's data movement is suspended.
     paused: bool,
@@ -74,7 +74,7 @@ fn pause(pom: &AvayaPomLab, instance: &str) {
     pom.instances.control().change(pause).expect("the simulator's state").expect("paused");
 }
 
-/// How often each POM server was stopped and started.
+/// Builds the expected number of stops and starts for each POM server.
 fn stop_start_counts(stops: usize, starts: usize) -> BTreeMap<(String, String), usize> {
     let of = |server: &(&str, u8)| {
         [("stop", stops), ("start", starts)].map(|(verb, count)| ((server.0.to_owned(), verb.to_owned()), count))
@@ -131,13 +131,14 @@ async fn switchover_halts_until_dead_target_instance_restarts() {
     assert_eq!((effects.forced, effects.role.as_str(), effects.primaries), (0, "db2", vec!["POMDB2".to_owned()]));
 }
 
-/// Crashes the old primary's instance at three points:
+/// Crashes the old primary's SQL Server instance at three points.
 ///
-/// During the failover: the failover succeeds, and the group does not report the instance as healthy.
+/// A crash during the failover does not fail the run, but the status must not show the instance as healthy.
 ///
-/// Just before data movement is resumed: the run halts until the instance is back.
+/// A crash just before data movement is resumed halts the run until the instance restarts.
 ///
-/// While the run waits for the instance: the run names it and keeps waiting.
+/// If the crash comes while the run waits for the instance, the task output names the instance and the run keeps
+/// waiting.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn crashed_old_primary_halts_resumption_of_data_movement() {
     let directory = tempfile::tempdir().expect("a folder");
@@ -179,7 +180,7 @@ async fn crashed_old_primary_halts_resumption_of_data_movement() {
             anyhow::ensure!(tasks_text.contains("POMDB1"), "{tasks_text}");
             Ok(())
         })
-        .expect("it is named");
+        .expect("the task output names the instance");
         pom.fleet.service("pomdb1", sqlserver::SERVICE, "start").await.expect("the instance starts again");
     };
     let outcome =
@@ -187,8 +188,8 @@ async fn crashed_old_primary_halts_resumption_of_data_movement() {
     assert_eq!(outcome.view["phase"], "succeeded", "{outcome:#?}");
 }
 
-/// The old primary's instance dies between the failover and the check of its state. The group reports that state as
-/// unknown.
+/// The old primary's instance dies after the failover, before Baton checks its data movement. The group's status then
+/// reports the state of data movement as unknown.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unreachable_old_primary_restricts_switchovers_until_data_movement_resumes() {
     let directory = tempfile::tempdir().expect("a folder");
@@ -229,8 +230,8 @@ fn exchange_listener(
     pom.instances.control().change(exchange).expect("the simulator's state")
 }
 
-/// The run is aborted after the database has failed over but before the role has moved. The database fails back even
-/// though data movement to the old primary is paused, and POM follows it.
+/// Aborts the run after the database has failed over, but before Baton records the new primary. The rollback must fail
+/// the database back, even though data movement to the old primary is paused, and restart POM.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn switchover_aborted_after_database_failover_rolls_back_fully() {
     let directory = tempfile::tempdir().expect("a folder");
@@ -252,7 +253,7 @@ async fn switchover_aborted_after_database_failover_rolls_back_fully() {
     };
     let ended =
         try_to_drive(&mut pom, &mut orders, &run, abort, async |_, reason| panic!("unexpected halt: {reason}")).await;
-    let message = format!("{:#}", ended.expect_err("it is aborted"));
+    let message = format!("{:#}", ended.expect_err("the run was aborted"));
     assert!(message.contains("rolled back"), "{message}");
     let effects = effects(&pom).await;
     assert_eq!((effects.failovers, effects.forced, effects.primaries), (2, 0, vec!["POMDB1".to_owned()]));

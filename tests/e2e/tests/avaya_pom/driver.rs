@@ -1,10 +1,12 @@
-//! Builds an Avaya POM test environment with short timings and drives runs in it to completion. A test can act whenever
-//! a task order is sent.
+//! Builds an Avaya POM test environment with short timings, and drives runs to completion. A test can pass a callback
+//! that is called when a step is dispatched to an agent.
 
 use std::{future::Future, path::Path, process::Output, time::Duration};
 
-use baton_crashes::first_orders::StepDispatchObserver;
-pub use baton_crashes::{drive::RunExecutionTrace, first_orders::FirstStepDispatch, news::ClusterLogReader as Orders};
+use baton_crashes::dispatch_observer::StepDispatchObserver;
+pub use baton_crashes::{
+    dispatch_observer::FirstStepDispatch, drive::RunExecutionTrace, log_events::ClusterLogReader as Orders,
+};
 use baton_lab::{
     cluster::{BatonBinaries, poll_until},
     horizon,
@@ -21,7 +23,7 @@ pub async fn pom(directory: &Path, suspends: bool) -> AvayaPomLab {
     let binaries = BatonBinaries::locate().expect("the programs");
     let setting =
         AvayaPomLabOptions { suspends, timing: world::SimulationTimings::quick(), warm_up_ms: 5, window: None };
-    AvayaPomLab::build(directory, helper, binaries, &setting, |_| {}).await.expect("a world")
+    AvayaPomLab::build(directory, helper, binaries, &setting, |_| {}).await.expect("build the test environment")
 }
 
 /// Starts a switchover and returns the run ID.
@@ -60,8 +62,8 @@ pub fn stop(pom: &AvayaPomLab) {
     assert!(POM_SERVERS.iter().all(|server| !pom.fleet.is_running(server.0, SERVICE)), "POM is stopped");
 }
 
-/// Drives a run to completion. Confirms each `confirm` step, and after a halt calls `repair` and retries. `on_order` is
-/// called when each step is first dispatched, even while a CLI command is running.
+/// Drives a run to completion, confirming each `confirm` step. If the run halts, calls `repair` and retries the run.
+/// Calls `on_order` when each step is first dispatched to an agent, even while a CLI command is running.
 pub async fn drive(
     pom: &mut AvayaPomLab,
     orders: &mut Orders,
@@ -83,7 +85,7 @@ pub async fn try_to_drive(
     baton_crashes::drive::drive(pom, orders, run, RUN_TIMEOUT, &mut StepDispatchObserver::new(on_order, repair)).await
 }
 
-/// Tracks the task orders that coordinators log from now on.
+/// Starts watching the coordinators' logs for tasks that are dispatched to agents.
 pub fn track_orders(pom: &AvayaPomLab) -> Orders {
     Orders::of(&pom.cluster).expect("the logs")
 }
@@ -107,7 +109,6 @@ pub fn instance(machine: &str) -> &'static str {
     SERVERS.iter().find(|server| server.0 == machine).expect("a database server").1
 }
 
-/// A no-op callback.
 pub fn no_op() -> impl Future<Output = ()> {
     std::future::ready(())
 }

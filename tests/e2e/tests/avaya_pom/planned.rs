@@ -13,7 +13,7 @@ use baton_lab::{
 
 use crate::driver::{drive, instance, no_op, pom, restart_instance, start_switchover, track_orders};
 
-/// When each POM server's service last stopped, from its own journal.
+/// Returns the time in milliseconds at which each POM server last stopped, according to its journal.
 fn last_stops(pom: &AvayaPomLab) -> Vec<i64> {
     let stops = |machine: &str| {
         let effects = pom.fleet.effects(machine).expect("its journal");
@@ -26,7 +26,7 @@ fn last_stops(pom: &AvayaPomLab) -> Vec<i64> {
 async fn switchover_alters_no_database_until_all_pom_servers_stop() {
     let directory = tempfile::tempdir().expect("a folder");
     let mut pom = pom(directory.path(), true).await;
-    // One server hangs, and its script kills it after ten seconds.
+    // Make one POM server hang, so that it stops late. Its stop script kills it after ten seconds.
     assert!(pom.fleet.freeze("pom3", SERVICE, true));
     let mut orders = track_orders(&pom);
     let run = start_switchover(&pom, "db2");
@@ -97,8 +97,8 @@ async fn planned_switchover_never_forces_failover_under_sql_faults() {
             &mut orders,
             &run,
             async |pom, order| {
-                // The link is cut during the failover, and restored for the check of the old primary's replicas while
-                // POM starts.
+                // Cut the replication link during the failover (step 3). Restore it for step 4, which checks the old
+                // primary's replicas.
                 match order.step.as_str() {
                     "3" if fault_kind.is_none() => {
                         pom.instances.control().cut_link(instance(old), instance(new)).expect("cut");

@@ -65,11 +65,11 @@ async fn resuming_data_movement_is_refused_while_pom_runs() {
     let plan =
         pom.cluster.baton(&["plan", GROUP, "resume-data-movement", "-i", "member=db1", "--override", "window=x"]);
     let plan = String::from_utf8_lossy(&plan.expect("run baton").stdout).into_owned();
-    assert!(plan.contains("BTN-0106"), "the dry run says so too: {plan}");
+    assert!(plan.contains("BTN-0106"), "the dry run must report the failed precheck: {plan}");
 
     // Test two more cases: POM running on only one server, and then that server's agent being down.
     stop(&pom);
-    pom.fleet.service("pom3", SERVICE, "start").await.expect("somebody starts it");
+    pom.fleet.service("pom3", SERVICE, "start").await.expect("start POM on pom3");
     assert_refused(&pom, |pom| request_run(pom, &RESUME), "BTN-0106", &["pom3 needs a change: stop POM", remedy]);
     pom.cluster.kill_agent("pom3");
     poll_until(RUN_TIMEOUT, "agent that is gone", || {
@@ -83,7 +83,7 @@ async fn resuming_data_movement_is_refused_while_pom_runs() {
     pom.cluster.start_agent(pom.fleet.registry(), "pom3").expect("the agent again");
     pom.cluster.wait_for_agents(&["pom3"], RUN_TIMEOUT).expect("the agent connects");
 
-    // With the override the run begins. It halts at the same precheck before it changes anything.
+    // With `--override`, the run starts, but the same precheck halts it before it changes anything.
     let before = change_counts(&pom);
     let run = request_run(&pom, &[&RESUME[..], &["--override", "pom-runs=its server is scrap"]].concat());
     assert!(run.status.success(), "{}", String::from_utf8_lossy(&run.stderr));

@@ -19,7 +19,9 @@ async fn avaya_pom_scenario_passes_all_checks() {
         ..AvayaPomLabOptions::default()
     };
     let mut reporter = ScenarioReporter::new("avaya-pom");
-    let mut pom = AvayaPomLab::build(directory.path(), helper, binaries, &options, |_| {}).await.expect("a world");
+    let mut pom = AvayaPomLab::build(directory.path(), helper, binaries, &options, |_| {})
+        .await
+        .expect("build the test environment");
     story::pom::run_scenario(&mut pom, &mut reporter, RunOutputVerbosity::Quiet).await.expect("the scenario completes");
     assert!(reporter.finish(), "{}", reporter.record.table());
     assert_eq!(reporter.record.runs.len(), 6, "{}", reporter.record.table());

@@ -1,4 +1,4 @@
-//! Packs and unpacks the files of a recorded release.
+//! Packs and unpacks the tar archives that hold the state recorded from an earlier Baton release.
 
 use std::{path::Path, process::Command};
 
@@ -10,7 +10,7 @@ pub fn pack(root: &Path, directories: &[&str], except: &[&str], archive: &Path) 
     run_checked(tar.arg("--file").arg(archive).arg("--directory").arg(root).args(directories));
 }
 
-/// Unpacks everything. The files belong to the user who runs the test.
+/// Unpacks the whole archive into `root`. The files are owned by the user who runs the test.
 pub fn unpack(archive: &Path, root: &Path) {
     let mut tar = Command::new("tar");
     run_checked(
@@ -22,6 +22,6 @@ pub fn unpack(archive: &Path, root: &Path) {
 }
 
 fn run_checked(command: &mut Command) {
-    let output = command.output().expect("tar is there");
+    let output = command.output().expect("run tar");
     assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
 }

@@ -58,11 +58,12 @@ impl Decoder for RawBytesCodec {
 /// Calls an operator service method using the protobuf descriptors in `pool`. Returns the gRPC status code and the
 /// fields of each response.
 pub fn call_method(installation: &RecordedInstallation, pool: &DescriptorPool, method: &str, request: &Value) -> Value {
-    let service = pool.get_service_by_name("baton.v1.Operator").expect("every release has it");
-    let method = service.methods().find(|known| known.name() == method).expect("the release had it");
+    let service = pool.get_service_by_name("baton.v1.Operator").expect("every release has the Operator service");
+    let method = service.methods().find(|known| known.name() == method).expect("the recorded release has this method");
     let bytes = Bytes::from(build_message(method.input(), request).encode_to_vec());
     let path: PathAndQuery = format!("/baton.v1.Operator/{}", method.name()).parse().expect("a path");
-    // A client can treat a single reply as a stream with one message.
+    // Call every method as server-streaming. This also works for unary methods, whose reply looks like a stream of one
+    // message.
     let answers = runtime().block_on(async {
         let leader = installation.cluster.leader().expect("a leader");
         let identity = installation.cluster.directory().join("operators/operator");
@@ -74,7 +75,7 @@ pub fn call_method(installation: &RecordedInstallation, pool: &DescriptorPool, m
     match answers {
         Ok(replies) => {
             let seen = |reply: Bytes| {
-                message_to_json(&DynamicMessage::decode(method.output(), reply).expect("it can be read"))
+                message_to_json(&DynamicMessage::decode(method.output(), reply).expect("decode the response"))
             };
             json!({ "code": 0, "replies": replies.into_iter().map(seen).collect::<Vec<_>>() })
         }
@@ -97,8 +98,8 @@ fn build_message(descriptor: MessageDescriptor, fields: &Value) -> DynamicMessag
     message
 }
 
-/// Converts the set fields to JSON. Bytes that hold a JSON document are expanded, because clients parse them as part of
-/// the response.
+/// Converts the populated fields of a protobuf message to JSON. A bytes field that holds JSON is parsed too, because
+/// clients depend on its contents.
 fn message_to_json(message: &DynamicMessage) -> Value {
     let fields = message.fields().map(|(field, value)| {
         let value = match value {
@@ -155,9 +156,9 @@ fn runtime() -> tokio::runtime::Runtime {
 pub fn breaking_changes(recorded: &DescriptorPool, current: &DescriptorPool) -> Vec<String> {
     let mut lines = Vec::new();
     for message in recorded.all_messages().filter(|message| message.full_name().starts_with("baton.")) {
-        let today = current.get_message_by_name(message.full_name());
+        let current_descriptor = current.get_message_by_name(message.full_name());
         for field in message.fields() {
-            let form = |field: &prost_reflect::FieldDescriptor| {
+            let signature = |field: &prost_reflect::FieldDescriptor| {
                 let of = field.containing_oneof().map(|of| of.name().to_owned());
                 format!(
                     "{} = {} {:?} {:?} {of:?}",
@@ -167,29 +168,35 @@ pub fn breaking_changes(recorded: &DescriptorPool, current: &DescriptorPool) -> 
                     field.kind()
                 )
             };
-            let same = today.as_ref().and_then(|today| today.get_field_by_name(field.name()));
-            compare(form(&field), same.as_ref().map(form), &mut lines);
+            let same = current_descriptor
+                .as_ref()
+                .and_then(|current_descriptor| current_descriptor.get_field_by_name(field.name()));
+            compare(signature(&field), same.as_ref().map(signature), &mut lines);
         }
     }
     for kind in recorded.all_enums().filter(|kind| kind.full_name().starts_with("baton.")) {
-        let today = current.get_enum_by_name(kind.full_name());
+        let current_descriptor = current.get_enum_by_name(kind.full_name());
         for value in kind.values() {
-            let form =
+            let signature =
                 |value: &prost_reflect::EnumValueDescriptor| format!("{} = {}", value.full_name(), value.number());
-            let same = today.as_ref().and_then(|today| today.get_value_by_name(value.name()));
-            compare(form(&value), same.as_ref().map(form), &mut lines);
+            let same = current_descriptor
+                .as_ref()
+                .and_then(|current_descriptor| current_descriptor.get_value_by_name(value.name()));
+            compare(signature(&value), same.as_ref().map(signature), &mut lines);
         }
     }
     for service in recorded.services() {
-        let today = current.get_service_by_name(service.full_name());
+        let current_descriptor = current.get_service_by_name(service.full_name());
         for method in service.methods() {
-            let form = |method: &prost_reflect::MethodDescriptor| {
+            let signature = |method: &prost_reflect::MethodDescriptor| {
                 let streams = (method.is_client_streaming(), method.is_server_streaming());
-                let (asks, answers) = (method.input(), method.output());
-                format!("{}: {} -> {} {streams:?}", method.full_name(), asks.full_name(), answers.full_name())
+                let (input_type, answers) = (method.input(), method.output());
+                format!("{}: {} -> {} {streams:?}", method.full_name(), input_type.full_name(), answers.full_name())
             };
-            let same = today.as_ref().and_then(|today| today.methods().find(|same| same.name() == method.name()));
-            compare(form(&method), same.as_ref().map(form), &mut lines);
+            let same = current_descriptor
+                .as_ref()
+                .and_then(|current_descriptor| current_descriptor.methods().find(|same| same.name() == method.name()));
+            compare(signature(&method), same.as_ref().map(signature), &mut lines);
         }
     }
     lines

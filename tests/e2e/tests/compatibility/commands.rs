@@ -1,4 +1,5 @@
-//! Command lines from users' scripts. The current binaries must accept all of them.
+//! Checks that the current binaries still accept the command lines recorded with each earlier release. Users' scripts
+//! rely on them.
 
 use std::{collections::BTreeSet, process};
 
@@ -7,11 +8,11 @@ use clap::{Command, CommandFactory as _, parser::ValueSource};
 
 use crate::RecordedRelease;
 
-/// A command line, split into arguments by a shell.
-pub struct CommandLine(pub Vec<String>);
+/// A command line recorded with a release, split into the program name and its arguments.
+pub struct RecordedCommandLine(pub Vec<String>);
 
-impl CommandLine {
-    /// Reads one command line from each line. `#` begins a comment.
+impl RecordedCommandLine {
+    /// Parses one command per line of `text`. Skips empty lines and lines that start with `#`.
     pub fn all(text: &str) -> Vec<Self> {
         let lines = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
         lines.map(Self::read).collect()
@@ -19,7 +20,7 @@ impl CommandLine {
 
     fn read(line: &str) -> Self {
         let words = process::Command::new("sh").args(["-fc", &format!("printf '%s\\0' {line}")]).output().expect("sh");
-        assert!(words.status.success() && words.stderr.is_empty(), "no shell takes {line}: {words:?}");
+        assert!(words.status.success() && words.stderr.is_empty(), "the shell cannot parse {line}: {words:?}");
         let words = String::from_utf8(words.stdout).expect("text");
         Self(words.split_terminator('\0').map(str::to_owned).collect())
     }
@@ -36,8 +37,9 @@ impl CommandLine {
     }
 }
 
-/// The `baton` commands and flags that no recorded line uses, and whose removal would therefore go unnoticed.
-pub fn uncovered_options(lines: &[CommandLine]) -> Vec<String> {
+/// Returns the `baton` subcommands and flags that no recorded command line uses. The compatibility tests would not
+/// notice if these were removed.
+pub fn uncovered_options(lines: &[RecordedCommandLine]) -> Vec<String> {
     let mut known = BTreeSet::new();
     collect_options("baton", &BatonCliArgs::command(), &mut known);
     for line in lines.iter().filter(|line| line.program() == "baton") {
@@ -82,7 +84,12 @@ fn command_lines_from_all_releases_still_parse() {
                 (error.exit_code() != 0).then(|| format!("{}\n{error}", line.0.join(" ")))
             })
             .collect();
-        assert!(refused.is_empty(), "{} took these:\n{}", release.directory.display(), refused.join("\n"));
+        assert!(
+            refused.is_empty(),
+            "{} accepted these command lines, but the current CLI rejects them:\n{}",
+            release.directory.display(),
+            refused.join("\n")
+        );
         assert!(lines.len() >= 60, "only {} lines", lines.len());
     }
 }

@@ -8,9 +8,9 @@ use serde_json::Value;
 /// How a response is compared with the recorded one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ResponseComparisonMode {
-    /// Each key exists and has the same type.
+    /// Every recorded key must still exist, with a value of the same JSON type.
     Type,
-    /// Like `Type`, for a mutating request, which is sent only once.
+    /// Compares like `Type`, but the request changes state, so it is not retried on a mismatch.
     Mutation,
     /// Each value is equal, except for volatile values and human-readable text.
     Value,
@@ -50,18 +50,19 @@ const TEXT_KEYS: [&str; 14] = [
     "limits",
     "consequence",
 ];
-/// Keys whose values are a contract: exit codes, and HTTP and gRPC statuses.
+/// JSON keys that hold exit codes, HTTP statuses and gRPC codes. Clients rely on these values, so they must never
+/// change.
 const CODES: [&str; 3] = ["exit", "status", "code"];
 
 /// Returns one line for each incompatible difference from the recorded response.
-pub fn incompatibilities(by: ResponseComparisonMode, recorded: &Value, today: &Value) -> Vec<String> {
+pub fn incompatibilities(mode: ResponseComparisonMode, recorded: &Value, current: &Value) -> Vec<String> {
     let mut lines = Vec::new();
     for code in CODES {
-        if recorded.get(code).is_some_and(|then| then.is_number()) && recorded.get(code) != today.get(code) {
-            lines.push(format!("{code}: {} then, {} now", recorded[code], today[code]));
+        if recorded.get(code).is_some_and(|then| then.is_number()) && recorded.get(code) != current.get(code) {
+            lines.push(format!("{code}: {} then, {} now", recorded[code], current[code]));
         }
     }
-    let (then, now) = (types(recorded), types(today));
+    let (then, now) = (types(recorded), types(current));
     for (path, then) in &then {
         match now.get(path) {
             None => lines.push(format!("{path}: gone; it was {}", list(then))),
@@ -71,8 +72,8 @@ pub fn incompatibilities(by: ResponseComparisonMode, recorded: &Value, today: &V
             Some(_) => {}
         }
     }
-    if by == ResponseComparisonMode::Value && lines.is_empty() {
-        compare_values("", recorded, today, &mut lines);
+    if mode == ResponseComparisonMode::Value && lines.is_empty() {
+        compare_values("", recorded, current, &mut lines);
     }
     lines
 }

@@ -14,7 +14,7 @@ use baton_system_tests::CommandOutput;
 use crate::RecordedRelease;
 
 fn run(program: &Path, args: &[&str], directory: &Path) -> CommandOutput {
-    CommandOutput::of(Command::new(program).args(args).current_dir(directory).output().expect("it runs"))
+    CommandOutput::of(Command::new(program).args(args).current_dir(directory).output().expect("run the program"))
 }
 
 /// The files under a directory whose names have this suffix.
@@ -41,8 +41,8 @@ fn groups_and_runbooks_from_all_releases_still_validate() {
         ]
         .concat();
         assert!(files.len() > 20, "only {} files", files.len());
-        // One call per directory, because groups in different directories may share a name. The files in `monitoring`
-        // are for Prometheus.
+        // Run `baton check` once per directory, because groups in different directories may share a name. Skip
+        // `monitoring`, which holds Prometheus files.
         let dirs: BTreeSet<&Path> = files.iter().filter_map(|file| file.parent()).collect();
         for dir in dirs.into_iter().filter(|dir| !dir.ends_with("monitoring")) {
             let own = files.iter().filter(|file| file.parent() == Some(dir)).filter_map(|file| file.to_str());

@@ -1,8 +1,8 @@
-//! An installation restored from a recorded directory. Binaries of any version can run it, at the addresses stored in
-//! its Raft log and certificates.
+//! A Baton installation restored from the files that an earlier release left behind. Binaries of any version can run
+//! it, at the addresses stored in its Raft log and certificates.
 //!
-//! Nothing in the directory may be regenerated. It can be located anywhere, because its configurations use relative
-//! paths. The directory that its runbooks write to is a per-host secret, which is set here.
+//! The recorded files must not be regenerated. They can be unpacked anywhere, because the configurations use relative
+//! paths. The runbooks read their output directory from a per-host secret, which this module sets.
 
 use std::{
     fs,
@@ -18,7 +18,7 @@ use baton_lab::{
     cluster::{BatonBinaries, OPERATOR, TestBatonCluster, TestClusterNetwork, poll_until},
     horizon::LoopbackAddressRange,
     namespaces::clocks::{FakeClocks, FaketimeCleanupGuard},
-    processes::ProcessRegistry,
+    processes::TestProcessRegistry,
 };
 use baton_system_tests::CommandOutput;
 use serde_json::{Value, json};
@@ -38,7 +38,7 @@ const CLAIM_TIMEOUT: Duration = Duration::from_secs(300);
 pub struct RecordedInstallation {
     // Fields are dropped in declaration order: the processes, the address reservation, and finally the files.
     pub cluster: TestBatonCluster,
-    pub registry: ProcessRegistry,
+    pub registry: TestProcessRegistry,
     _leftovers: FaketimeCleanupGuard,
     _network: LoopbackAddressRange,
     programs: BatonBinaries,
@@ -54,11 +54,11 @@ impl RecordedInstallation {
     /// Like `open`, with the clocks of coordinators and agents set to this Unix time.
     pub fn open_at_time(root: TempDir, programs: BatonBinaries, time: Option<u64>) -> Self {
         baton_platform::tls::install_crypto_provider();
-        let (registry, _) = ProcessRegistry::create_with_cleanup(root.path()).expect("a registry");
+        let (registry, _) = TestProcessRegistry::create_with_cleanup(root.path()).expect("a registry");
         let [x, y] = NETWORK;
         let network =
             poll_until(CLAIM_TIMEOUT, "the addresses of the record", || Ok(LoopbackAddressRange::claim(x, y)?))
-                .expect("free");
+                .expect("reserve the loopback addresses");
         let clocks = time.map(|time| shifted_clocks(root.path(), time));
         let directory = root.path().join("installation");
         for host in HOSTS {
@@ -66,23 +66,27 @@ impl RecordedInstallation {
             fs::create_dir_all(&files).expect("a folder");
             let secret = directory.join(host).join("secrets/folder");
             fs::write(&secret, files.display().to_string()).expect("written");
-            fs::set_permissions(&secret, fs::Permissions::from_mode(0o600)).expect("its owner's alone");
+            fs::set_permissions(&secret, fs::Permissions::from_mode(0o600)).expect("restrict the secret to its owner");
         }
-        let places = directory.clone();
-        let ground = TestClusterNetwork::new(
+        let installation_dir = directory.clone();
+        let cluster_network = TestClusterNetwork::new(
             TestClusterNetwork::loopback(NETWORK).coordinators,
             String::new(),
-            move |place, program| {
+            move |node, program| {
                 let mut command = Command::new(program);
-                command.current_dir(if place == OPERATOR { places.clone() } else { places.join(place) });
-                if let Some(clocks) = clocks.as_ref().filter(|_| place != OPERATOR) {
+                command.current_dir(if node == OPERATOR {
+                    installation_dir.clone()
+                } else {
+                    installation_dir.join(node)
+                });
+                if let Some(clocks) = clocks.as_ref().filter(|_| node != OPERATOR) {
                     clocks.apply("all", &mut command);
                 }
                 command
             },
         );
-        let cluster =
-            TestBatonCluster::open_existing(ground, &directory, &HOSTS, programs.clone()).expect("its authority");
+        let cluster = TestBatonCluster::open_existing(cluster_network, &directory, &HOSTS, programs.clone())
+            .expect("open the recorded cluster and its CA");
         Self { cluster, registry, _leftovers: FaketimeCleanupGuard, _network: network, programs, root }
     }
 
@@ -130,7 +134,8 @@ impl RecordedInstallation {
         CommandOutput::of(command.output().expect("baton-coordinator runs"))
     }
 
-    /// The exit code and parsed output of `baton … -o json`. Errors are JSON too. Plain text yields null.
+    /// Runs `baton` with `-o json`, and returns its exit code, stdout and stderr as one JSON object. A stream that is
+    /// not JSON becomes null.
     pub fn document(&self, args: &[&str]) -> Value {
         let output = self.baton(&[args, &["-o", "json"]].concat());
         // `watch` prints one JSON document per line, and the last one has the result.
@@ -156,7 +161,7 @@ impl RecordedInstallation {
 }
 
 fn shifted_clocks(root: &Path, time: u64) -> FakeClocks {
-    let dirs = fs::read_dir("/usr/lib").expect("a machine with libraries").flatten();
+    let dirs = fs::read_dir("/usr/lib").expect("list /usr/lib").flatten();
     let library =
         dirs.map(|directory| directory.path().join("faketime/libfaketimeMT.so.1")).find(|path| path.is_file());
     let clocks = FakeClocks::new(library.expect("libfaketime is installed; tests/run does so"), root.to_owned());

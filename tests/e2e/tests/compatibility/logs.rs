@@ -1,8 +1,8 @@
-//! Replays recorded Raft logs without a cluster. The current engine must produce the same state from a release's
-//! entries as that release did.
+//! Replays recorded Raft logs without a cluster. From the same log entries, the current engine must compute the same
+//! state as the release that wrote them.
 //!
-//! During an upgrade, coordinators of two versions run together and must have identical state. This includes the head
-//! of the audit trail, which covers every entry.
+//! This matters during a rolling upgrade, when coordinators of two versions run together. Their state must be
+//! identical, including the head of the audit trail, which depends on every entry.
 
 use std::sync::{Arc, Mutex};
 
@@ -34,14 +34,14 @@ struct RecordingStateMachine(Arc<Mutex<RaftLogContents>>);
 impl RaftApplication for RecordingStateMachine {
     fn apply(&mut self, entry: AppliedEntry<'_>) -> Result<Vec<u8>, String> {
         let position = LogPosition { index: entry.index, term: entry.term };
-        self.0.lock().expect("whole").entries.push((position, entry.payload.to_vec()));
+        self.0.lock().expect("lock is not poisoned").entries.push((position, entry.payload.to_vec()));
         Ok(Vec::new())
     }
     fn snapshot(&self) -> Vec<u8> {
         Vec::new()
     }
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), String> {
-        self.0.lock().expect("whole").snapshot = Some(snapshot.to_vec());
+        self.0.lock().expect("lock is not poisoned").snapshot = Some(snapshot.to_vec());
         Ok(())
     }
 }
@@ -53,12 +53,13 @@ fn read_log(directory: &std::path::Path, number: u64) -> RaftLogContents {
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
     runtime.block_on(async {
         let storage = StorageOptions::file(directory.join(format!("c{number}/data/log.redb")));
-        let no_peers = |_: u64, _: &baton_log::RaftNode| Err("nobody is asked".to_owned());
+        let no_peers = |_: u64, _: &baton_log::RaftNode| Err("this test contacts no peers".to_owned());
         let options = RaftOptions::new(number, format!("c{number}"));
-        let log =
-            RaftLog::open(options, storage, RecordingStateMachine(contents.clone()), no_peers).await.expect("it opens");
+        let log = RaftLog::open(options, storage, RecordingStateMachine(contents.clone()), no_peers)
+            .await
+            .expect("open the Raft log");
         tokio::task::block_in_place(|| {
-            eventually("what is committed is read", || {
+            eventually("all committed entries are applied", || {
                 let status = log.status();
                 if status.committed_index > 0 && status.applied_index >= status.committed_index {
                     Ok(())
@@ -69,7 +70,7 @@ fn read_log(directory: &std::path::Path, number: u64) -> RaftLogContents {
         });
         log.shutdown().await;
     });
-    contents.lock().expect("whole").clone()
+    contents.lock().expect("lock is not poisoned").clone()
 }
 
 #[test]
@@ -78,11 +79,11 @@ fn replaying_raft_logs_from_all_releases_yields_identical_state() {
         let root = release.unpacked();
         let installation = root.path().join("installation");
         let full_log = read_log(&installation, 3);
-        assert!(full_log.snapshot.is_none(), "the third keeps everything");
+        assert!(full_log.snapshot.is_none(), "c3 must have the full log and no snapshot");
         for number in [1, 2] {
             let contents = read_log(&installation, number);
             let snapshot = contents.snapshot.expect("a snapshot");
-            assert!(!contents.entries.is_empty(), "entries follow it");
+            assert!(!contents.entries.is_empty(), "log entries must follow the snapshot");
             let recorded_state = codec::decode_state(&snapshot).expect("the snapshot is understood");
             let mut state = ReplicatedState::default();
             for (position, payload) in

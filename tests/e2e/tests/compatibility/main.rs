@@ -1,12 +1,14 @@
-//! Backward compatibility tests: the current binaries must open everything that a release wrote, accept everything that
-//! it accepted, and answer the same requests.
+//! Backward compatibility tests. The current binaries must open all data that an earlier release wrote, accept all
+//! input that it accepted, and answer the same requests.
 //!
-//! Each directory `tests/e2e/releases/RELEASE` in the repository is the recording of one release. `record.tar.gz` has
-//! the data of three coordinators and of agents that were killed mid-task, identities, configurations, and the shipped
-//! files. Since 8625b53a it also has a backup, a cluster restored from it, and an audit trail export. `commands.txt`
-//! has command lines from scripts. `answers.json` and `descriptors.bin` have the responses of the release's own
-//! binaries for that data. Each release adds a directory, and none is ever changed: if a test fails here, fix the
-//! product.
+//! Each directory `tests/e2e/releases/RELEASE` holds the recording of one release. `record.tar.gz` contains identities,
+//! configurations, the shipped files, and the data of three coordinators and of agents that were killed mid-task. Since
+//! commit 8625b53a, it also contains a backup, a cluster restored from that backup, and an audit trail export.
+//!
+//! `commands.txt` lists command lines from scripts. `answers.json` and `descriptors.bin` hold the responses that the
+//! release's own binaries gave for this data.
+//!
+//! Each release adds a directory. Never change a recording: if a test fails here, fix the product.
 //!
 //! The recorded keys belong to a CA that is trusted nowhere else. Its certificates are valid for a hundred years.
 
@@ -29,7 +31,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use commands::CommandLine;
+use commands::RecordedCommandLine;
 use tempfile::TempDir;
 
 /// The recorded data and responses of one release.
@@ -64,9 +66,9 @@ impl RecordedRelease {
         self.directory.join("descriptors.bin")
     }
 
-    pub fn commands(&self) -> Vec<CommandLine> {
-        let text = fs::read_to_string(self.directory.join("commands.txt")).expect("what scripts say");
-        CommandLine::all(&text)
+    pub fn commands(&self) -> Vec<RecordedCommandLine> {
+        let text = fs::read_to_string(self.directory.join("commands.txt")).expect("read commands.txt");
+        RecordedCommandLine::all(&text)
     }
 
     /// Unpacks the release's files into a temporary directory.

@@ -1,4 +1,5 @@
-//! The current binaries open the data of every release, and continue from where that release's binaries were killed.
+//! Checks that the current binaries can open the data of every earlier release, and finish the work that was in
+//! progress when it was recorded.
 
 use std::{
     fs,
@@ -11,7 +12,7 @@ use serde_json::Value;
 
 use crate::{
     RecordedRelease, calls,
-    commands::CommandLine,
+    commands::RecordedCommandLine,
     comparison::{ResponseComparisonMode, incompatibilities},
     installation::RecordedInstallation,
     replay::{ResponseComparisonCallback, replay_requests},
@@ -28,7 +29,7 @@ fn descriptors(release: &RecordedRelease) -> DescriptorPool {
 
 #[test]
 fn grpc_schema_stays_compatible_with_all_releases() {
-    let current = DescriptorPool::decode(baton_proto::DESCRIPTORS).expect("the build wrote it");
+    let current = DescriptorPool::decode(baton_proto::DESCRIPTORS).expect("decode the current descriptors");
     for release in RecordedRelease::recorded() {
         let previous = descriptors(&release);
         assert!(previous.services().len() >= 3, "Baton's services");
@@ -37,12 +38,12 @@ fn grpc_schema_stays_compatible_with_all_releases() {
     }
 }
 
-/// Differences from the recorded responses. They are also printed if the test panics earlier, because they are usually
-/// the cause.
+/// The differences between the current responses and those recorded from an earlier release. They are printed on any
+/// panic, because they often explain it.
 #[derive(Default)]
-struct ResponseDifferences(Vec<String>);
+struct IncompatibleResponseList(Vec<String>);
 
-impl Drop for ResponseDifferences {
+impl Drop for IncompatibleResponseList {
     fn drop(&mut self) {
         if std::thread::panicking() {
             eprintln!("not as recorded:\n{}", self.0.join("\n"));
@@ -55,12 +56,14 @@ fn current_binaries_resume_installations_recorded_by_earlier_releases() {
     for release in RecordedRelease::recorded() {
         let text = fs::read_to_string(release.answers()).expect("its answers");
         let mut recorded: Vec<Value> = serde_json::from_str(&text).expect("JSON");
-        // The only recorded warning for the group `shop` is about a stale replication sample, and disappears with the
-        // next sample. The warnings for the group `books` remain.
+        // Do not compare the warnings of the group `shop`. Its only recorded warning is about a stale replication
+        // status sample, and disappears when the next sample arrives. The warnings of the group `books` are still
+        // compared.
         for previous in recorded.iter_mut().filter(|previous| previous["question"] == "baton status shop") {
             previous["answer"]["stdout"].as_object_mut().expect("a status").remove("warnings");
         }
-        // The backup is restored by the current binaries, which word this reason differently.
+        // Update the expected reason for a missed scheduled run. The current binaries restore the backup, and they word
+        // this reason differently.
         for previous in recorded.iter_mut().filter(|previous| previous["question"] == "the backup: baton bookings") {
             for booking in previous["answer"]["stdout"].as_array_mut().expect("a list of bookings") {
                 if booking["missed"] == "the cluster has begun anew: see what was done meanwhile" {
@@ -73,18 +76,18 @@ fn current_binaries_resume_installations_recorded_by_earlier_releases() {
         let mut recorded = recorded.iter().peekable();
         let mut installation =
             RecordedInstallation::open(release.unpacked(), BatonBinaries::locate().expect("the programs are built"));
-        let (mut differences, mut waited) = (ResponseDifferences::default(), Duration::ZERO);
+        let (mut differences, mut waited) = (IncompatibleResponseList::default(), Duration::ZERO);
         let observe: ResponseComparisonCallback<'_> =
-            &mut |by: ResponseComparisonMode, query: String, send: &dyn Fn() -> Value| {
+            &mut |mode: ResponseComparisonMode, query: String, send: &dyn Fn() -> Value| {
                 let Some(previous) = recorded.next_if(|previous| previous["question"] == query.as_str()) else {
                     send();
                     return;
                 };
                 let started = Instant::now();
                 let lines = loop {
-                    let lines = incompatibilities(by, &previous["answer"], &send());
+                    let lines = incompatibilities(mode, &previous["answer"], &send());
                     if lines.is_empty()
-                        || by == ResponseComparisonMode::Mutation
+                        || mode == ResponseComparisonMode::Mutation
                         || waited + started.elapsed() > MATCH_TIMEOUT
                     {
                         break lines;
@@ -94,8 +97,13 @@ fn current_binaries_resume_installations_recorded_by_earlier_releases() {
                 waited += if lines.is_empty() { Duration::ZERO } else { started.elapsed() };
                 differences.0.extend(lines.into_iter().map(|line| format!("{query}: {line}")));
             };
-        replay_requests(&mut installation, &descriptors(&release), &CommandLine::plans(&release.commands()), observe);
+        replay_requests(
+            &mut installation,
+            &descriptors(&release),
+            &RecordedCommandLine::plans(&release.commands()),
+            observe,
+        );
         assert!(differences.0.is_empty(), "{} of {}", differences.0.len(), release.directory.display());
-        assert_eq!(recorded.next(), None, "everything in the record is asked for, in its order");
+        assert_eq!(recorded.next(), None, "every recorded request must be replayed, in the recorded sequence");
     }
 }

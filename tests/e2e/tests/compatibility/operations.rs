@@ -1,7 +1,7 @@
-//! Records and checks the data of feature levels 2 to 6: scheduled runs, drills, outages, readiness, notifications,
-//! access rules, revocations and the audit trail.
+//! Records and checks the data of the features that Baton added in feature levels 2 to 6: scheduled runs, drills,
+//! outages, readiness, notifications, access rules, revocations and the audit trail.
 //!
-//! A recording may be opened many years after it was made, so everything still scheduled is due in 2100 or later.
+//! A recording may be opened many years after it was made, so any run that is still scheduled is due in 2100 or later.
 
 use std::{fs, process::Command, time::Duration};
 
@@ -115,7 +115,7 @@ fn wait_for(
     .expect("the condition holds in time");
 }
 
-/// The notifications about the missed run that a channel has received.
+/// Returns the notifications that `channel` has received about the missed scheduled run.
 fn notifications(installation: &RecordedInstallation, channel: &str) -> Vec<Value> {
     let text =
         fs::read_to_string(installation.cluster.directory().join(format!("{channel}.jsonl"))).unwrap_or_default();
@@ -123,7 +123,8 @@ fn notifications(installation: &RecordedInstallation, channel: &str) -> Vec<Valu
     all.filter(|notification| notification["key"] == MISSED_RUN_ALERT).collect()
 }
 
-/// Recreates state that is not in the recording: the service of `depot` is running, and the pager is up again.
+/// Recreates state that the recording does not include. Marks the service of the group `depot` as running, and the
+/// `pager` notification channel as reachable.
 pub fn prepare(installation: &RecordedInstallation) {
     fs::write(installation.file("db2", "depot"), "").expect("written");
     fs::write(installation.cluster.directory().join("pager.up"), "").expect("written");
@@ -166,8 +167,8 @@ pub fn check_stored(installation: &RecordedInstallation, observe: ResponseCompar
     observe(ResponseComparisonMode::Value, "the pending notification".to_owned(), &|| delivered.clone());
 }
 
-/// Checks that the audit trail exported now extends the one that the release exported. A release's backup may lack the
-/// audit trail.
+/// Checks that the current audit trail export continues the export recorded from the release. Set `may_lack_start`
+/// after a restore, because an older backup may not contain the audit trail.
 pub fn check_audit_trail(installation: &RecordedInstallation, may_lack_start: bool) {
     let read = |name: &str| fs::read_to_string(installation.cluster.directory().join(name)).expect("a recorded file");
     let (head, recorded) = (read("audit.head"), read("audit.jsonl"));

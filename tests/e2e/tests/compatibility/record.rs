@@ -1,7 +1,8 @@
-//! Records a release. Its binaries run a short scenario and are killed partway through, and their files are archived.
-//! Then they are restarted on these files, and their responses are saved.
+//! Records a release for the compatibility tests. The release's binaries run a short scenario and are killed partway
+//! through, and their files are archived. The binaries are then restarted on those files, and their responses are
+//! saved.
 //!
-//! This is not a test. It is here because the tests repeat the same steps. See CONTRIBUTING.md, "A release".
+//! The recorder is not a real test, but it shares its steps with the tests. See CONTRIBUTING.md, "A release".
 
 use std::{fs, path::Path, process::Command};
 
@@ -13,7 +14,7 @@ use serde_json::{Value, json};
 
 use crate::{
     RecordedRelease, archive, calls,
-    commands::{self, CommandLine},
+    commands::{self, RecordedCommandLine},
     comparison::ResponseComparisonMode,
     installation::{HEALTH_PORT, HOSTS, NETWORK, RecordedInstallation},
     operations, recovery,
@@ -28,7 +29,7 @@ const SERVERS: [&str; 3] = ["sql1", "sql2", "sql3"];
 
 #[test]
 #[ignore = "records a release: BATON_RELEASE is its commit or tag, BATON_PROGRAMS the folder with its programs"]
-fn record_a_release() {
+fn record_release_for_compatibility_tests() {
     let name = std::env::var("BATON_RELEASE").expect("BATON_RELEASE says which release is recorded");
     let programs = std::env::var_os("BATON_PROGRAMS").expect("BATON_PROGRAMS names the folder with its programs");
     let programs = BatonBinaries::in_directory(Path::new(&programs)).expect("BATON_PROGRAMS has all three programs");
@@ -49,7 +50,8 @@ fn record_a_release() {
     run_scenario(&mut installation);
     recovery::record_restored_cluster(&mut installation);
     for host in HOSTS {
-        // This path is specific to this machine, and is rewritten whenever the recording is opened.
+        // Blank the secret that holds the runbooks' output directory. The path is specific to this machine, and is
+        // rewritten whenever the recording is opened.
         fs::write(installation.cluster.agent_directory(host).join("secrets/folder"), "").expect("written");
     }
     let packed = release.archive();
@@ -70,7 +72,7 @@ fn record_a_release() {
             let answer = send();
             answers.push(json!({ "question": query, "answer": answer }).to_string());
         };
-    replay_requests(&mut installation, &pool, &CommandLine::plans(&lines), observe);
+    replay_requests(&mut installation, &pool, &RecordedCommandLine::plans(&lines), observe);
     // One response per line.
     fs::write(release.answers(), format!("[\n{}\n]\n", answers.join(",\n"))).expect("written");
 }
@@ -162,17 +164,17 @@ fn set_up(root: &Path, programs: &BatonBinaries) {
     for host in SERVERS {
         ca(&["agent", host, "--out", &format!("{host}/identity"), "--days", days]);
     }
-    let scenario_dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/e2e/releases/story");
+    let scenario_dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/compatibility/story");
     let groups = root.join("groups");
     fs::create_dir(&groups).expect("a folder");
-    for file in fs::read_dir(scenario_dir).expect("the story's files").flatten() {
+    for file in fs::read_dir(scenario_dir).expect("list the scenario files").flatten() {
         fs::copy(file.path(), groups.join(file.file_name())).expect("copied");
     }
 }
 
-/// Runs the recorded scenario. Afterwards no process is running, and most were killed.
+/// Runs the scenario that produces the recorded data. When this returns, every process has been killed or stopped.
 fn run_scenario(installation: &mut RecordedInstallation) {
-    let done = |installation: &RecordedInstallation, exit: i32, args: &[&str]| {
+    let assert_exit_code = |installation: &RecordedInstallation, exit: i32, args: &[&str]| {
         let output = installation.baton(args);
         assert_eq!(output.code, exit, "{args:?}: {output:?}");
     };
@@ -186,41 +188,41 @@ fn run_scenario(installation: &mut RecordedInstallation) {
     for host in HOSTS {
         installation.cluster.start_agent(&installation.registry, host).expect("started");
     }
-    installation.cluster.wait_for_agents(&HOSTS, WAIT_TIMEOUT).expect("agents on the line");
+    installation.cluster.wait_for_agents(&HOSTS, WAIT_TIMEOUT).expect("the agents connect");
 
-    // Record a group with a lease. Its service is also started manually on the standby, so that the agent there stops
-    // it.
+    // Record a group that uses a primary lease. Also start its primary-only service manually on the standby, so that
+    // the standby's agent has to stop it.
     fs::write(installation.file("db1", "serves"), "").expect("written");
-    done(installation, 0, &["apply", "../groups/shop.yaml", "-r", "the shop opens"]);
+    assert_exit_code(installation, 0, &["apply", "../groups/shop.yaml", "-r", "the shop opens"]);
     shop(installation, "db1 holds its lease", &|view| view["lease"]["holders"]["db1"].is_string());
     fs::write(installation.file("db2", "serves"), "").expect("written");
     shop(installation, "db2 has stopped it", &|view| view["alerts"].is_array());
 
     // Record one switchover that uses every operator command for a run, and another that is aborted.
     let switchover = ["switchover", "shop", "--yes", "-r", "the site is painted", "-i", "greeting=welcome", "--to"];
-    done(installation, 3, &[&switchover[..], &["b"]].concat());
-    done(installation, 3, &["confirm", "shop-1", "-r", "the shop is empty", "--watch"]);
-    done(installation, 0, &["--identity", "operators/second", "approve", "shop-1", "--watch"]);
+    assert_exit_code(installation, 3, &[&switchover[..], &["b"]].concat());
+    assert_exit_code(installation, 3, &["confirm", "shop-1", "-r", "the shop is empty", "--watch"]);
+    assert_exit_code(installation, 0, &["--identity", "operators/second", "approve", "shop-1", "--watch"]);
     shop(installation, "db2 holds its lease", &|view| view["lease"]["holders"]["db2"].is_string());
-    done(installation, 3, &[&switchover[..], &["a"]].concat());
-    done(installation, 1, &["abort", "shop-2", "-r", "the paint is wet", "--watch"]);
-    done(installation, 0, &["auto", "pause", "shop", "-r", "painters are in the house"]);
+    assert_exit_code(installation, 3, &[&switchover[..], &["a"]].concat());
+    assert_exit_code(installation, 1, &["abort", "shop-2", "-r", "the paint is wet", "--watch"]);
+    assert_exit_code(installation, 0, &["auto", "pause", "shop", "-r", "painters are in the house"]);
 
     // Record a forced failover with accepted data loss, and a run that halts.
     force_books_failover(installation);
-    done(installation, 3, &["run", "books", "print", "--yes", "-r", "the year is over"]);
-    done(installation, 3, &["retry", "books-2", "-r", "perhaps there is paper now", "--watch"]);
+    assert_exit_code(installation, 3, &["run", "books", "print", "--yes", "-r", "the year is over"]);
+    assert_exit_code(installation, 3, &["retry", "books-2", "-r", "perhaps there is paper now", "--watch"]);
 
     operations::record(installation);
 
-    // A run is aborted while a task is running.
-    done(installation, 0, &["apply", "../groups/yard.yaml", "-r", "a pond"]);
-    done(installation, 0, &["run", "yard", "dig", "--yes", "--detach"]);
+    // Record a run that is aborted while one of its tasks is running.
+    assert_exit_code(installation, 0, &["apply", "../groups/yard.yaml", "-r", "a pond"]);
+    assert_exit_code(installation, 0, &["run", "yard", "dig", "--yes", "--detach"]);
     wait_for_task_start(installation, "app1", "dig.begun");
-    done(installation, 1, &["abort", "yard-1", "-r", "it rains", "--watch"]);
-    done(installation, 0, &["auto", "rearm", "yard", "-r", "the hole is filled"]);
+    assert_exit_code(installation, 1, &["abort", "yard-1", "-r", "it rains", "--watch"]);
+    assert_exit_code(installation, 0, &["auto", "rearm", "yard", "-r", "the hole is filled"]);
 
-    done(installation, 0, &["run", "shop", "tend", "--yes", "--detach", "-r", "every evening"]);
+    assert_exit_code(installation, 0, &["run", "shop", "tend", "--yes", "--detach", "-r", "every evening"]);
     wait_for_task_start(installation, "app1", "sweep.begun");
     wait_for_task_start(installation, "db1", "charge.begun");
     operations::export_audit_trail(installation);
@@ -234,8 +236,12 @@ fn run_scenario(installation: &mut RecordedInstallation) {
     // Restart only the primary's agent. It gets no lease renewal and stops the service, but cannot report that to any
     // coordinator yet.
     installation.cluster.start_agent(&installation.registry, "db2").expect("started");
-    eventually("db2 has stopped what serves", || {
-        if installation.file("db2", "serves").exists() { Err("it serves".to_owned()) } else { Ok(()) }
+    eventually("db2 has stopped the service", || {
+        if installation.file("db2", "serves").exists() {
+            Err("the service is still running".to_owned())
+        } else {
+            Ok(())
+        }
     });
     runtime.block_on(installation.cluster.stop_agent("db2"));
     for host in HOSTS {
@@ -246,7 +252,7 @@ fn run_scenario(installation: &mut RecordedInstallation) {
 }
 
 fn wait_for_task_start(installation: &RecordedInstallation, host: &str, file: &str) {
-    eventually(&format!("{host} is in the middle of something"), || match installation.lines(host, file) {
+    eventually(&format!("{host} has started its task"), || match installation.lines(host, file) {
         1 => Ok(()),
         lines => Err(format!("{file} has {lines} lines")),
     });
@@ -275,7 +281,7 @@ fn force_books_failover(installation: &mut RecordedInstallation) {
     installation.cluster.wait_for_agents(&SERVERS, WAIT_TIMEOUT).unwrap_or_default();
     let applied = installation.baton(&["apply", "../groups/books.yaml", "-r", "the books are kept"]);
     assert_eq!(applied.code, 0, "{applied:?}");
-    eventually("every server has said what it has", || {
+    eventually("every server has reported its replication status", || {
         let view = installation.document(&["plan", "books", "failover", "--to", "y"]);
         let estimate = &view["stdout"]["bill"]["databases"][0];
         if estimate.is_object() && servers.iter().all(|server| server.sample_request_count() > 1) {

@@ -17,7 +17,7 @@ use crate::{
 
 const COORDINATORS: [&str; 3] = ["c1", "c2", "c3"];
 
-/// Writes the backup file. The cluster is running.
+/// Writes a backup file. The cluster must be running.
 pub fn record_backup(installation: &RecordedInstallation) {
     installation.succeed(&["cluster", "backup", "backup.baton"]);
 }
@@ -40,7 +40,8 @@ pub fn record_restored_cluster(installation: &mut RecordedInstallation) {
     move_data_in(installation, "original");
 }
 
-/// Replaces the running cluster, first with the backup and then with the cluster that the release restored.
+/// Checks two recoveries: restoring the recorded backup with the current binaries, and opening the cluster that the
+/// earlier release restored. Kills the running cluster first.
 pub fn check(installation: &mut RecordedInstallation, observe: ResponseComparisonCallback<'_>) {
     kill_all(installation);
     check_command(installation, ResponseComparisonMode::Value, "cluster check-backup backup.baton", observe);
@@ -94,7 +95,7 @@ fn data_dir(installation: &RecordedInstallation, coordinator: &str) -> PathBuf {
     installation.cluster.directory().join(coordinator).join("data")
 }
 
-/// Moves the coordinators' data into a directory of this name.
+/// Moves the coordinators' data directories into the subdirectory `name` of the installation.
 fn move_data_out(installation: &RecordedInstallation, name: &str) {
     let directory = installation.cluster.directory().join(name);
     fs::create_dir(&directory).expect("a new folder");

@@ -1,7 +1,7 @@
-//! The sequence of steps and requests for a recorded installation. The release's binaries ran it when it was recorded,
-//! and the current binaries run the same sequence.
+//! The fixed sequence of actions and requests that is run against a recorded installation. The earlier release ran it
+//! at recording time. The tests run it with the current binaries and compare the responses.
 //!
-//! Nothing depends on timing: each request waits until its response can be available.
+//! The sequence does not depend on timing: before each request, it waits for the state that the response needs.
 
 use std::fs;
 
@@ -15,10 +15,12 @@ use crate::{
     operations, recovery,
 };
 
-/// A callback that receives a comparison mode, a request's name, and a function that sends the request.
+/// A callback that records a response or compares it with the recording. It receives the comparison mode, the request's
+/// name, and a function that sends the request.
 pub type ResponseComparisonCallback<'a> = &'a mut dyn FnMut(ResponseComparisonMode, String, &dyn Fn() -> Value);
 
-/// Runs the whole sequence. `shipped` holds the command lines that plan the release's own runbooks.
+/// Runs the whole request sequence against the installation. `shipped` holds the `baton plan` arguments for the
+/// runbooks that shipped with the release.
 pub fn replay_requests(
     installation: &mut RecordedInstallation,
     pool: &DescriptorPool,
@@ -49,22 +51,22 @@ pub fn replay_requests(
 
 pub fn check_command(
     installation: &RecordedInstallation,
-    by: ResponseComparisonMode,
+    mode: ResponseComparisonMode,
     line: &str,
     observe: ResponseComparisonCallback<'_>,
 ) {
     let args: Vec<&str> = line.split(' ').collect();
-    observe(by, format!("baton {line}"), &|| installation.document(&args));
+    observe(mode, format!("baton {line}"), &|| installation.document(&args));
 }
 
 fn check_endpoint(
     installation: &RecordedInstallation,
-    by: ResponseComparisonMode,
+    mode: ResponseComparisonMode,
     node: &str,
     path: &str,
     observe: ResponseComparisonCallback<'_>,
 ) {
-    observe(by, format!("GET {path} of {node}"), &|| installation.get_health(node, path));
+    observe(mode, format!("GET {path} of {node}"), &|| installation.get_health(node, path));
 }
 
 /// With no coordinator running, the agent reports its host's roles from its journal.
@@ -105,7 +107,7 @@ fn check_open_tasks_resume(installation: &mut RecordedInstallation, observe: Res
     fs::write(installation.file("app1", "sweep.go"), "").expect("written");
     fs::write(installation.file("db1", "charge.go"), "").expect("written");
     let state = |installation: &RecordedInstallation, task: usize, expected: &str| {
-        eventually("what an agent was at is over", || {
+        eventually("the interrupted task has finished", || {
             let view = installation.document(&["show", "shop-3"])["stdout"].take();
             let actual = &view["steps"][1 + task]["tasks"][0]["state"];
             if actual == expected { Ok(()) } else { Err(view.to_string()) }
@@ -119,22 +121,22 @@ fn check_open_tasks_resume(installation: &mut RecordedInstallation, observe: Res
     state(installation, 0, "changed");
     installation.cluster.start_agent(&installation.registry, "db1").expect("started");
     state(installation, 1, "unknown");
-    installation.cluster.wait_for_agents(&HOSTS, WAIT_TIMEOUT).expect("agents on the line");
-    // A task whose effect can be observed completes exactly once. A task whose effect cannot be observed is never
-    // restarted.
+    installation.cluster.wait_for_agents(&HOSTS, WAIT_TIMEOUT).expect("the agents connect");
+    // Check the two interrupted tasks. The task whose effect the agent can verify must complete exactly once. The task
+    // whose effect it cannot verify must not be restarted.
     assert_eq!(
         (installation.lines("app1", "sweep.begun"), installation.lines("app1", "sweep.done")),
         (1, 1),
-        "of the open task"
+        "the interrupted task must start and complete exactly once"
     );
-    assert_eq!(installation.lines("db1", "charge.begun"), 0, "nobody can know whether it was done before");
+    assert_eq!(installation.lines("db1", "charge.begun"), 0, "a task with an unknown outcome must not be restarted");
     check_command(installation, ResponseComparisonMode::Type, "show shop-3", observe);
     check_command(installation, ResponseComparisonMode::Type, "watch shop-3", observe);
 }
 
 /// Checks the JSON output of every command, including typical errors.
 fn check_cli_commands(installation: &RecordedInstallation, observe: ResponseComparisonCallback<'_>) {
-    eventually("what serves is known to serve, and under a lease", || {
+    eventually("db2 holds the lease and its service is healthy", || {
         let view = installation.document(&["status", "shop"])["stdout"].take();
         // The host appears to have rebooted, so start the service manually once it holds the lease.
         if view["lease"]["holders"]["db2"].is_string() && !installation.file("db2", "serves").exists() {
@@ -187,7 +189,7 @@ fn check_cli_commands(installation: &RecordedInstallation, observe: ResponseComp
         "auto resume shop -r painted",
         "lost books x -r early",
         "apply ../groups/switchover.yaml",
-        // The recorded CA can still sign.
+        // Check that the recorded CA can still issue certificates.
         "ca operator later --role viewer --days 1 --out operators/later",
         "ca agent later --days 1 --out later",
         "--identity operators/later status",
@@ -207,7 +209,7 @@ fn check_cli_commands(installation: &RecordedInstallation, observe: ResponseComp
             json!({ "exit": output["exit"], "keys": keys.collect::<serde_json::Map<_, _>>() })
         });
     }
-    // Full task outputs, from the directories that the agents retained.
+    // Check that the full output of old tasks can still be read from the agents' task directories.
     for (line, args) in [
         ("output shop-1 5.2 app1", vec!["output", "shop-1", "5.2", "app1"]),
         ("output shop-1 5.2 app1 --file output.txt", vec!["output", "shop-1", "5.2", "app1", "--file", "output.txt"]),
@@ -266,7 +268,7 @@ fn check_http_and_grpc(
 fn check_open_runs_finish(installation: &RecordedInstallation, observe: ResponseComparisonCallback<'_>) {
     fs::write(installation.file("app1", "paper"), "").expect("written");
     check_command(installation, ResponseComparisonMode::Mutation, "retry books-2 1 --host app1 --watch", observe);
-    assert_eq!(installation.lines("app1", "print.tried"), 1, "once more, and no more");
+    assert_eq!(installation.lines("app1", "print.tried"), 1, "the retry must run the task exactly once");
     check_command(
         installation,
         ResponseComparisonMode::Mutation,
@@ -296,7 +298,8 @@ fn check_switchover(installation: &RecordedInstallation, observe: ResponseCompar
         "--identity operators/second approve shop-4 --watch",
         observe,
     );
-    // The agent numbers its corrective actions, and the numbering must continue from the recorded journal.
+    // Make the agent stop a stray service, and check that this raises a new alert. The agent numbers such
+    // interventions, and must continue from the last number in its recorded journal.
     let alerts = |host: &str| {
         let view = installation.document(&["status", "shop"])["stdout"].take();
         view["alerts"].as_array().into_iter().flatten().filter(|alert| alert["host"] == host).count()
@@ -311,7 +314,8 @@ fn check_switchover(installation: &RecordedInstallation, observe: ResponseCompar
     });
 }
 
-/// Plans every group of the release with every runbook, with inputs if they need any.
+/// Applies the group files that shipped with the release, and checks that each shipped runbook still plans the same
+/// steps.
 fn check_shipped_runbooks_plan(
     installation: &RecordedInstallation,
     shipped: &[Vec<String>],
@@ -328,7 +332,7 @@ fn check_shipped_runbooks_plan(
     groups.sort();
     assert!(!groups.is_empty(), "the release came with groups");
     for group in &groups {
-        let name = group.rsplit("deploy/").next().expect("it lies there").to_owned();
+        let name = group.rsplit("deploy/").next().expect("the path is under deploy/").to_owned();
         let path = format!("../deploy/{name}");
         observe(ResponseComparisonMode::Type, format!("baton apply {name}"), &|| {
             installation.document(&["apply", &path, "-r", "shipped"])
@@ -336,7 +340,8 @@ fn check_shipped_runbooks_plan(
     }
     for args in shipped {
         let args: Vec<&str> = args.iter().map(String::as_str).collect();
-        // The steps of a plan come from the runbook's file, so all must be there in the same order.
+        // Compare the step IDs exactly. They come from the unchanged runbook file, so the plan must list the same steps
+        // in the same sequence.
         observe(ResponseComparisonMode::Value, format!("baton {}", args.join(" ")), &|| {
             let output = installation.document(&args);
             let stages = output["stdout"]["plan"]["stages"].as_array().into_iter().flatten();

@@ -6,7 +6,7 @@ use std::time::Duration;
 use baton_lab::{
     cluster::poll_until,
     data_mover::{
-        DataMoverFault, DataMoverInstallation, DataMoverJobClient, DataMoverSite, checker, installation::NAME,
+        DataMoverComponentToKill, DataMoverInstallation, DataMoverJobClient, DataMoverSite, checker, installation::NAME,
     },
     story::{
         RunOutputVerbosity, ScenarioReporter, command,
@@ -32,13 +32,13 @@ async fn start_lab_with_client(
 }
 
 /// Kills one component and checks that the other site takes over. Then moves the primary role back.
-async fn fails_over_and_back(fault: DataMoverFault) {
+async fn fails_over_and_back(fault: DataMoverComponentToKill) {
     let (directory, mut reporter) = (driver::temp_dir(), ScenarioReporter::new("teradata-data-mover"));
     let (lab, client) = start_lab_with_client(directory.path(), &mut reporter).await;
     trigger_automatic_failover(&lab, &mut reporter, RunOutputVerbosity::Quiet, fault).expect("an automatic failover");
     let lost = check_failed_over(&lab, &mut reporter, &client, 2).await.expect("dm2 serves");
-    if fault == DataMoverFault::Repository {
-        lab.world.start_repository(DataMoverSite::Primary).await.expect("somebody repairs it");
+    if fault == DataMoverComponentToKill::Repository {
+        lab.data_mover.start_repository(DataMoverSite::Primary).await.expect("restart the repository");
     }
     switch_back(&lab, &mut reporter, RunOutputVerbosity::Quiet, &client, &lost, 3).await.expect("dm1 serves");
     check_replication(&lab, &mut reporter, &client, DataMoverSite::Primary)
@@ -49,17 +49,17 @@ async fn fails_over_and_back(fault: DataMoverFault) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rest_service_crash_triggers_automatic_failover() {
-    fails_over_and_back(DataMoverFault::Rest).await;
+    fails_over_and_back(DataMoverComponentToKill::Rest).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn repository_crash_triggers_automatic_failover() {
-    fails_over_and_back(DataMoverFault::Repository).await;
+    fails_over_and_back(DataMoverComponentToKill::Repository).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn message_broker_crash_triggers_automatic_failover() {
-    fails_over_and_back(DataMoverFault::Broker).await;
+    fails_over_and_back(DataMoverComponentToKill::Broker).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -67,35 +67,35 @@ async fn automatic_failover_requires_all_data_mover_agents_down() {
     let (directory, mut reporter) = (driver::temp_dir(), ScenarioReporter::new("teradata-data-mover"));
     let (lab, client) = start_lab_with_client(directory.path(), &mut reporter).await;
     let before = command::newest_run(&lab.cluster, NAME).expect("runs");
-    lab.world.inject_fault(DataMoverSite::Primary, DataMoverFault::OneAgent).expect("an agent died");
+    lab.data_mover.inject_fault(DataMoverSite::Primary, DataMoverComponentToKill::OneAgent).expect("an agent died");
     // Keep writing for several times the failover delay, to confirm that no failover starts.
-    client.wait_for_accepted_jobs("dm1", 300, EVENT_TIMEOUT).await.expect("dm1 serves on");
+    client.wait_for_accepted_jobs("dm1", 300, EVENT_TIMEOUT).await.expect("dm1 keeps serving");
     assert_eq!(
         command::newest_run(&lab.cluster, NAME).expect("runs"),
         before,
         "losing one of three agents must not trigger a failover"
     );
-    lab.world.fleet.service("dma1", "dmagent", "start").await.expect("somebody starts it");
-    trigger_automatic_failover(&lab, &mut reporter, RunOutputVerbosity::Quiet, DataMoverFault::AllAgents)
+    lab.data_mover.fleet.service("dma1", "dmagent", "start").await.expect("restart the Data Mover agent");
+    trigger_automatic_failover(&lab, &mut reporter, RunOutputVerbosity::Quiet, DataMoverComponentToKill::AllAgents)
         .expect("an automatic failover");
     check_failed_over(&lab, &mut reporter, &client, 2).await.expect("dm2 serves");
     assert!(reporter.finish(), "{}", reporter.record.table());
 }
 
-/// All services of the standby site are started manually while the other site is active, as after a reboot with all
-/// systemd units enabled.
+/// Starts all services on the standby site by hand, as a reboot with all systemd units enabled would. Baton must stop
+/// them, because the other site is active.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn services_started_on_standby_site_are_stopped() {
     let (directory, mut reporter) = (driver::temp_dir(), ScenarioReporter::new("teradata-data-mover"));
     let (lab, client) = start_lab_with_client(directory.path(), &mut reporter).await;
-    lab.world.start(DataMoverSite::Secondary).await.expect("everything is started");
+    lab.data_mover.start(DataMoverSite::Secondary).await.expect("everything is started");
     poll_until(EVENT_TIMEOUT, "stop of all secondary services", || {
-        let running = lab.world.running_on(DataMoverSite::Secondary);
+        let running = lab.data_mover.running_on(DataMoverSite::Secondary);
         anyhow::ensure!(running.is_empty(), "{running:?}");
         Ok(())
     })
-    .expect("their agents stop it");
-    client.wait_for_accepted_jobs("dm1", 20, EVENT_TIMEOUT).await.expect("dm1 serves on");
+    .expect("the agents stop the services");
+    client.wait_for_accepted_jobs("dm1", 20, EVENT_TIMEOUT).await.expect("dm1 keeps serving");
     let record = client.stop().await.expect("a record");
     let verdict = checker::check_single_active_side(&record.acknowledged);
     assert_eq!(verdict.violations, [""; 0], "{}", verdict.summary());

@@ -1,10 +1,10 @@
-//! Builds a Data Mover test environment with short timings and drives runs in it to completion. A test can act whenever
-//! a task order is sent.
+//! Builds a Data Mover test environment with short timings, and drives runs to completion. A test can pass a callback
+//! that is called when a step is dispatched to an agent.
 
 use std::{collections::BTreeSet, os::unix::fs::PermissionsExt as _, path::Path, time::Duration};
 
-pub use baton_crashes::first_orders::FirstStepDispatch;
-use baton_crashes::{drive::start_run, first_orders::StepDispatchObserver, news::ClusterLogReader};
+pub use baton_crashes::dispatch_observer::FirstStepDispatch;
+use baton_crashes::{dispatch_observer::StepDispatchObserver, drive::start_run, log_events::ClusterLogReader};
 pub use baton_lab::data_mover::installation::DataMoverGroupOptions;
 use baton_lab::{
     cluster::BatonBinaries,
@@ -25,7 +25,9 @@ pub async fn build(directory: &Path, setting: &DataMoverGroupOptions) -> DataMov
     let programs = packages::ensure(&packages::DATA_MOVER, |line| eprintln!("{line}")).await.expect("packages");
     let helper = horizon::find_lab_binary().expect("cargo builds baton-lab before this test");
     let binaries = BatonBinaries::locate().expect("the programs");
-    DataMoverInstallation::build(directory, programs, helper, binaries, setting, |_| {}).await.expect("a world")
+    DataMoverInstallation::build(directory, programs, helper, binaries, setting, |_| {})
+        .await
+        .expect("build the test environment")
 }
 
 /// Starts a run and drives it to success. `on_order` is called when each step is first dispatched. Returns the
@@ -35,11 +37,11 @@ pub async fn drive(
     arguments: &[&str],
     on_order: impl AsyncFnMut(&mut DataMoverInstallation, &FirstStepDispatch),
 ) -> BTreeSet<String> {
-    let mut chronicle = ClusterLogReader::of(&lab.cluster).expect("the logs");
+    let mut log_reader = ClusterLogReader::of(&lab.cluster).expect("the logs");
     let run = start_run(&lab.cluster, arguments).expect("a run");
-    let mut attendant = StepDispatchObserver::new(on_order, async |_: &mut DataMoverInstallation, reason: &str| {
+    let mut observer = StepDispatchObserver::new(on_order, async |_: &mut DataMoverInstallation, reason: &str| {
         panic!("{run} of {NAME}: {reason}")
     });
-    let driven = baton_crashes::drive::drive(lab, &mut chronicle, &run, RUN_TIMEOUT, &mut attendant).await;
+    let driven = baton_crashes::drive::drive(lab, &mut log_reader, &run, RUN_TIMEOUT, &mut observer).await;
     driven.unwrap_or_else(|error| panic!("{run} of {NAME}: {error:#}")).ordered
 }

@@ -4,7 +4,7 @@
 mod automatic;
 mod driver;
 mod split_brain_check;
-mod still_runs;
+mod component_restart;
 mod story;
 mod unhealthy_standby;
 mod switchback;

@@ -1,4 +1,5 @@
-//! Tests the split-brain checker: if both sides are activated manually, the client's record must show it.
+//! Tests the split-brain checker itself. If both sites are activated manually, the checker must detect that from the
+//! jobs that the client recorded.
 
 use std::{fs, time::Duration};
 
@@ -22,9 +23,9 @@ async fn split_brain_checker_detects_two_active_sites() {
     }
     let client = lab.start_client().expect("a client");
     let make_active = async |side: DataMoverSite, epoch: u64| {
-        let path = lab.world.fleet.machine(side.server()).path(PROPERTIES);
+        let path = lab.data_mover.fleet.machine(side.server()).path(PROPERTIES);
         fs::write(path, format!("cluster.mode=active\ncluster.epoch={epoch}\n")).expect("settings");
-        lab.world.start(side).await.expect("started");
+        lab.data_mover.start(side).await.expect("started");
     };
     make_active(DataMoverSite::Primary, 1).await;
     client.wait_for_accepted_jobs("dm1", 5, EVENT_TIMEOUT).await.expect("dm1 serves");
@@ -37,7 +38,7 @@ async fn split_brain_checker_detects_two_active_sites() {
     assert!(verdict.violations.iter().any(|fault| fault.contains("active at once")), "{verdict:?}");
 
     // Test a second case, in which both sites are active with the same epoch.
-    lab.world.fleet.service("dm2", DAEMON, "stop").await.expect("stopped");
+    lab.data_mover.fleet.service("dm2", DAEMON, "stop").await.expect("stopped");
     make_active(DataMoverSite::Secondary, 1).await;
     client.wait_for_accepted_jobs("dm2", 5, EVENT_TIMEOUT).await.expect("dm2 serves");
     let verdict = check_single_active_side(&client.stop().await.expect("a record").acknowledged);

@@ -1,5 +1,7 @@
-//! A switchback that fails at first: a mismatched copy does not move the role, saved dumps are retained, and the
-//! rollback restarts the active side. Also a power failure of a whole side.
+//! Tests a Data Mover switchback that fails because the copied database does not match its source. The primary must not
+//! change, saved dumps must be kept, and the rollback must restart the active site.
+//!
+//! Also tests recovery from a power failure of a whole site.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -33,7 +35,7 @@ async fn start_lab_with_client(
 
 /// Makes the old primary site accept jobs that are not replicated, so that they exist only on dm1.
 async fn write_unreplicated_jobs(lab: &DataMoverInstallation, client: &DataMoverJobClient) {
-    lab.world.cut_replication().await.expect("replication is cut");
+    lab.data_mover.cut_replication().await.expect("replication is cut");
     client.wait_for_accepted_jobs("dm1", 10, EVENT_TIMEOUT).await.expect("dm1 serves");
 }
 
@@ -41,10 +43,10 @@ async fn missing(lab: &DataMoverInstallation, client: &DataMoverJobClient, side:
     // Read the client's acknowledged jobs before the repository's. Otherwise a job accepted between the two reads would
     // appear to be missing.
     let acknowledged = client.record().acknowledged;
-    let jobs = lab.world.repository(side).jobs().await.expect("jobs");
-    let kept = checker::check_durability(&acknowledged, &jobs);
-    assert!(kept.altered.is_empty(), "{kept:?}");
-    kept.missing
+    let jobs = lab.data_mover.repository(side).jobs().await.expect("jobs");
+    let durability_or_dump = checker::check_durability(&acknowledged, &jobs);
+    assert!(durability_or_dump.altered.is_empty(), "{durability_or_dump:?}");
+    durability_or_dump.missing
 }
 
 /// Waits until a run has halted or ended.
@@ -65,13 +67,13 @@ async fn failed_switchback_keeps_every_database_dump() {
     drive(&mut lab, &["failover", NAME, ACCEPT_DATA_LOSS], async |_, _| {}).await;
     // Restore the replication connection. The old repository's unreplicated jobs stay lost, because no subscription
     // fetches them.
-    lab.world.restore_replication().await.expect("dm1 lets dm2 in");
+    lab.data_mover.restore_replication().await.expect("restore replication");
     client.wait_for_accepted_jobs("dm2", 5, EVENT_TIMEOUT).await.expect("dm2 serves");
     let lost = missing(&lab, &client, DataMoverSite::Secondary).await;
     assert!(lost.len() >= 10, "{lost:?}");
 
     // Create an extra table, which copying the database does not remove, so that the copy will not match its source.
-    let primary_db = lab.world.repository(DataMoverSite::Primary).endpoint();
+    let primary_db = lab.data_mover.repository(DataMoverSite::Primary).endpoint();
     primary_db
         .run("add a table", "create table stranger(name text); insert into stranger values ('left by somebody')")
         .await
@@ -80,7 +82,7 @@ async fn failed_switchback_keeps_every_database_dump() {
         lab.cluster.baton(&["run", NAME, "switchback", "--yes", "--detach", "--reason", "a test"]).expect("run baton");
     let run = String::from_utf8_lossy(&output.stdout).trim().to_owned();
     let view = wait_for_run(&lab, &run);
-    assert_eq!(view["phase"], "aborted", "the copy stays where it was put: {view:#}");
+    assert_eq!(view["phase"], "aborted", "copying the database cannot be rolled back: {view:#}");
     let failed = view["steps"].as_array().into_iter().flatten().find(|step| step["state"] == "failed");
     assert_eq!(
         failed.expect("a step")["name"],
@@ -90,15 +92,15 @@ async fn failed_switchback_keeps_every_database_dump() {
     let group = command::group(&lab.cluster, NAME).expect("status");
     assert_eq!((&group["primary"], &group["epoch"]), (&"secondary".into(), &2.into()), "{group:#}");
     client.wait_for_accepted_jobs("dm2", 5, EVENT_TIMEOUT).await.expect("dm2 serves again");
-    assert_eq!(lab.world.running_on(DataMoverSite::Primary), [""; 0]);
+    assert_eq!(lab.data_mover.running_on(DataMoverSite::Primary), [""; 0]);
 
     // dm1's repository is now a copy of dm2's. The jobs that only dm1 had remain in the dump file.
-    let copy = lab.world.fleet.machine("dm1").path(COPIES).join("2-kept.dump");
-    let kept = std::fs::read(&copy).expect("a file");
+    let copy = lab.data_mover.fleet.machine("dm1").path(COPIES).join("2-kept.dump");
+    let durability_or_dump = std::fs::read(&copy).expect("a file");
     primary_db.run("take it out", "drop table stranger").await.expect("no table");
     drive(&mut lab, &["run", NAME, "switchback"], async |_, _| {}).await;
     client.wait_for_accepted_jobs("dm1", 5, EVENT_TIMEOUT).await.expect("dm1 serves");
-    assert_eq!(std::fs::read(&copy).expect("a file"), kept, "the saved dump is not overwritten");
+    assert_eq!(std::fs::read(&copy).expect("a file"), durability_or_dump, "the saved dump is not overwritten");
     assert!(copy.with_file_name("2-kept-again.dump").exists(), "the second run keeps its dump too");
     assert_eq!(missing(&lab, &client, DataMoverSite::Primary).await, lost);
     let verdict = checker::check_single_active_side(&client.stop().await.expect("a record").acknowledged);
@@ -113,7 +115,7 @@ async fn site_power_loss_allows_failover_and_later_switchback() {
     let (mut lab, client) = start_lab_with_client(directory.path(), &setting).await;
     write_unreplicated_jobs(&lab, &client).await;
     lab.crash(DataMoverSite::Primary).expect("the power cut");
-    // Hosts that cannot be reached are skipped.
+    // Wait until Baton sees the primary site's hosts as unreachable, so that the failover skips them.
     poll_until(EVENT_TIMEOUT, "loss of contact with the primary side", || {
         let hosts = lab.cluster.json(&["hosts"])?;
         let is_cut_off = |host: &Value| {
@@ -130,7 +132,7 @@ async fn site_power_loss_allows_failover_and_later_switchback() {
     assert!(lost.len() >= 10, "{lost:?}");
 
     lab.boot(DataMoverSite::Primary).await.expect("the power is back");
-    lab.world.restore_replication().await.expect("dm1 lets dm2 in");
+    lab.data_mover.restore_replication().await.expect("restore replication");
     drive(&mut lab, &["run", NAME, "switchback"], async |_, _| {}).await;
     client.wait_for_accepted_jobs("dm1", 5, EVENT_TIMEOUT).await.expect("dm1 serves");
     assert_eq!(missing(&lab, &client, DataMoverSite::Primary).await, lost);

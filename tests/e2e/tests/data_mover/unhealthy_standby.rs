@@ -1,5 +1,6 @@
-//! For each fault of the secondary repository: the status names the problem, automatic failover stops nothing, and an
-//! operator can still fail over. Data Mover's only planned role change is `switchback`, which is tested separately.
+//! Tests faults of the secondary Data Mover repository. For each fault, `baton status` must name the problem, automatic
+//! failover must not stop any service, and an operator must still be able to force a failover. Switchbacks are tested
+//! separately.
 
 use std::{path::Path, time::Duration};
 
@@ -7,7 +8,7 @@ use anyhow::{Result, ensure};
 use baton_lab::{
     cluster::poll_until,
     data_mover::{
-        DataMoverFault, DataMoverInstallation, DataMoverSite,
+        DataMoverComponentToKill, DataMoverInstallation, DataMoverSite,
         installation::{ACCEPT_DATA_LOSS, NAME},
         side::REST,
     },
@@ -22,7 +23,7 @@ use crate::driver::{self, DataMoverGroupOptions, drive};
 const EVENT_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum SubscriberFault {
+enum LogicalSubscriberFault {
     Paused,
     Disconnected,
     Conflict,
@@ -36,39 +37,39 @@ enum SubscriberFault {
 
 table_tests! {
     /// Each case holds the injected fault, the expected replication assessment, and a substring of the expected reason.
-    const CASES: (SubscriberFault, &str, &str);
+    const CASES: (LogicalSubscriberFault, &str, &str);
     mod forced_failover => check_forced_failover;
-    paused: (SubscriberFault::Paused, "not_ready", "datamover_sub is disabled"),
-    disconnected: (SubscriberFault::Disconnected, "not_ready", "receives nothing"),
-    conflict: (SubscriberFault::Conflict, "not_ready", "keeps failing"),
-    unpublished_table: (SubscriberFault::UnpublishedTable, "not_ready", "table public.audit"),
-    lagging: (SubscriberFault::Lagging, "lagging", "replication lag is"),
-    unsubscribed_table: (SubscriberFault::UnsubscribedTable, "not_ready", "table public.audit"),
-    incomplete_copy: (SubscriberFault::IncompleteCopy, "not_ready", "initial copy is not complete"),
-    frozen: (SubscriberFault::Frozen, "unknown", "sample replication failed"),
-    stopped: (SubscriberFault::Stopped, "not_ready", "Start it first"),
+    paused: (LogicalSubscriberFault::Paused, "not_ready", "datamover_sub is disabled"),
+    disconnected: (LogicalSubscriberFault::Disconnected, "not_ready", "receives nothing"),
+    conflict: (LogicalSubscriberFault::Conflict, "not_ready", "keeps failing"),
+    unpublished_table: (LogicalSubscriberFault::UnpublishedTable, "not_ready", "table public.audit"),
+    lagging: (LogicalSubscriberFault::Lagging, "lagging", "replication lag is"),
+    unsubscribed_table: (LogicalSubscriberFault::UnsubscribedTable, "not_ready", "table public.audit"),
+    incomplete_copy: (LogicalSubscriberFault::IncompleteCopy, "not_ready", "initial copy is not complete"),
+    frozen: (LogicalSubscriberFault::Frozen, "unknown", "sample replication failed"),
+    stopped: (LogicalSubscriberFault::Stopped, "not_ready", "Start it first"),
 }
 
 const CREATE_AUDIT: &str = "create table audit(id int primary key); insert into audit values (1)";
 const PUBLISH_AUDIT: &str = "alter publication datamover_pub add table audit";
 
 async fn execute(lab: &DataMoverInstallation, side: DataMoverSite, sql: &str) -> Result<()> {
-    Ok(lab.world.administrator(side).run(sql, sql).await?)
+    Ok(lab.data_mover.administrator(side).run(sql, sql).await?)
 }
 
 fn signal_secondary_repository(lab: &DataMoverInstallation, which: Signal) {
-    for process in lab.world.repository_processes(DataMoverSite::Secondary) {
+    for process in lab.data_mover.repository_processes(DataMoverSite::Secondary) {
         signal(process.id, which);
     }
 }
 
-impl SubscriberFault {
+impl LogicalSubscriberFault {
     /// Injects this fault. `session` is a connection to the secondary repository database.
     async fn inject(self, lab: &DataMoverInstallation, session: &tokio_postgres::Client) -> Result<()> {
         let on_primary = async |sql| execute(lab, DataMoverSite::Primary, sql).await;
         match self {
             Self::Paused => session.batch_execute("alter subscription datamover_sub disable").await?,
-            Self::Disconnected => lab.world.cut_replication().await?,
+            Self::Disconnected => lab.data_mover.cut_replication().await?,
             Self::Conflict => {
                 session.batch_execute("insert into setting values ('conflict', 'dm2')").await?;
                 on_primary("insert into setting values ('conflict', 'dm1')").await?;
@@ -86,7 +87,7 @@ impl SubscriberFault {
                 session.batch_execute("alter subscription datamover_sub refresh publication").await?;
             }
             Self::Frozen => signal_secondary_repository(lab, Signal::STOP),
-            Self::Stopped => drop(lab.world.kill_repository(DataMoverSite::Secondary)?),
+            Self::Stopped => drop(lab.data_mover.kill_repository(DataMoverSite::Secondary)?),
         }
         Ok(())
     }
@@ -94,7 +95,7 @@ impl SubscriberFault {
     async fn repair(self, lab: &DataMoverInstallation, session: &tokio_postgres::Client) -> Result<()> {
         match self {
             Self::Paused => session.batch_execute("alter subscription datamover_sub enable").await?,
-            Self::Disconnected => lab.world.restore_replication().await?,
+            Self::Disconnected => lab.data_mover.restore_replication().await?,
             Self::Conflict => session.batch_execute("delete from setting where name = 'conflict'").await?,
             Self::Lagging => session.batch_execute("rollback").await?,
             Self::UnpublishedTable | Self::UnsubscribedTable => {
@@ -105,13 +106,13 @@ impl SubscriberFault {
                 session.batch_execute("alter subscription datamover_sub refresh publication").await?;
             }
             Self::Frozen => signal_secondary_repository(lab, Signal::CONT),
-            Self::Stopped => lab.world.start_repository(DataMoverSite::Secondary).await?,
+            Self::Stopped => lab.data_mover.start_repository(DataMoverSite::Secondary).await?,
         }
         Ok(())
     }
 }
 
-async fn armed_lab(directory: &Path) -> DataMoverInstallation {
+async fn build_lab_with_automatic_failover(directory: &Path) -> DataMoverInstallation {
     let setting = DataMoverGroupOptions {
         automatic: "on",
         probe_interval: "1s",
@@ -124,13 +125,19 @@ async fn armed_lab(directory: &Path) -> DataMoverInstallation {
     lab
 }
 
-/// Kills a component on dm1. Baton must raise an alert, and neither start a run nor stop anything.
-fn check_no_automatic_failover(lab: &DataMoverInstallation, fault: DataMoverFault, reason: &str) -> Result<()> {
-    let (run, effects) = (command::newest_run(&lab.cluster, NAME)?, lab.world.effects()?.len());
-    lab.world.inject_fault(DataMoverSite::Primary, fault)?;
+/// Kills a Data Mover service on dm1, and checks that Baton raises an alert without starting a failover or stopping any
+/// service.
+fn check_no_automatic_failover(
+    lab: &DataMoverInstallation,
+    fault: DataMoverComponentToKill,
+    reason: &str,
+) -> Result<()> {
+    let (run, effects) = (command::newest_run(&lab.cluster, NAME)?, lab.data_mover.effects()?.len());
+    lab.data_mover.inject_fault(DataMoverSite::Primary, fault)?;
     let alert = lab.wait_for_missed_failover(reason);
     ensure!(command::newest_run(&lab.cluster, NAME)? == run, "a failover has started");
-    let stopped: Vec<_> = lab.world.effects()?.into_iter().skip(effects).filter(|(.., verb)| verb == "stop").collect();
+    let stopped: Vec<_> =
+        lab.data_mover.effects()?.into_iter().skip(effects).filter(|(.., verb)| verb == "stop").collect();
     ensure!(stopped.is_empty(), "stopped: {stopped:?}");
     alert.map(drop)
 }
@@ -144,21 +151,21 @@ fn check_failover_refused(lab: &DataMoverInstallation, flags: &[&str], expected:
 
 async fn check_case(
     lab: &DataMoverInstallation,
-    defect: SubscriberFault,
+    defect: LogicalSubscriberFault,
     assessment: &str,
     reason: &str,
 ) -> Result<()> {
-    let session = lab.world.administrator(DataMoverSite::Secondary).connect().await?;
+    let session = lab.data_mover.administrator(DataMoverSite::Secondary).connect().await?;
     defect.inject(lab, &session).await?;
     lab.wait_for_standby(assessment, reason)?;
-    check_no_automatic_failover(lab, DataMoverFault::Rest, reason)?;
+    check_no_automatic_failover(lab, DataMoverComponentToKill::Rest, reason)?;
     match defect {
-        SubscriberFault::Stopped => check_failover_refused(lab, &[ACCEPT_DATA_LOSS], "Start it first")?,
+        LogicalSubscriberFault::Stopped => check_failover_refused(lab, &[ACCEPT_DATA_LOSS], "Start it first")?,
         _ => check_failover_refused(lab, &[], ACCEPT_DATA_LOSS)?,
     }
-    // Restart the service and let Baton see it before replication is repaired. Otherwise the repair would trigger an
-    // automatic failover.
-    lab.world.start_service("dm1", REST).await?;
+    // Restart the REST service and wait for its alerts to clear before repairing replication. Otherwise the repair
+    // would trigger an automatic failover.
+    lab.data_mover.start_service("dm1", REST).await?;
     poll_until(EVENT_TIMEOUT, "end of the outage", || {
         let alerts = lab.alerts()?;
         ensure!(alerts.keys().all(|key| !key.contains("/automatic/missed") && !key.contains("/rest")), "{alerts:#?}");
@@ -176,7 +183,7 @@ async fn force_failover(lab: &mut DataMoverInstallation) {
 
 /// Checks that the failover succeeds once data loss is accepted, or after the operator applies the fix suggested in the
 /// refusal.
-async fn check_forced_failover((defect, assessment, reason): (SubscriberFault, &str, &str)) {
+async fn check_forced_failover((defect, assessment, reason): (LogicalSubscriberFault, &str, &str)) {
     let directory = driver::temp_dir();
     let mut lab = driver::build(
         directory.path(),
@@ -185,15 +192,17 @@ async fn check_forced_failover((defect, assessment, reason): (SubscriberFault, &
     .await;
     drive(&mut lab, &["run", NAME, "configure"], async |_, _| {}).await;
     lab.wait_for_standby("ready", "").expect("an idle subscriber is ready");
-    let session = lab.world.administrator(DataMoverSite::Secondary).connect().await.expect("a session");
+    let session = lab.data_mover.administrator(DataMoverSite::Secondary).connect().await.expect("a session");
     defect.inject(&lab, &session).await.expect("the defect");
     lab.wait_for_standby(assessment, reason).expect("status names the defect");
-    lab.world.inject_fault(DataMoverSite::Primary, DataMoverFault::Repository).expect("the primary repository dies");
+    lab.data_mover
+        .inject_fault(DataMoverSite::Primary, DataMoverComponentToKill::Repository)
+        .expect("the primary repository dies");
 
     let remedy = match defect {
-        SubscriberFault::Lagging => Some("End the session that holds the lock"),
-        SubscriberFault::Frozen => Some("restart it if it hangs"),
-        SubscriberFault::Stopped => Some("Start it first"),
+        LogicalSubscriberFault::Lagging => Some("End the session that holds the lock"),
+        LogicalSubscriberFault::Frozen => Some("restart it if it hangs"),
+        LogicalSubscriberFault::Stopped => Some("Start it first"),
         _ => None,
     };
     if let Some(remedy) = remedy {
@@ -208,16 +217,18 @@ async fn check_forced_failover((defect, assessment, reason): (SubscriberFault, &
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unhealthy_secondary_is_promoted_only_with_accepted_data_loss() {
     let directory = driver::temp_dir();
-    let mut lab = armed_lab(directory.path()).await;
+    let mut lab = build_lab_with_automatic_failover(directory.path()).await;
     lab.wait_for_standby("ready", "").expect("an idle subscriber is ready");
     for &(defect, assessment, reason) in CASES {
         check_case(&lab, defect, assessment, reason).await.unwrap_or_else(|error| panic!("{defect:?}: {error:#}"));
     }
 
     // Inject several faults at once, to show with a single failover that no precheck halts the run for any of them.
-    let session = lab.world.administrator(DataMoverSite::Secondary).connect().await.expect("a session");
+    let session = lab.data_mover.administrator(DataMoverSite::Secondary).connect().await.expect("a session");
     execute(&lab, DataMoverSite::Secondary, "drop table audit").await.expect("left by an earlier case");
-    for defect in [SubscriberFault::IncompleteCopy, SubscriberFault::Disconnected, SubscriberFault::Paused] {
+    for defect in
+        [LogicalSubscriberFault::IncompleteCopy, LogicalSubscriberFault::Disconnected, LogicalSubscriberFault::Paused]
+    {
         defect.inject(&lab, &session).await.unwrap_or_else(|error| panic!("{defect:?}: {error:#}"));
     }
     let exceed_behind_max = "select pg_logical_emit_message(true, 'test', repeat('x', 40 * 1024 * 1024))";
@@ -228,13 +239,17 @@ async fn unhealthy_secondary_is_promoted_only_with_accepted_data_loss() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replication_conflict_blocks_automatic_failover_after_primary_dies() {
     let directory = driver::temp_dir();
-    let mut lab = armed_lab(directory.path()).await;
-    let session = lab.world.administrator(DataMoverSite::Secondary).connect().await.expect("a session");
-    SubscriberFault::Conflict.inject(&lab, &session).await.expect("a conflict");
+    let mut lab = build_lab_with_automatic_failover(directory.path()).await;
+    let session = lab.data_mover.administrator(DataMoverSite::Secondary).connect().await.expect("a session");
+    LogicalSubscriberFault::Conflict.inject(&lab, &session).await.expect("a conflict");
     let status = lab.wait_for_standby("not_ready", "keeps failing");
-    check_no_automatic_failover(&lab, DataMoverFault::Repository, "keeps failing").expect("no failover");
+    check_no_automatic_failover(&lab, DataMoverComponentToKill::Repository, "keeps failing").expect("no failover");
     status.expect("status names the conflict");
     check_failover_refused(&lab, &[], ACCEPT_DATA_LOSS).expect("a refusal");
     force_failover(&mut lab).await;
-    lab.world.repository(DataMoverSite::Secondary).add_event("failed over").await.expect("the sequence was advanced");
+    lab.data_mover
+        .repository(DataMoverSite::Secondary)
+        .add_event("failed over")
+        .await
+        .expect("the sequence was advanced");
 }

@@ -1,19 +1,19 @@
-//! Corrupt files: changed bytes or truncation. A corrupt file must never be accepted as valid.
+//! Tests that coordinators and agents refuse to start with a corrupt or truncated data file.
 
 use std::{
     fs,
     path::{Path, PathBuf},
 };
 
-use baton_system_tests::{TestInstallation, fault_target::TargetProcess, procedure::HOSTS};
+use baton_system_tests::{TestInstallation, fault_target::ProcessUnderTest, procedure::HOSTS};
 
 use super::{assert_caught_up, assert_recovered, finish_run, follower, start_gated_run};
 
 /// A function that corrupts a file's contents.
 type CorruptionFn = fn(&[u8]) -> Vec<u8>;
 
-/// Typical file corruptions caused by a disk or an operator: damage to the header, or to the pages that hold rows. An
-/// empty file is not included, because it counts as a new file.
+/// Typical kinds of file corruption, caused by a disk or an operator. They damage the header or the data pages. An
+/// empty file is not listed, because Baton treats it as a new file.
 const CORRUPTIONS: &[(&str, CorruptionFn)] = &[
     // Cutting the file in half is not enough: the first half may hold every page in use.
     ("truncated to two pages", |good| good[..2 * 4096].to_vec()),
@@ -33,7 +33,12 @@ const CORRUPTIONS: &[(&str, CorruptionFn)] = &[
 ];
 
 /// Starts the process with each kind of corruption in turn, and restores the intact file at the end.
-fn assert_corruption_refused(world: &mut TestInstallation, target: TargetProcess<'_>, file: &Path, expected: &[&str]) {
+fn assert_corruption_refused(
+    world: &mut TestInstallation,
+    target: ProcessUnderTest<'_>,
+    file: &Path,
+    expected: &[&str],
+) {
     let good = fs::read(file).expect("a file");
     for (label, damage) in CORRUPTIONS {
         fs::write(file, damage(&good)).expect("written");
@@ -47,7 +52,7 @@ fn assert_corruption_refused(world: &mut TestInstallation, target: TargetProcess
     fs::write(file, good).expect("written");
 }
 
-fn stop_cleanly(world: &mut TestInstallation, target: TargetProcess<'_>, file: PathBuf) -> PathBuf {
+fn stop_cleanly(world: &mut TestInstallation, target: ProcessUnderTest<'_>, file: PathBuf) -> PathBuf {
     let status = target.stop(world);
     assert!(status.success(), "{status:?}: {}", target.log(world));
     file
@@ -57,9 +62,10 @@ fn stop_cleanly(world: &mut TestInstallation, target: TargetProcess<'_>, file: P
 fn coordinator_with_corrupt_raft_log_exits_with_error() {
     let (mut world, run) = start_gated_run();
     let number = follower(&world);
-    let target = TargetProcess::Coordinator(number);
+    let target = ProcessUnderTest::Coordinator(number);
     let file = world.cluster.coordinator_directory(number).join("data/log.redb");
-    // Kill the process. On the next start, redb repairs only crash damage and must still reject other corruption.
+    // Kill the process to simulate a crash. On the next start, the redb database repairs crash damage, but it must
+    // still reject other corruption.
     target.kill(&mut world);
     let expected = ["BTN-0163", &format!("c{}", number + 1), "corrupt", "docs/disaster.md"];
     assert_corruption_refused(&mut world, target, &file, &expected);
@@ -78,7 +84,7 @@ fn coordinator_with_corrupt_raft_log_exits_with_error() {
 #[test]
 fn agent_with_corrupt_journal_exits_without_running_tasks() {
     let (mut world, run) = start_gated_run();
-    let target = TargetProcess::Agent("app1");
+    let target = ProcessUnderTest::Agent("app1");
     let file = world.cluster.agent_directory("app1").join("state/journal.redb");
     target.kill(&mut world);
     let expected = ["BTN-0454", "corrupt", "docs/disaster.md"];

@@ -1,18 +1,20 @@
-//! A process runs out of file descriptors. Existing connections keep working, new ones wait, and everything recovers
-//! when the limit is raised.
+//! Tests a coordinator or agent that runs out of file descriptors. Existing connections must keep working, new ones
+//! wait, and the process must recover when the limit is raised.
 
-use baton_system_tests::{TestInstallation, WAIT_TIMEOUT, eventually, fault_target::TargetProcess, procedure::HOSTS};
+use baton_system_tests::{
+    TestInstallation, WAIT_TIMEOUT, eventually, fault_target::ProcessUnderTest, procedure::HOSTS,
+};
 
 use super::{assert_recovered, finish_run, make_leader, start_gated_run};
 
-/// Lower than the number of files already open, so that no further file can be opened.
+/// A file descriptor limit below the number that the process already has open, so that it cannot open any more.
 const EXHAUSTED_FILE_LIMIT: u64 = 8;
 
 #[test]
 fn leader_out_of_file_descriptors_keeps_existing_sessions() {
     let (mut world, run) = start_gated_run();
     let number = world.cluster.wait_for_leader(WAIT_TIMEOUT).expect("a leader");
-    let target = TargetProcess::Coordinator(number);
+    let target = ProcessUnderTest::Coordinator(number);
     let log = target.log(&world).len();
     let before = target.limit_files(&world, EXHAUSTED_FILE_LIMIT);
     // A new client gets no response from this coordinator, and the log says why.
@@ -30,7 +32,7 @@ fn leader_out_of_file_descriptors_keeps_existing_sessions() {
     assert_recovered(&mut world);
     make_leader(&world, number);
     let output = world.baton(&["--coordinator", &address, "status"]);
-    assert_eq!(output.code, 0, "it answers again: {output:?}");
+    assert_eq!(output.code, 0, "the coordinator must accept connections again: {output:?}");
     finish_run(&world, &run);
     let refusals = target.log(&world).matches("BTN-0334").count();
     assert!(refusals < 10, "the error must be rate-limited in the log: {refusals}");
@@ -39,10 +41,10 @@ fn leader_out_of_file_descriptors_keeps_existing_sessions() {
 #[test]
 fn task_fails_when_agent_runs_out_of_file_descriptors() {
     let (mut world, run) = start_gated_run();
-    let target = TargetProcess::Agent("db2");
+    let target = ProcessUnderTest::Agent("db2");
     let before = target.limit_files(&world, EXHAUSTED_FILE_LIMIT);
     world.release("first");
-    let view = world.until(&run, "is halted", |view| view["phase"] == "halted");
+    let view = world.wait_for_run(&run, "is halted", |view| view["phase"] == "halted");
     let fault = &view["steps"][1]["tasks"][0]["fault"];
     let fault_text = fault.to_string();
     assert!(fault_text.contains("BTN-04") && fault_text.contains("Too many open files"), "{fault_text}");

@@ -1,10 +1,10 @@
-//! The disk of one coordinator or one agent is full while a run is open.
+//! Tests a coordinator or agent whose disk fills up while a run is in progress.
 
 use std::fmt::Write as _;
 
 use baton_system_tests::{
     TestInstallation, eventually,
-    fault_target::TargetProcess,
+    fault_target::ProcessUnderTest,
     procedure::{HOSTS, write},
     small_disk::{SizeLimitedTmpfs, can_mount},
 };
@@ -13,12 +13,12 @@ use serde_json::Value;
 
 use super::{assert_caught_up, assert_recovered, finish_run, follower, make_leader, start_gated_run};
 
-/// Enough space for what the tests write before the disk is full.
+/// The size of the test file system. It is large enough for everything that a test writes before it fills the disk.
 const MEBIBYTES: u32 = 32;
 
 /// Repeatedly applies large group files with distinct descriptions until the process exits. Returns the last
 /// acknowledged description and the number of acknowledged writes.
-fn write_until_exit(world: &mut TestInstallation, target: TargetProcess<'_>) -> (String, usize) {
+fn write_until_exit(world: &mut TestInstallation, target: ProcessUnderTest<'_>) -> (String, usize) {
     let (mut last, mut acknowledged) = (String::new(), 0);
     for number in 0.. {
         if target.exit_status(world).is_some() {
@@ -33,8 +33,8 @@ fn write_until_exit(world: &mut TestInstallation, target: TargetProcess<'_>) -> 
         }
         let path = world.write("ledger.yaml", &text);
         let output = world.baton(&["apply", &path.display().to_string(), "--reason", "a test"]);
-        // If the leader was lost, the request is not acknowledged. A full disk on one coordinator must cause no other
-        // failure.
+        // A request may fail with exit code 6 if the leader has just exited. A full disk on one coordinator must not
+        // cause any other failure.
         if output.code == 0 {
             (last, acknowledged) = (format!("number {number}"), acknowledged + 1);
         } else {
@@ -59,7 +59,7 @@ fn check_coordinator_disk_full(is_leader: bool) {
     }
     let (mut world, run) = start_gated_run();
     let number = follower(&world);
-    let target = TargetProcess::Coordinator(number);
+    let target = ProcessUnderTest::Coordinator(number);
     target.kill(&mut world);
     let data = world.cluster.coordinator_directory(number).join("data");
     let disk = SizeLimitedTmpfs::over(&data, MEBIBYTES);
@@ -107,7 +107,7 @@ fn agent_with_full_disk_reports_error_and_repeats_no_task() {
         return;
     }
     let mut world = TestInstallation::start(&HOSTS);
-    let target = TargetProcess::Agent("app1");
+    let target = ProcessUnderTest::Agent("app1");
     target.kill(&mut world);
     let state = world.cluster.agent_directory("app1").join("state");
     let disk = SizeLimitedTmpfs::over(&state, MEBIBYTES);
@@ -128,8 +128,8 @@ fn agent_with_full_disk_reports_error_and_repeats_no_task() {
     disk.fill();
     let run = world.start_run(&["run", "shop", "many"]);
     let file = state.join("journal.redb").display().to_string();
-    // Either the journal write fails first and the agent exits, or writing a task's output does and the task fails.
-    // Both errors must give a remedy.
+    // Two outcomes are valid. If a journal write fails first, the agent exits. If writing a task's output fails first,
+    // the task fails. Either error must suggest a fix.
     let ended = eventually("the agent ends, or the run halts", || match target.exit_status(&mut world) {
         Some(_) => Ok(true),
         None if world.summary(&run).is_ok_and(|summary| summary["phase"] == "halted") => Ok(false),

@@ -1,5 +1,6 @@
-//! A host with a valid certificate sends invalid input: undecodable bytes, oversized or meaningless messages, and
-//! extreme numbers. Only its own session is closed, with the reason reported on both sides.
+//! Tests an authenticated agent that sends invalid input: undecodable bytes, oversized or meaningless messages, and
+//! extreme numbers. The coordinator must close only that agent's session, and report the reason in its log and to the
+//! agent.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -12,7 +13,7 @@ use baton_proto::v1::{self as pb, agent_sessions_client::AgentSessionsClient, fr
 use baton_system_tests::{
     TestInstallation, WAIT_TIMEOUT,
     calls::{channel, format_error, operator},
-    fault_target::TargetProcess,
+    fault_target::ProcessUnderTest,
 };
 use bytes::{Buf as _, BufMut as _, Bytes};
 use serde_json::json;
@@ -29,7 +30,8 @@ use super::{assert_recovered, finish_run, start_gated_run};
 
 /// Longer than any message that a coordinator accepts.
 const TOO_LONG: usize = 17 * 1024 * 1024;
-/// The deepest JSON nesting that still parses. Wrapping it in a Raft log entry nests it deeper.
+/// A JSON nesting depth that is just within the parser's limit. The same value would be nested more deeply inside a
+/// Raft log entry.
 const MAX_JSON_DEPTH: usize = 120;
 
 /// A codec that passes session messages through as raw bytes, valid or not.
@@ -90,7 +92,8 @@ async fn raw_session(channel: Channel, messages: Vec<Bytes>) -> Status {
             Err(status) => break status,
         }
     };
-    // Close the sending half only now. It was open so far, which proves that the coordinator ended the session.
+    // Close the client's sending half only after the session has ended. This proves that the coordinator closed the
+    // session.
     drop(up);
     ended
 }
@@ -113,7 +116,8 @@ fn finished(report: String) -> Up {
     Up::Finished(pb::Finished { task: task(), fence, report: report.into_bytes().into() })
 }
 
-/// Messages that must close the session, with a part of the expected error.
+/// Returns message sequences that must make the coordinator close the session. Each has a label and a substring of the
+/// expected error.
 fn rejected_messages() -> Vec<(&'static str, Vec<Bytes>, &'static str)> {
     let long = "x".repeat(TOO_LONG);
     vec![
@@ -191,28 +195,28 @@ fn ignored_messages() -> Vec<(&'static str, Up)> {
     ]
 }
 
-struct InvalidInputFixture {
+struct InvalidAgentMessageFixture {
     world: TestInstallation,
     run: String,
     identity: PathBuf,
 }
 
 /// Starts a run that does not need `db1`, and stops that agent so that the test can use its certificate.
-fn set_up() -> InvalidInputFixture {
+fn set_up() -> InvalidAgentMessageFixture {
     let (mut world, run) = start_gated_run();
     world.cluster.kill_agent("db1");
     let identity = world.cluster.agent_identity("db1");
-    InvalidInputFixture { world, run, identity }
+    InvalidAgentMessageFixture { world, run, identity }
 }
 
 /// Checks that no process has exited, the run completes, and the host's real agent can reconnect.
-fn assert_unaffected(InvalidInputFixture { mut world, run, .. }: InvalidInputFixture) {
+fn assert_unaffected(InvalidAgentMessageFixture { mut world, run, .. }: InvalidAgentMessageFixture) {
     for number in 0..world.cluster.coordinator_count() {
-        let log = TargetProcess::Coordinator(number).log(&world);
+        let log = ProcessUnderTest::Coordinator(number).log(&world);
         assert!(!log.contains("panicked"), "{log}");
     }
     finish_run(&world, &run);
-    TargetProcess::Agent("db1").start(&mut world);
+    ProcessUnderTest::Agent("db1").start(&mut world);
     assert_recovered(&mut world);
 }
 
@@ -220,7 +224,7 @@ fn assert_unaffected(InvalidInputFixture { mut world, run, .. }: InvalidInputFix
 async fn invalid_agent_message_closes_session_and_reports_reason() {
     let fixture = tokio::task::block_in_place(set_up);
     let (world, leader) = (&fixture.world, fixture.world.cluster.leader().expect("a leader"));
-    let target = TargetProcess::Coordinator(leader);
+    let target = ProcessUnderTest::Coordinator(leader);
     for (label, messages, expected) in rejected_messages() {
         let log = target.log(world).len();
         let session = raw_session(channel(&world.cluster, leader, &fixture.identity), messages);
@@ -243,7 +247,7 @@ async fn unsolicited_or_extreme_agent_messages_are_ignored() {
     let (up, stream) = tokio::sync::mpsc::channel(64);
     let send = async |message| up.send(pb::FromAgent { message: Some(message) }).await.expect("the session is open");
     send(Up::Hello(pb::Hello { version: "0".into(), boot: "1".into(), cluster: String::new() })).await;
-    let mut down = client.session(ReceiverStream::new(stream)).await.expect("let in").into_inner();
+    let mut down = client.session(ReceiverStream::new(stream)).await.expect("the session is accepted").into_inner();
     for (_, message) in ignored_messages() {
         send(message).await;
     }
@@ -262,10 +266,11 @@ async fn unsolicited_or_extreme_agent_messages_are_ignored() {
             }
         }
     };
-    tokio::time::timeout(WAIT_TIMEOUT, answered).await.expect("it is answered");
+    tokio::time::timeout(WAIT_TIMEOUT, answered).await.expect("the heartbeat is answered");
     let view = world.show(&fixture.run);
     assert!(!view.to_string().contains("forged"), "{view}");
-    // Every coordinator is still running with its log intact, which shows that no unreadable Raft entry was written.
+    // Close the session, then check that every coordinator is still running. This shows that no unreadable Raft entry
+    // was written.
     drop((up, down));
     tokio::task::block_in_place(|| assert_unaffected(fixture));
 }
@@ -279,7 +284,7 @@ async fn invalid_http2_and_oversized_requests_are_rejected_without_effect() {
     let address = world.cluster.coordinator_address(leader).into();
     for bytes in [b"GET / HTTP/1.1\r\nHost: x\r\n\r\n".to_vec(), vec![0; 4096], vec![0xff; 100_000]] {
         let mut stream = connector.connect(&address).await.expect("connected");
-        // The coordinator may close the connection before it has everything.
+        // Ignore write errors, because the coordinator may close the connection before it has read all the bytes.
         let _ = stream.write_all(&bytes).await;
         let mut answer = Vec::new();
         let ended = tokio::time::timeout(Duration::from_secs(30), stream.read_to_end(&mut answer)).await;

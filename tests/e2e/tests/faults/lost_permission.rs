@@ -1,7 +1,8 @@
-//! A directory becomes read-only. File modes do not restrict root, so the tests use a read-only mount.
+//! Tests a coordinator or agent whose data directory becomes read-only. File modes do not restrict root, so the tests
+//! use a read-only mount.
 
 use baton_system_tests::{
-    fault_target::TargetProcess,
+    fault_target::ProcessUnderTest,
     procedure::HOSTS,
     small_disk::{ReadOnlyMount, can_mount},
 };
@@ -15,7 +16,7 @@ fn coordinator_with_read_only_data_directory_exits_then_recovers() {
     }
     let (mut world, run) = start_gated_run();
     let number = follower(&world);
-    let target = TargetProcess::Coordinator(number);
+    let target = ProcessUnderTest::Coordinator(number);
     let data = world.cluster.coordinator_directory(number).join("data");
     target.kill(&mut world);
     let read_only = ReadOnlyMount::over(&data);
@@ -37,7 +38,7 @@ fn agent_recovers_from_read_only_journal_without_repeating_tasks() {
         return;
     }
     let (mut world, run) = start_gated_run();
-    let target = TargetProcess::Agent("app1");
+    let target = ProcessUnderTest::Agent("app1");
     let state = world.cluster.agent_directory("app1").join("state");
     target.kill(&mut world);
     let read_only = ReadOnlyMount::over(&state);
@@ -58,11 +59,11 @@ fn task_fails_while_agent_state_directory_is_read_only() {
         return;
     }
     let (mut world, run) = start_gated_run();
-    let target = TargetProcess::Agent("db2");
+    let target = ProcessUnderTest::Agent("db2");
     // The agent can still write its open files, but cannot create a directory for the next task.
     let read_only = ReadOnlyMount::over(&world.cluster.agent_directory("db2").join("state"));
     world.release("first");
-    let view = world.until(&run, "is halted", |view| view["phase"] == "halted");
+    let view = world.wait_for_run(&run, "is halted", |view| view["phase"] == "halted");
     let fault = &view["steps"][1]["tasks"][0]["fault"];
     assert_eq!(fault["code"], "BTN-0491", "{view}");
     let fault_text = fault.to_string();

@@ -1,10 +1,12 @@
-//! Faults of a single process while a run is open: its disk, file descriptors, CPU time, or clients. The process must
-//! log what an operator needs to know, and no acknowledged write may be lost. The other processes continue, and the
-//! faulty one recovers on its own or after a restart by systemd.
+//! Fault injection tests. While a run is in progress, one coordinator or agent runs out of disk space, file descriptors
+//! or CPU time, or has misbehaving clients.
+//!
+//! The process must log the problem, and no acknowledged write may be lost. The other processes must continue. The
+//! affected process must recover, on its own or after a restart by systemd.
 
 use baton_system_tests::{
     TestInstallation, WAIT_TIMEOUT, eventually,
-    fault_target::TargetProcess,
+    fault_target::ProcessUnderTest,
     procedure::{HOSTS, define, gate},
 };
 use serde_json::Value;
@@ -96,7 +98,7 @@ fn make_leader(world: &TestInstallation, number: usize) {
 fn assert_recovered(world: &mut TestInstallation) {
     world.wait_for_agents(&HOSTS);
     for number in 0..world.cluster.coordinator_count() {
-        let target = TargetProcess::Coordinator(number);
+        let target = ProcessUnderTest::Coordinator(number);
         assert!(target.exit_status(world).is_none(), "{target:?}: {}", target.log(world));
     }
 }

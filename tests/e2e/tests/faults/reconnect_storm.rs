@@ -1,8 +1,8 @@
-//! A reconnect storm. The leader dies with the sessions of all hosts. When it restarts, all agents reconnect at once
-//! without blocking each other, while a run is open.
+//! Tests a reconnect storm during a run. The leader crashes, which ends every agent session. When it restarts, all
+//! agents reconnect at once, and must not block each other.
 //!
-//! The test fakes the agents, each with its own certificate and connection. The default is five hundred. Five thousand
-//! take minutes and 3 GB of memory: `cargo nextest run -p baton-system-tests --run-ignored only -E
+//! The agents are fakes, each with its own certificate and connection. The default test uses five hundred. The test
+//! with five thousand takes minutes and 3 GB of memory: `cargo nextest run -p baton-system-tests --run-ignored only -E
 //! 'test(five_thousand)'`.
 
 use std::{
@@ -27,7 +27,7 @@ use baton_platform::{
 use baton_proto::v1::{
     self as pb, agent_sessions_client::AgentSessionsClient, from_agent::Message as Up, to_agent::Message as Down,
 };
-use baton_system_tests::{TestInstallation, WAIT_TIMEOUT, fault_target::TargetProcess};
+use baton_system_tests::{TestInstallation, WAIT_TIMEOUT, fault_target::ProcessUnderTest};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
@@ -41,7 +41,7 @@ const MAX_KIB_PER_SESSION: u64 = 400;
 
 #[derive(Default)]
 struct ConnectedAgentCounters {
-    /// Agents that are connected now.
+    /// The number of agents that are currently connected.
     present: AtomicUsize,
     /// Agents that are connected and have acknowledged the leader.
     acknowledged: AtomicUsize,
@@ -74,7 +74,7 @@ async fn run_fake_agent(channel: Channel, random: RandomSource, counters: Arc<Co
     }
 }
 
-/// Returns whether the session was accepted.
+/// Runs one fake agent session until it ends. Returns whether the coordinator accepted the session.
 async fn session(channel: Channel, counters: &ConnectedAgentCounters) -> bool {
     let (up, messages) = tokio::sync::mpsc::channel(16);
     let hello = Up::Hello(pb::Hello { version: "0".into(), boot: "crowd".into(), cluster: String::new() });
@@ -132,8 +132,9 @@ fn raise_open_files(needed: u64) {
 }
 
 /// The process's resident memory in KiB.
-fn memory(world: &TestInstallation, process: TargetProcess<'_>) -> u64 {
-    let status = fs::read_to_string(format!("/proc/{}/status", process.process(world))).expect("it runs");
+fn memory(world: &TestInstallation, process: ProcessUnderTest<'_>) -> u64 {
+    let status =
+        fs::read_to_string(format!("/proc/{}/status", process.process(world))).expect("the process is running");
     let line = status.lines().find(|line| line.starts_with("VmRSS:")).expect("its memory");
     line.split_whitespace().nth(1).and_then(|number| number.parse().ok()).expect("a number")
 }
@@ -160,7 +161,7 @@ fn reconnect_all(hosts: usize) {
     raise_open_files(hosts as u64 * 2 + 1024);
     let (mut world, run) = start_gated_run();
     let number = world.cluster.wait_for_leader(WAIT_TIMEOUT).expect("a leader");
-    let process = TargetProcess::Coordinator(number);
+    let process = ProcessUnderTest::Coordinator(number);
     let identities = identities(&world, hosts);
     let before = memory(&world, process);
     let runtime =
@@ -192,7 +193,7 @@ fn reconnect_all(hosts: usize) {
     until("agents disconnected", hosts, || hosts - present());
     process.start(&mut world);
     until("agents reconnected", hosts, present);
-    // The coordinator still serves other clients, and can lead all of these agents.
+    // Check that the restarted coordinator still serves operators, and that all the agents acknowledge it as leader.
     let output = world.baton(&["status"]);
     assert_eq!(output.code, 0, "{output:?}");
     until("acknowledged again", hosts, || acknowledged(&world));

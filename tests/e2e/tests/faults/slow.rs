@@ -11,13 +11,12 @@ use std::{
 };
 
 use baton_lab::processes::{PidWithStartTime, signal};
-use baton_system_tests::{WAIT_TIMEOUT, eventually, fault_target::TargetProcess};
+use baton_system_tests::{WAIT_TIMEOUT, eventually, fault_target::ProcessUnderTest};
 use rustix::process::Signal;
 
 use super::{assert_caught_up, assert_recovered, finish_run, follower, start_gated_run};
 
-/// Repeatedly suspends and resumes a process until dropped. The sleeps are the injected fault, not waits for a
-/// condition.
+/// Slows a process down by repeatedly suspending and resuming it, until this value is dropped.
 struct ProcessThrottle {
     stop: Arc<AtomicBool>,
     rounds: Arc<AtomicU64>,
@@ -52,7 +51,7 @@ impl ProcessThrottle {
     /// Lets the process run normally again.
     fn end(mut self) {
         self.stop.store(true, Ordering::Relaxed);
-        self.thread.take().expect("once").join().expect("it does not panic");
+        self.thread.take().expect("the throttle thread").join().expect("it does not panic");
     }
 }
 
@@ -65,15 +64,16 @@ impl Drop for ProcessThrottle {
     }
 }
 
-/// How long the throttled process runs between pauses, which last 99 times as long. With 15 ms its heartbeats are late.
-/// With 1 ms they are on time, but all its work takes a hundred times as long.
+/// How long the throttled process runs between pauses. Each pause is 99 times as long. With 15 ms slices, the process
+/// misses heartbeat deadlines. With 1 ms slices, its heartbeats are on time, but all its work takes a hundred times as
+/// long.
 const TIME_SLICES: [Duration; 2] = [Duration::from_millis(15), Duration::from_millis(1)];
 
 fn check_throttled_coordinator(is_leader: bool, awake: Duration) {
     let (mut world, run) = start_gated_run();
     let leader = world.cluster.wait_for_leader(WAIT_TIMEOUT).expect("a leader");
     let number = if is_leader { leader } else { follower(&world) };
-    let process = world.cluster.coordinator_process(number).expect("it runs");
+    let process = world.cluster.coordinator_process(number).expect("the coordinator is running");
     let throttle = ProcessThrottle::start(process, awake);
     throttle.wait_until_throttled();
     // Operator commands are accepted, and the run continues.
@@ -83,7 +83,7 @@ fn check_throttled_coordinator(is_leader: bool, awake: Duration) {
     assert_eq!(output.code, 0, "{output:?}");
     throttle.end();
     eventually("the throttled coordinator is still running", || {
-        let target = TargetProcess::Coordinator(number);
+        let target = ProcessUnderTest::Coordinator(number);
         if target.exit_status(&mut world).is_none() { Ok(()) } else { Err(target.log(&world)) }
     });
     assert_recovered(&mut world);

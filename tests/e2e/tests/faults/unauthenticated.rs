@@ -13,17 +13,17 @@ use std::{
 };
 
 use baton_platform::identity::OperatorRole;
-use baton_system_tests::{TestInstallation, WAIT_TIMEOUT, fault_target::TargetProcess};
+use baton_system_tests::{TestInstallation, WAIT_TIMEOUT, fault_target::ProcessUnderTest};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustls::pki_types::{CertificateDer, ServerName, pem::PemObject as _};
 
 use super::{assert_recovered, finish_run, start_gated_run};
 
 const UNAUTHENTICATED_CLIENTS: usize = 1000;
-/// The number of concurrent handshakes. All clients are connected throughout.
+/// The number of threads that perform TLS handshakes concurrently. All clients open their TCP connections beforehand.
 const THREADS: usize = 25;
 
-/// The test needs a thousand open files, and so does the coordinator, which inherits this limit.
+/// Raises the open file limit to allow a thousand connections. The coordinator inherits the limit from the test.
 fn raise_open_files() {
     let now = getrlimit(Resource::Nofile);
     let wanted = now.maximum.map_or(8192, |maximum| maximum.min(8192));
@@ -45,7 +45,7 @@ fn anonymous(world: &TestInstallation) -> Arc<rustls::ClientConfig> {
 fn open_idle_connections(world: &TestInstallation, number: usize) -> Vec<TcpStream> {
     let address = world.cluster.coordinator_address(number);
     let one = || {
-        let stream = TcpStream::connect(address).expect("it listens");
+        let stream = TcpStream::connect(address).expect("connect to the coordinator");
         stream.set_read_timeout(Some(WAIT_TIMEOUT)).expect("a timeout");
         stream
     };
@@ -57,7 +57,7 @@ fn thousand_unauthenticated_clients_are_rejected_while_run_continues() {
     raise_open_files();
     let (mut world, run) = start_gated_run();
     let leader = world.cluster.wait_for_leader(WAIT_TIMEOUT).expect("a leader");
-    let target = TargetProcess::Coordinator(leader);
+    let target = ProcessUnderTest::Coordinator(leader);
     let (config, name) =
         (anonymous(&world), ServerName::IpAddress(world.cluster.coordinator_address(leader).ip().into()));
     let log = target.log(&world).len();
@@ -80,7 +80,7 @@ fn thousand_unauthenticated_clients_are_rejected_while_run_continues() {
                 }
             });
         }
-        // Operators and agents open new connections meanwhile.
+        // While the handshakes are being rejected, operator commands must still succeed and the run must continue.
         for gate in ["first", "second", "third"] {
             let output = world.baton(&["status"]);
             assert_eq!(output.code, 0, "{output:?}");
@@ -96,7 +96,7 @@ fn thousand_unauthenticated_clients_are_rejected_while_run_continues() {
     assert_recovered(&mut world);
 }
 
-/// Stops the clients' thread on drop, even if an assertion fails.
+/// Sets a stop flag when dropped, so that the background thread exits even if an assertion fails.
 struct StopFlagGuard<'a>(&'a AtomicBool);
 
 impl Drop for StopFlagGuard<'_> {
@@ -117,10 +117,10 @@ fn thousand_idle_connections_do_not_block_other_clients() {
         // Reopen closed connections immediately, so that a thousand idle ones are always ahead of other clients.
         scope.spawn(|| {
             while !over.load(Ordering::Relaxed) {
-                for stream in idle.lock().expect("whole").iter_mut() {
+                for stream in idle.lock().expect("lock is not poisoned").iter_mut() {
                     stream.set_nonblocking(true).expect("set");
                     if matches!(stream.read(&mut [0; 1]), Ok(0)) {
-                        *stream = TcpStream::connect(address).expect("it listens");
+                        *stream = TcpStream::connect(address).expect("connect to the coordinator");
                     }
                 }
                 thread::sleep(Duration::from_millis(10));

@@ -6,7 +6,7 @@ use anyhow::ensure;
 use baton_lab::{
     cluster::{BatonBinaries, poll_until},
     horizon::{self, ApplianceDatabase, HorizonAppliance, appliance::ApplianceService, power::ApplianceBootOptions},
-    installation::{HorizonInstallation, HorizonLabSize},
+    installation::{HorizonEnvironmentSize, HorizonInstallation},
     packages,
     story::{RunOutputVerbosity, ScenarioReporter, command},
 };
@@ -31,7 +31,7 @@ impl HorizonTestEnvironment {
         let programs = packages::ensure(&packages::HORIZON, |line| eprintln!("{line}")).await.expect("packages");
         let helper = horizon::find_lab_binary().expect("cargo builds baton-lab before this test");
         let binaries = BatonBinaries::locate().expect("the programs");
-        let size = HorizonLabSize { tenant, thousands: 1 };
+        let size = HorizonEnvironmentSize { tenant, thousands: 1 };
         let built = HorizonInstallation::build(directory.path(), programs, helper, binaries, size, |_| {}).await;
         Self { installation: built.expect("a lab"), _directory: directory }
     }
@@ -44,7 +44,7 @@ impl HorizonTestEnvironment {
     /// Runs SQL statements in the appliance's `fdb` database.
     pub async fn sql(&self, appliance: &str, statements: &str) {
         let endpoint = self.installation.world.superuser(&self.appliance(appliance), ApplianceDatabase::Fdb);
-        endpoint.run("the test's statements", statements).await.expect("they succeed");
+        endpoint.run("the test's statements", statements).await.expect("the SQL statements succeed");
     }
 
     /// Opens a connection to the appliance's `fdb` database.
@@ -66,7 +66,7 @@ impl HorizonTestEnvironment {
     pub async fn boot(&mut self, name: &str) {
         let appliance = self.appliance(name);
         let HorizonInstallation { world, cluster, .. } = &mut self.installation;
-        world.boot(&appliance, ApplianceBootOptions::EVERYTHING).await.expect("it boots");
+        world.boot(&appliance, ApplianceBootOptions::EVERYTHING).await.expect("the appliance boots");
         cluster.start_agent(world.registry(), name).expect("its agent starts");
         cluster.wait_for_agents(&[name], WAIT_TIMEOUT).expect("its agent connects");
     }
@@ -138,7 +138,7 @@ impl HorizonTestEnvironment {
             ensure!(self.newest_run(group)["over"] == true, "{output}");
             Ok(())
         });
-        ended.expect("it ends");
+        ended.expect("the aborted run ends");
     }
 
     /// Waits until the standby has the given replication assessment and its replication status contains `text`.
@@ -151,7 +151,7 @@ impl HorizonTestEnvironment {
             ensure!(replication["assessment"] == assessment && replication.to_string().contains(text), "{replication}");
             Ok(())
         });
-        assessed.expect("status shows it");
+        assessed.expect("status shows the assessment");
     }
 
     /// Waits for the alert `GROUP/KEY`, and returns its text.
@@ -163,7 +163,7 @@ impl HorizonTestEnvironment {
             let alert = alerts.iter().find(|alert| alert["key"] == key.as_str());
             alert.map(|alert| alert["says"].to_string()).ok_or_else(|| anyhow::anyhow!("{alerts:?}"))
         });
-        raised.expect("status shows it")
+        raised.expect("status shows the alert")
     }
 
     #[track_caller]

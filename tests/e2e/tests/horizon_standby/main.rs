@@ -1,4 +1,5 @@
-//! Horizon DaaS with an unhealthy standby, on real PostgreSQL and Slony-I: status, admission, rollback and rejoin.
+//! Tests Horizon DaaS with an unhealthy standby, on real PostgreSQL and Slony-I. They cover the reported status,
+//! refused runs, rollback and rejoin.
 
 mod lab;
 mod moves;

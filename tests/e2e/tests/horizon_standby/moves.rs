@@ -60,8 +60,8 @@ async fn rows_outside_slony_set_survive_failover_and_rejoin() {
 async fn failed_switchover_leaves_service_running() {
     let lab = HorizonTestEnvironment::build(false).await;
 
-    // The initial replication health check can be bypassed by an override or by a group file without a replication
-    // sample. The runbook's precheck must still stop the run.
+    // Bypass the initial replication health check with `--override`, as an operator can. The runbook's own precheck
+    // must still halt the run.
     create_table_outside_the_set(&lab).await;
     let (_, output) = lab.attempt(&["switchover", PROVIDER, "--override", "standby=test", "--anyway"]);
     assert!(output.contains("BTN-0791") && output.contains("table fdb.public.upgrade"), "{output}");

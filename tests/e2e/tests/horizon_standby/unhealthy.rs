@@ -1,4 +1,5 @@
-//! Faults of a Slony subscriber. Horizon DaaS has no automatic failover.
+//! Injects faults into the Slony subscriber of a Horizon DaaS pair, and checks the status, the refusals and a forced
+//! failover. Automatic failover is not tested, because Horizon DaaS does not use it.
 
 use std::fs;
 
@@ -16,7 +17,8 @@ const STANDBY: &str = "sp-b";
 
 #[derive(Debug, Clone, Copy)]
 enum SlonySubscriberFault {
-    /// The appliances, the SQL that causes the fault, and the SQL that reverts it.
+    /// A fault caused by SQL. Holds the appliances to run it on, the SQL that injects the fault, and the SQL that
+    /// reverts it.
     Sql(&'static [&'static str], &'static str, &'static str),
     SlonStopped(&'static str),
     SlonFrozen,
@@ -25,7 +27,7 @@ enum SlonySubscriberFault {
     /// The standby has a row whose key the primary then inserts.
     ConflictingRow,
     ServerStopped,
-    /// Statements on the standby whose effect only a rejoin repairs.
+    /// SQL to run on the standby. Only the `rejoin` runbook can repair the damage.
     NeedsRejoin(&'static str),
 }
 
@@ -105,7 +107,8 @@ fn signal_standby_slons(lab: &HorizonTestEnvironment, which: Signal) {
     }
 }
 
-/// Restarts the slons, because after an error a slon waits ten seconds or more before it retries.
+/// Restarts the Slony replication daemons (slon). This saves time, because after an error a slon waits at least ten
+/// seconds before it retries.
 async fn restart_slons(lab: &HorizonTestEnvironment, appliance: &str) {
     let (world, appliance) = (&lab.installation.world, lab.appliance(appliance));
     world.stop_slons(&appliance).expect("stopped");
@@ -113,7 +116,7 @@ async fn restart_slons(lab: &HorizonTestEnvironment, appliance: &str) {
 }
 
 impl SlonySubscriberFault {
-    /// Returns the session that maintains the fault, if it needs one.
+    /// Injects the fault. If the fault lasts only while a database session stays open, returns that session.
     async fn inject(self, lab: &HorizonTestEnvironment) -> Option<tokio_postgres::Client> {
         let world = &lab.installation.world;
         match self {
@@ -174,7 +177,7 @@ async fn build_lab() -> HorizonTestEnvironment {
     let group = fs::read_to_string(&file).expect("the group");
     fs::write(&file, group.replace("    every: 2s\n", "    every: 1s\n    max_lag: 3s\n")).expect("written");
     lab.installation.cluster.json(&["apply", &file.display().to_string(), "--reason", "test"]).expect("applied");
-    // The watchdogs would restart a stopped slon.
+    // Kill the slon watchdog scripts, which would otherwise restart a slon daemon that the test has stopped.
     for appliance in [PRIMARY, STANDBY] {
         let is_watchdog = |process: &ProcessInfo| process.command.iter().any(|word| word.ends_with("/slon_watchdog"));
         kill_until_gone(|| processes(&lab, appliance, is_watchdog), WAIT_TIMEOUT).expect("killed");

@@ -7,8 +7,8 @@ use baton_lab::namespaces::group::GROUP;
 use baton_system_tests::namespaces::UnwrapWithErrorChain;
 
 use crate::{
-    count_orders, define, fail_over_by_partition, groups, move_data_aside, rejoin_with_empty_disks,
-    resume_after_recovery, run_coordinator_binary, wait_until_component_stops, world,
+    build_lab, count_orders, define, fail_over_by_partition, groups, move_data_aside, rejoin_with_empty_disks,
+    resume_after_recovery, run_coordinator_binary, wait_until_component_stops,
 };
 
 /// The index of the coordinator that is restored from the backup on an empty machine. The other coordinators later
@@ -18,7 +18,7 @@ const OLD: [usize; 2] = [0, 2];
 
 #[test]
 fn cluster_restored_from_backup_fences_old_coordinators() {
-    let (mut world, first) = world();
+    let (mut world, first) = build_lab();
     define(&world, "kept");
     let backup = world.cluster.directory().join("last.baton").display().to_string();
     world.run_baton(&["cluster", "backup", &backup]).or_panic();
@@ -40,7 +40,8 @@ fn cluster_restored_from_backup_fences_old_coordinators() {
     let serving = resume_after_recovery(&world);
     assert!(serving.epoch > first.epoch + 2, "the epoch must exceed any that the hosts have seen: {serving:?}");
 
-    // The old coordinators are a majority of the old cluster, and elect a leader that would fail over.
+    // Start the two old coordinators. They form a majority of the old cluster and elect their own leader, which must
+    // not be able to start a failover.
     let before = count_orders(&world, OLD);
     for old in OLD {
         world.cluster.start_coordinator(&world.registry, old).or_panic();

@@ -11,7 +11,7 @@ use std::{
 
 use baton_system_tests::{
     TestInstallation, eventually,
-    fault_target::TargetProcess,
+    fault_target::ProcessUnderTest,
     growth::TimeSeries,
     procedure::{HOSTS, define},
     search::files,
@@ -35,14 +35,14 @@ const RESTARTS: u32 = 36;
 const LEADER_CHANGES: u32 = 60;
 const READINGS: u32 = 300;
 /// Processes that are never restarted, so their leaks accumulate. They are measured throughout.
-const LONG_LIVED: [TargetProcess<'static>; 2] = [TargetProcess::Coordinator(0), TargetProcess::Agent("db1")];
+const LONG_LIVED: [ProcessUnderTest<'static>; 2] = [ProcessUnderTest::Coordinator(0), ProcessUnderTest::Agent("db1")];
 /// Processes that are restarted during the test. They are measured only just before each restart, because their caches
 /// refill in between, which would look like a leak.
-const RESTARTED: [TargetProcess<'static>; 4] = [
-    TargetProcess::Coordinator(1),
-    TargetProcess::Agent("app1"),
-    TargetProcess::Coordinator(2),
-    TargetProcess::Agent("db2"),
+const RESTARTED: [ProcessUnderTest<'static>; 4] = [
+    ProcessUnderTest::Coordinator(1),
+    ProcessUnderTest::Agent("app1"),
+    ProcessUnderTest::Coordinator(2),
+    ProcessUnderTest::Agent("db2"),
 ];
 /// Directories that are expected to grow, because their files are retained for days or forever.
 const RETAINED_DIRS: [&str; 2] = ["audit", "backups"];
@@ -56,21 +56,22 @@ struct ResourceUsage {
 }
 
 impl ResourceUsage {
-    fn record(&mut self, world: &TestInstallation, process: TargetProcess<'_>, at: Duration) {
-        let status = fs::read_to_string(format!("/proc/{}/status", process.process(world))).expect("it runs");
+    fn record(&mut self, world: &TestInstallation, process: ProcessUnderTest<'_>, at: Duration) {
+        let status =
+            fs::read_to_string(format!("/proc/{}/status", process.process(world))).expect("the process is running");
         let memory = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).expect("its memory");
         let memory = memory.trim().trim_end_matches(" kB").parse().expect("a number");
         self.memory_kib.record(at, memory);
         self.descriptors.record(at, process.open_files(world) as u64);
         let dir = match process {
-            TargetProcess::Coordinator(number) => world.cluster.coordinator_directory(number).join("data"),
-            TargetProcess::Agent(host) => world.cluster.agent_directory(host).join("state"),
+            ProcessUnderTest::Coordinator(number) => world.cluster.coordinator_directory(number).join("data"),
+            ProcessUnderTest::Agent(host) => world.cluster.agent_directory(host).join("state"),
         };
         self.disk_kib.record(at, disk_usage(&dir) / 1024);
     }
 
     /// Returns a message for each resource whose usage grows.
-    fn leaks(&self, process: TargetProcess<'_>) -> Vec<String> {
+    fn leaks(&self, process: ProcessUnderTest<'_>) -> Vec<String> {
         let all = [
             ("KiB of memory", &self.memory_kib, 2_048),
             ("descriptors", &self.descriptors, 3),
@@ -89,7 +90,7 @@ fn disk_usage(dir: &Path) -> u64 {
     let is_kept =
         |path: &Path| path.components().any(|part| RETAINED_DIRS.iter().any(|kept| part.as_os_str() == *kept));
     let counted = files(dir).into_iter().filter(|path| !path.strip_prefix(dir).is_ok_and(is_kept));
-    // The file may be gone by now, because journals are replaced as a whole.
+    // Skip files that have disappeared since the directory was listed. This can happen when a journal file is replaced.
     counted.filter_map(|path| path.metadata().ok()).map(|metadata| metadata.len()).sum()
 }
 
@@ -131,7 +132,7 @@ fn soak_test_leaks_no_memory_disk_or_file_descriptors() {
     let mut next = (0..RESTARTED.len()).cycle();
     while started.elapsed() < duration {
         if restarts.is_due(started.elapsed()) {
-            let (process, usage) = &mut restarted[next.next().expect("it goes round")];
+            let (process, usage) = &mut restarted[next.next().expect("the cycle never ends")];
             usage.record(&world, *process, started.elapsed());
             process.kill(&mut world);
             process.start(&mut world);

@@ -1,5 +1,5 @@
-//! Two of three coordinators are lost, and the third continues by force-quorum without their last entries. Then they
-//! return.
+//! Tests the loss of two of three coordinators. The operator runs `baton cluster force-quorum` on the third, which is
+//! missing the latest Raft entries. The two lost coordinators then return, and must be fenced.
 
 use std::fs;
 
@@ -8,15 +8,15 @@ use baton_lab::namespaces::{group::GROUP, world::until};
 use baton_system_tests::namespaces::UnwrapWithErrorChain;
 
 use crate::{
-    count_orders, define, fail_over_by_partition, groups, name, rejoin_with_empty_disks, resume_after_recovery,
-    retry_until_accepted, run_coordinator_binary, wait_until_component_stops, world,
+    build_lab, count_orders, define, fail_over_by_partition, groups, name, rejoin_with_empty_disks,
+    resume_after_recovery, retry_until_accepted, run_coordinator_binary, wait_until_component_stops,
 };
 
 const LOST: [usize; 2] = [0, 1];
 
 #[test]
 fn force_quorum_command_fences_returning_coordinators() {
-    let (mut world, first) = world();
+    let (mut world, first) = build_lab();
     until("c1 is the leader, and the audit trail is enabled", || {
         // The transfer is refused if c1 is already the leader.
         world.cluster.baton(&["cluster", "transfer", "--to", "c1"])?;
@@ -68,11 +68,12 @@ fn force_quorum_command_fences_returning_coordinators() {
 
     let record = world.cluster.baton(&["audit", "export"]).expect("baton runs").stdout;
     let record = String::from_utf8_lossy(&record).into_owned();
-    let known = record.split_once("up to entry ").and_then(|(_, rest)| rest.split_once(','));
-    let (known, _) =
-        known.with_context(|| format!("the audit export does not name the last recovered entry: {record}")).or_panic();
+    let last_recovered_entry = record.split_once("up to entry ").and_then(|(_, rest)| rest.split_once(','));
+    let (last_recovered_entry, _) = last_recovered_entry
+        .with_context(|| format!("the audit export does not name the last recovered entry: {record}"))
+        .or_panic();
     let data = world.cluster.coordinator_directory(LOST[0]).join("data").display().to_string();
-    let listed = run_coordinator_binary(&world, LOST[0], &["--lost-entries", &data, "--after", known]);
+    let listed = run_coordinator_binary(&world, LOST[0], &["--lost-entries", &data, "--after", last_recovered_entry]);
     assert_eq!(listed.matches("switchback from").count(), 2, "{listed}");
     assert!(listed.contains("define group lost") && !listed.contains("define group kept"), "{listed}");
 

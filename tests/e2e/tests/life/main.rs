@@ -26,10 +26,11 @@ mod endurance;
 mod lost_majority;
 mod replaced;
 
-/// A component that has written nothing for this long has stopped. A shorter gap may be a stall on a busy machine.
+/// The test service counts as stopped once it has written nothing for this long. A shorter gap could be just a stall on
+/// a busy machine.
 const STOPPED_AFTER: Duration = Duration::from_secs(1);
 
-/// The host on which the group's component runs, and its epoch.
+/// The host that currently runs the primary-only service, and the epoch in which it was started.
 #[derive(Debug, Clone, Copy)]
 struct ActivePrimary {
     host: &'static str,
@@ -37,10 +38,10 @@ struct ActivePrimary {
 }
 
 /// Builds the test environment with a lease that is long enough to survive a leader change on a busy machine.
-fn world() -> (NetworkNamespaceLab, ActivePrimary) {
-    let pace =
+fn build_lab() -> (NetworkNamespaceLab, ActivePrimary) {
+    let timings =
         GroupFailoverTimings { lease: "{ lasts: 6s, stop_within: 1s }".to_owned(), ..GroupFailoverTimings::default() };
-    let world = build_namespace_lab(&NamespaceLabOptions { pace, ..NamespaceLabOptions::default() });
+    let world = build_namespace_lab(&NamespaceLabOptions { pace: timings, ..NamespaceLabOptions::default() });
     let epoch = world.until_active("h1").or_panic();
     (world, ActivePrimary { host: "h1", epoch })
 }
@@ -64,7 +65,7 @@ fn retry_until_accepted(world: &NetworkNamespaceLab, args: &[&str]) -> String {
     .or_panic()
 }
 
-/// Defines an idle group, as a marker change that can be looked for later.
+/// Defines an idle group. Tests use it as a marker, to check later whether this change survived a recovery.
 fn define(world: &NetworkNamespaceLab, group: &str) {
     let hosts = HOSTS.map(|host| format!("  {host}: {{ address: {} }}\n", address(host))).concat();
     let members = "  a: { hosts: { service: h1 } }\n  b: { hosts: { service: h2 } }\n";
@@ -82,7 +83,7 @@ fn groups(world: &NetworkNamespaceLab) -> Vec<String> {
     names
 }
 
-/// The coordinators that vote.
+/// Returns the names of the coordinators that are Raft voters.
 fn voters(world: &NetworkNamespaceLab) -> Vec<String> {
     let view = world.cluster.json(&["cluster", "members"]).or_panic();
     let members = view["members"].as_array().into_iter().flatten();
@@ -90,7 +91,8 @@ fn voters(world: &NetworkNamespaceLab) -> Vec<String> {
     voters.filter_map(|member| member["name"].as_str().map(str::to_owned)).collect()
 }
 
-/// Partitions the primary's host, and runs a callback while it fails over. Then heals the network.
+/// Cuts the primary's host off from the coordinators, and calls `during_failover` while Baton fails over. Then heals
+/// the network and returns the new primary.
 fn fail_over_by_partition(
     world: &mut NetworkNamespaceLab,
     before: ActivePrimary,
@@ -168,7 +170,7 @@ fn run_coordinator_binary(world: &NetworkNamespaceLab, coordinator: usize, argum
     let program = BatonBinaries::locate().expect("the programs are built").coordinator;
     let mut command = Command::new("nsenter");
     command.arg(format!("--net={}", world.network.file(&name(coordinator)).display())).arg("--").arg(program);
-    let output = command.args(arguments).output().expect("it runs");
+    let output = command.args(arguments).output().expect("run baton-coordinator");
     assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8_lossy(&output.stdout).into_owned()
 }

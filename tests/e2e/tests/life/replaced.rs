@@ -1,13 +1,13 @@
-//! Every coordinator is replaced by one at a new address, then two are added and two removed. A failover happens during
-//! each change.
+//! Tests cluster membership changes. Every coordinator is replaced by one at a new address, then two are added and
+//! removed again. A failover happens during each change.
 
 use baton_system_tests::namespaces::UnwrapWithErrorChain;
 
-use crate::{define, fail_over_by_partition, groups, name, retry_until_accepted, voters, world};
+use crate::{build_lab, define, fail_over_by_partition, groups, name, retry_until_accepted, voters};
 
 #[test]
 fn replacing_all_coordinators_during_failovers_loses_no_data() {
-    let (mut world, mut serving) = world();
+    let (mut world, mut serving) = build_lab();
     for old in 0..3 {
         let new = world.add_coordinator().or_panic();
         let [leaving, joining] = [old, new].map(name);
@@ -32,8 +32,8 @@ fn replacing_all_coordinators_during_failovers_loses_no_data() {
     });
     assert_eq!(voters(&world), ["c4", "c5", "c6"]);
     assert_eq!(groups(&world), ["of-five", "of-three", "svc", "without-c1", "without-c2", "without-c3"]);
-    // The invariant check also detects an expired lease: the primary would have been stopped, and then either restarted
-    // within the same epoch or left stopped.
+    // Also verify that no lease expired unexpectedly. An expiry would have stopped the primary's service, which would
+    // show up here as a repeated or missing epoch.
     let verdict = world.check_invariants().or_panic();
     let epochs: Vec<u64> = verdict.run_periods.iter().map(|one| one.epoch).collect();
     assert_eq!(epochs, (serving.epoch - 5..=serving.epoch).collect::<Vec<_>>(), "{verdict:?}");

@@ -26,13 +26,13 @@ const LINK_UP_TIME: Duration = Duration::from_millis(1_300);
 
 #[test]
 fn flapping_wan_links_do_not_trigger_failover() {
-    let pace = GroupFailoverTimings {
+    let timings = GroupFailoverTimings {
         lease: "{ lasts: 12s, stop_within: 1s }".to_owned(),
         automatic: "for: 1s, grace: 1s, cooldown: 1s".to_owned(),
         ..GroupFailoverTimings::default()
     };
     let world = build_namespace_lab(&NamespaceLabOptions {
-        pace,
+        pace: timings,
         times: Some(WAN_TIMINGS.to_owned()),
         ..NamespaceLabOptions::default()
     });

@@ -9,9 +9,9 @@ use baton_lab::namespaces::{
 
 use crate::{UnwrapWithErrorChain, build_namespace_lab};
 
-/// The library of Debian's package `libfaketime`.
+/// Returns the path of the shared library from Debian's `libfaketime` package.
 fn library() -> PathBuf {
-    let directories = fs::read_dir("/usr/lib").expect("a machine with libraries").flatten();
+    let directories = fs::read_dir("/usr/lib").expect("list /usr/lib").flatten();
     let mut found = directories.map(|directory| directory.path().join("faketime/libfaketimeMT.so.1"));
     found.find(|path| path.is_file()).expect("libfaketime is installed; tests/run does so")
 }
@@ -44,9 +44,9 @@ fn wall_clock_jumps_do_not_affect_leases_or_failover() {
     }
     world.run("note", &[]).or_panic();
     let runs = world.cluster.json(&["runs", "svc"]).or_panic();
-    let started = runs[0]["started"]["when"].as_u64().expect("a moment");
+    let started = runs[0]["started"]["when"].as_u64().expect("a start timestamp");
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).expect("after 1970").as_millis();
-    let ahead = i128::from(started) - i128::try_from(now).expect("small");
+    let ahead = i128::from(started) - i128::try_from(now).expect("the timestamp fits in i128");
     assert!((3_500_000..3_610_000).contains(&ahead), "ahead by {ahead} ms: {runs}");
     for node in &all {
         world.set_clock(node, "+0").or_panic();

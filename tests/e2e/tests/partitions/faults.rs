@@ -1,6 +1,7 @@
-//! A sequence of random faults with automatic failover on. The component must never run on two hosts at once, and there
-//! must be no second automatic failover while the group is limited. Failovers are counted from the epochs with which
-//! the component was started.
+//! Injects a sequence of random faults while automatic failover is enabled. The primary-only service must never run on
+//! two hosts at once. After one automatic failover, a second must not happen until the operator re-enables it.
+//!
+//! Failovers are counted from the epochs in which the service was started.
 
 use std::{
     thread,
@@ -20,7 +21,7 @@ use rustix::process::Signal;
 
 use crate::{UnwrapWithErrorChain, build_namespace_lab, env_count, member, other};
 
-/// How long a fault lasts. The longest is longer than a failover takes.
+/// The range of fault durations. The upper bound exceeds the time that a failover takes.
 const FAULT_DURATION_MS: std::ops::Range<u64> = 200..9_000;
 /// How long a component started manually on the wrong host may run. It is probed every 500 ms and then stopped.
 const MANUAL_START_MAX_RUNTIME: Duration = Duration::from_secs(3);
@@ -88,8 +89,8 @@ fn apply(world: &mut NetworkNamespaceLab, fault: &RandomFault) -> Result<()> {
         }
         RandomFault::CutSome(pairs) => pairs.iter().try_for_each(|(one, two)| world.network.cut(one, two)),
         RandomFault::CutOneWay(pairs) => pairs.iter().try_for_each(|(from, to)| world.network.cut_one_way(from, to)),
-        RandomFault::Isolate(place) => world.network.isolate(place),
-        RandomFault::Unplug(place) => world.network.unplug(place),
+        RandomFault::Isolate(node) => world.network.isolate(node),
+        RandomFault::Unplug(node) => world.network.unplug(node),
         RandomFault::KillComponent(host) => {
             world.kill_component(host);
             Ok(())
@@ -151,8 +152,8 @@ struct StableGroupState {
     limited: bool,
 }
 
-/// Waits until the group has recovered, acting as the operator: retries a halted run, and restarts a component stopped
-/// by lease expiry if Baton may not fail over again.
+/// Waits until the group has recovered, doing what an operator would do. Retries a halted run. If the service is
+/// stopped and no further automatic failover is allowed, starts the service.
 fn wait_until_stable(world: &mut NetworkNamespaceLab) -> Result<StableGroupState> {
     let started = Instant::now();
     loop {
@@ -229,10 +230,14 @@ fn random_faults_cause_no_split_brain_or_repeated_automatic_failover() {
         world.check_invariants().or_panic();
         let moved = next.epoch - stable.epoch;
         limited_faults += usize::from(stable.limited);
-        failovers += usize::try_from(moved).expect("few");
+        failovers += usize::try_from(moved).expect("the count fits in usize");
         let most = u64::from(!stable.limited);
         assert!(moved <= most, "{moved} automatic failovers, from {stable:?} to {next:?}; {}", world.diagnostics());
-        assert!(moved == 0 || next.limited, "the group failed over but is not limited: {}", world.diagnostics());
+        assert!(
+            moved == 0 || next.limited,
+            "the group failed over but further automatic failovers are still allowed: {}",
+            world.diagnostics()
+        );
         stable = next;
         // Usually re-enable automatic failover. Otherwise the next fault tests a group whose automatic failover is
         // still disabled.

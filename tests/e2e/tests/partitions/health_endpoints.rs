@@ -1,5 +1,5 @@
-//! The coordinators' load balancer endpoints while the primary is partitioned. They must never report two primaries at
-//! once, nor one that no coordinator can reach.
+//! Tests the coordinators' HTTP health endpoints for load balancers while the primary is partitioned. The endpoints
+//! must never report two primaries at once, or a primary that no coordinator can reach.
 
 use anyhow::ensure;
 use baton_lab::namespaces::{
@@ -16,7 +16,7 @@ const PORT: u16 = 7410;
 fn primaries(world: &NetworkNamespaceLab, coordinator: &str) -> Vec<&'static str> {
     let is_primary = |host: &&str| {
         let path = format!("/groups/svc/primary/{host}");
-        let (status, body) = world.http_get(coordinator, PORT, &path).expect("the page is there");
+        let (status, body) = world.http_get(coordinator, PORT, &path).expect("an HTTP response");
         assert_eq!(body["primary"], status == 200, "{status}: {body}");
         status == 200
     };

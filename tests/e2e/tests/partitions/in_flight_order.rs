@@ -1,4 +1,4 @@
-//! Tests a network partition of a host while a task order to its agent is in flight.
+//! Tests a host that is partitioned while the leader is sending a task to its agent.
 
 use std::time::Duration;
 
@@ -6,8 +6,8 @@ use baton_lab::namespaces::{network::COORDINATORS, world::until};
 
 use crate::{UnwrapWithErrorChain, build_namespace_lab, long_sessions, was_ordered};
 
-/// Regression test: after a partition, the leader's session with the host stayed open slightly longer than the other
-/// coordinators' sessions.
+/// Regression test. After a partition, the leader's session with the host can stay open slightly longer than the other
+/// coordinators' sessions. A task sent in that interval must not block the failover.
 #[test]
 fn task_in_flight_to_partitioned_host_does_not_block_failover() {
     let mut world = build_namespace_lab(&long_sessions("500ms"));

@@ -1,5 +1,5 @@
-//! Network partition tests for one component with automatic failover. It must never run on two hosts at once. This is
-//! checked against the records of the component and its clients, which share one clock.
+//! Network partition tests for a primary-only service with automatic failover. The service must never run on two hosts
+//! at once. The tests check this against timestamps that the service and its clients record, using one shared clock.
 
 use baton_lab::namespaces::{
     NamespaceLabOptions, NetworkNamespaceLab, group::GroupFailoverTimings, world::DEFAULT_TIMINGS,
@@ -16,20 +16,20 @@ mod primary_cut;
 mod stopped_agent;
 
 /// Builds the network namespace test environment with the settings that most tests need.
-fn world() -> NetworkNamespaceLab {
+fn build_default_lab() -> NetworkNamespaceLab {
     build_namespace_lab(&NamespaceLabOptions::default())
 }
 
-/// Returns options that keep an unreachable host's session open for 7.5 s instead of 1.5 s, so that a task order can
-/// still be sent to it. `holds` is how long a failure must persist to trigger a failover.
-fn long_sessions(holds: &str) -> NamespaceLabOptions {
-    let pace = GroupFailoverTimings {
+/// Returns options that keep an unreachable host's session open for 7.5 s instead of 1.5 s, so that the leader can
+/// still send tasks to it. `failover_delay` is how long a failure must last before it triggers a failover.
+fn long_sessions(failover_delay: &str) -> NamespaceLabOptions {
+    let timings = GroupFailoverTimings {
         lease: "{ lasts: 15s, stop_within: 1s }".to_owned(),
-        automatic: format!("for: {holds}, grace: 1s, cooldown: 1s"),
+        automatic: format!("for: {failover_delay}, grace: 1s, cooldown: 1s"),
         ..GroupFailoverTimings::default()
     };
     NamespaceLabOptions {
-        pace,
+        pace: timings,
         times: Some(DEFAULT_TIMINGS.replace("heartbeat_ms = 300", "heartbeat_ms = 1500")),
         ..NamespaceLabOptions::default()
     }
@@ -50,9 +50,9 @@ fn member(host: &str) -> &'static str {
     if host == "h1" { "a" } else { "b" }
 }
 
-/// Whether any coordinator's log shows that it sent the order for this task.
+/// Returns whether any coordinator's log shows that this task was dispatched to its agent.
 fn was_ordered(world: &NetworkNamespaceLab, task: &str) -> bool {
-    let word = format!("order dispatched task={task} ");
+    let log_text = format!("order dispatched task={task} ");
     let logs = (0..world.cluster.coordinator_count()).map(|number| world.cluster.coordinator_log(number));
-    logs.into_iter().any(|log| std::fs::read_to_string(log).is_ok_and(|text| text.contains(&word)))
+    logs.into_iter().any(|log| std::fs::read_to_string(log).is_ok_and(|text| text.contains(&log_text)))
 }

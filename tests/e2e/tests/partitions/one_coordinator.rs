@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use baton_lab::namespaces::{NamespaceLabOptions, group::GroupFailoverTimings, network::COORDINATORS};
 
-use crate::{UnwrapWithErrorChain, build_namespace_lab, member, world};
+use crate::{UnwrapWithErrorChain, build_default_lab, build_namespace_lab, member};
 
-/// A lease that is long enough to elect another leader before it expires, as docs/operate.md recommends.
+/// A primary lease duration that is long enough for the coordinators to elect a new leader before the lease expires, as
+/// docs/operate.md recommends.
 const LEASE: Duration = Duration::from_secs(5);
 
 fn long_lease_options() -> NamespaceLabOptions {
@@ -26,7 +27,7 @@ fn others(than: &str) -> Vec<&'static str> {
 
 #[test]
 fn primary_partitioned_from_one_follower_keeps_serving() {
-    let mut world = world();
+    let mut world = build_default_lab();
     let epoch = world.until_active("h1").or_panic();
     let leader = world.leader().or_panic();
     let follower = others(leader)[0];
@@ -57,7 +58,7 @@ fn primary_partitioned_from_leader_keeps_serving() {
 }
 
 #[test]
-fn stale_task_orders_from_isolated_leader_are_ignored() {
+fn task_sent_by_isolated_leader_runs_only_once() {
     let mut world = build_namespace_lab(&long_lease_options());
     let epoch = world.until_active("h1").or_panic();
     let leader = world.leader().or_panic();

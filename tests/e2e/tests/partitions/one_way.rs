@@ -7,7 +7,7 @@ use baton_lab::namespaces::{
     NamespaceLabOptions, NetworkNamespaceLab, group::GroupFailoverTimings, network::COORDINATORS, world::until,
 };
 
-use crate::{UnwrapWithErrorChain, build_namespace_lab, member, world};
+use crate::{UnwrapWithErrorChain, build_default_lab, build_namespace_lab, member};
 
 /// Heals the network, and checks that exactly one host serves and that it is the group's primary.
 fn heal_and_assert_consistent(world: &mut NetworkNamespaceLab) {
@@ -29,7 +29,7 @@ fn heal_and_assert_consistent(world: &mut NetworkNamespaceLab) {
 
 #[test]
 fn primary_unable_to_send_stops_before_standby_takes_over() {
-    let mut world = world();
+    let mut world = build_default_lab();
     let epoch = world.until_active("h1").or_panic();
     for coordinator in COORDINATORS {
         world.network.cut_one_way("h1", coordinator).or_panic();
@@ -41,7 +41,7 @@ fn primary_unable_to_send_stops_before_standby_takes_over() {
 
 #[test]
 fn primary_unable_to_receive_stops_before_standby_takes_over() {
-    let mut world = world();
+    let mut world = build_default_lab();
     let epoch = world.until_active("h1").or_panic();
     for coordinator in COORDINATORS {
         world.network.cut_one_way(coordinator, "h1").or_panic();
@@ -53,9 +53,9 @@ fn primary_unable_to_receive_stops_before_standby_takes_over() {
 
 #[test]
 fn asymmetric_coordinator_partitions_cause_no_split_brain() {
-    let pace =
+    let timings =
         GroupFailoverTimings { lease: "{ lasts: 5s, stop_within: 1s }".to_owned(), ..GroupFailoverTimings::default() };
-    let mut world = build_namespace_lab(&NamespaceLabOptions { pace, ..NamespaceLabOptions::default() });
+    let mut world = build_namespace_lab(&NamespaceLabOptions { pace: timings, ..NamespaceLabOptions::default() });
     let epoch = world.until_active("h1").or_panic();
     let others = |than: &str| COORDINATORS.into_iter().filter(|name| *name != than).collect::<Vec<_>>();
     let another_leads = |world: &NetworkNamespaceLab, than: &str| {
@@ -77,7 +77,7 @@ fn asymmetric_coordinator_partitions_cause_no_split_brain() {
     }
     another_leads(&world, leader);
     heal_and_assert_consistent(&mut world);
-    // The leader receives nothing. Its own messages still arrive for as long as TCP keeps sending without
+    // Block all messages to the leader. The leader's own messages still arrive until TCP stops sending for lack of
     // acknowledgements.
     let leader = world.leader().or_panic();
     for other in others(leader) {
@@ -89,8 +89,8 @@ fn asymmetric_coordinator_partitions_cause_no_split_brain() {
     for (at, one) in COORDINATORS.iter().enumerate() {
         world.network.cut_one_way(one, COORDINATORS[(at + 1) % 3]).or_panic();
     }
-    let deaf = world.cluster.baton(&["--timeout", "3s", "cluster", "members"]).expect("baton runs");
-    println!("in a ring: {}", String::from_utf8_lossy(&deaf.stdout));
+    let members_output = world.cluster.baton(&["--timeout", "3s", "cluster", "members"]).expect("baton runs");
+    println!("in a ring: {}", String::from_utf8_lossy(&members_output.stdout));
     heal_and_assert_consistent(&mut world);
     println!("{:?}", world.check_invariants().or_panic());
 }

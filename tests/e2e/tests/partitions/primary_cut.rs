@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use baton_lab::namespaces::{network::COORDINATORS, world::until};
 
-use crate::{UnwrapWithErrorChain, env_count, member, other, world};
+use crate::{UnwrapWithErrorChain, build_default_lab, env_count, member, other};
 
 #[test]
 fn isolated_primary_stops_before_standby_starts() {
-    let mut world = world();
+    let mut world = build_default_lab();
     let runs = env_count("BATON_RUNS", 2);
     let mut primary = "h1";
     let mut epoch = world.until_active(primary).or_panic();
@@ -21,7 +21,7 @@ fn isolated_primary_stops_before_standby_starts() {
         let next = other(primary);
         let new_epoch = world.until_taken_over(next, epoch).or_panic();
         assert_eq!(new_epoch, epoch + 1, "exactly one failover");
-        gaps.push(*world.check_invariants().or_panic().gaps.last().expect("it moved"));
+        gaps.push(*world.check_invariants().or_panic().gaps.last().expect("the primary has changed"));
         world.network.heal().or_panic();
         let status = world.until_settled().or_panic();
         assert!(status["automatic"]["limited"].is_object(), "{status}");
@@ -45,13 +45,13 @@ fn isolated_primary_stops_before_standby_starts() {
         gaps[runs / 2],
         gaps[runs - 1],
         verdict.gaps.len(),
-        verdict.smallest_gap().expect("it moved"),
+        verdict.smallest_gap().expect("the primary has changed"),
     );
 }
 
 #[test]
 fn isolated_new_primary_stops_without_second_automatic_failover() {
-    let mut world = world();
+    let mut world = build_default_lab();
     let epoch = world.until_active("h1").or_panic();
     for coordinator in COORDINATORS {
         world.network.cut("h1", coordinator).or_panic();

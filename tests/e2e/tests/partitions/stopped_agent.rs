@@ -1,9 +1,10 @@
-//! The primary's agent is paused for longer than its lease, and then resumes.
+//! Tests a primary whose agent is paused for longer than its lease, and then resumes.
 //!
-//! Guaranteed: after the pause the agent executes no stale order. The standby starts only when the lease has certainly
-//! expired and the component has stopped, which needs a running agent or a watchdog. Not guaranteed: if a host has no
-//! watchdog and its agent is paused, its component keeps serving, and nothing on the host notices the lease expiry.
-//! Only the component itself could then reject an old epoch. These tests check only the guarantees.
+//! Baton guarantees that the resumed agent executes no stale task. The standby starts only after the lease has expired.
+//! To stop the old primary's service by then, the host needs a running agent or a watchdog.
+//!
+//! On a host with a paused agent and no watchdog, nothing notices the expiry and the service keeps running. That case
+//! is outside the guarantees, unless the service itself rejects an old epoch.
 
 use std::time::Duration;
 
@@ -31,7 +32,7 @@ fn watchdog_resets_host_with_hung_agent_before_standby_starts() {
 }
 
 #[test]
-fn resumed_agent_drops_stale_task_order_after_failover() {
+fn resumed_agent_ignores_stale_task_after_failover() {
     let world = build_namespace_lab(&long_sessions("3s"));
     let epoch = world.until_active("h1").or_panic();
     // Wait out the grace period that suppresses automatic failover after the run that started the component.
@@ -61,7 +62,7 @@ fn resumed_agent_drops_stale_task_order_after_failover() {
 }
 
 #[test]
-fn order_sent_to_paused_agent_runs_once_after_resend() {
+fn task_resent_to_paused_agent_runs_only_once() {
     let slow = GroupFailoverTimings {
         automatic: "for: 10m, grace: 1s, cooldown: 1s".to_owned(),
         ..GroupFailoverTimings::default()
@@ -81,8 +82,8 @@ fn order_sent_to_paused_agent_runs_once_after_resend() {
         Ok(())
     })
     .or_panic();
-    // The lease had expired, so the resumed agent stops the component: another host might have taken over. In this test
-    // none has.
+    // The lease expired during the pause, so the resumed agent must stop the service. The agent cannot know that no
+    // other host has taken over.
     until("the component is stopped", || {
         ensure!(world.active().is_empty(), "{:?}", world.active());
         Ok(())

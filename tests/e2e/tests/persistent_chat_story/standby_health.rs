@@ -1,4 +1,5 @@
-//! Persistent Chat with an unhealthy log shipping secondary, and with a returning site that holds lost writes.
+//! Tests Persistent Chat with an unhealthy log shipping secondary, and with an old primary site that returns with
+//! unreplicated writes.
 
 use std::{collections::BTreeSet, fs};
 
@@ -8,8 +9,8 @@ use baton_lab::{
     persistent_chat::{DATABASE, GROUP, PersistentChatLab, PersistentChatSite},
     sqlserver::{
         SERVICE, SqlServerWriter,
-        control::{LogShippingJobSelector, StatementFault, StatementFaultKind},
-        world::{database::DatabaseState, fault::ClientConnectionMode, server::ServerInstance},
+        control::{LogShippingJobType, StatementFault, StatementFaultKind},
+        world::{database::DatabaseState, fault::ClientConnectionMode, server::SqlServerInstance},
     },
     story::{
         RunOutputVerbosity, ScenarioReporter,
@@ -45,7 +46,8 @@ enum LogShippingSecondaryFault {
 }
 
 table_tests! {
-    /// The defect, the expected assessment, part of its reason, and the expected remedy if the failover is refused.
+    /// Each case holds the injected fault, the expected replication assessment, and a substring of its reason. If Baton
+    /// must refuse the failover, the last field is the fix that it must suggest.
     const CASES: (LogShippingSecondaryFault, &str, &str, Option<&str>);
     mod forced_failover => check_forced_failover;
     backup_job_disabled: (LogShippingSecondaryFault::BackupJobDisabled, "not_ready", "LSBackup_mgc is disabled", None),
@@ -75,13 +77,13 @@ impl LogShippingSecondaryFault {
             }),
             Self::Gap => {
                 let before = chat.backups_on_share()?;
-                chat.run_job(ATLANTA, LogShippingJobSelector::Backup)?;
+                chat.run_job(ATLANTA, LogShippingJobType::Backup)?;
                 let skipped = chat.backups_on_share()?.difference(&before).next().context("a log backup")?.clone();
-                chat.run_job(ATLANTA, LogShippingJobSelector::Backup)?;
+                chat.run_job(ATLANTA, LogShippingJobType::Backup)?;
                 let aside = skipped.with_extension("aside");
                 fs::rename(&skipped, &aside)?;
-                chat.run_job(DALLAS, LogShippingJobSelector::Copy)?;
-                ensure!(chat.run_job(DALLAS, LogShippingJobSelector::Restore).is_err(), "the restore job must fail");
+                chat.run_job(DALLAS, LogShippingJobType::Copy)?;
+                ensure!(chat.run_job(DALLAS, LogShippingJobType::Restore).is_err(), "the restore job must fail");
                 Ok(fs::rename(&aside, &skipped)?)
             }
             Self::Unconfigured => {
@@ -99,7 +101,7 @@ impl LogShippingSecondaryFault {
 fn modify_server(
     chat: &PersistentChatLab,
     site: PersistentChatSite,
-    how: impl FnOnce(&mut ServerInstance),
+    how: impl FnOnce(&mut SqlServerInstance),
 ) -> Result<()> {
     Ok(chat.control().change(|world| how(world.servers.get_mut(&site.instance()).expect("an instance")))?)
 }
@@ -130,7 +132,7 @@ fn assert_refused(chat: &PersistentChatLab, command: &[&str], flags: &[&str], ex
     assert!(!output.status.success() && expected.iter().all(|part| message.contains(part)), "{expected:?}: {output:?}");
 }
 
-/// Writes rows above `last` at a site, and returns them.
+/// Writes at least `count` rows with IDs above `last` at a site. Returns the IDs of the acknowledged rows.
 async fn write_rows(
     chat: &PersistentChatLab,
     site: PersistentChatSite,
@@ -202,7 +204,7 @@ async fn failover_to_unhealthy_secondary_requires_accepting_data_loss() -> Resul
         }
     }
 
-    // Combine all defects that leave the secondary usable with a primary crash during a log backup.
+    // Inject every fault that leaves the secondary usable. Then simulate a primary crash in the middle of a log backup.
     let shipped = write_rows(&chat, ATLANTA, 0, 3).await?;
     for defect in [
         LogShippingSecondaryFault::Gap,
@@ -213,7 +215,7 @@ async fn failover_to_unhealthy_secondary_requires_accepting_data_loss() -> Resul
     ] {
         defect.inject(&chat).await?;
     }
-    chat.run_job(ATLANTA, LogShippingJobSelector::Backup)?;
+    chat.run_job(ATLANTA, LogShippingJobType::Backup)?;
     let newest = chat.backups_on_share()?.pop_last().context("a log backup")?;
     let whole = fs::read(&newest)?;
     fs::write(&newest, &whole[..whole.len() / 2])?;
@@ -237,11 +239,11 @@ async fn failback_backs_up_diverged_database_only_once() -> Result<()> {
     // Write enough in Atlanta that its next log backup ends beyond Dallas' transaction log.
     chat.boot(ATLANTA).await?;
     lost.extend(write_rows(&chat, ATLANTA, 1000, 40).await?);
-    chat.run_job(ATLANTA, LogShippingJobSelector::Backup)?;
+    chat.run_job(ATLANTA, LogShippingJobType::Backup)?;
     let stale = chat.backups_on_share()?.pop_last().context("a log backup")?;
     assert!(wait_for_alert(&chat, "drift")?.contains("TWO ACTIVE"));
 
-    // The first attempt fails during the outage, after it has replaced Atlanta's mgc.
+    // Make the first failback attempt fail during the outage, after it has replaced the `mgc` database in Atlanta.
     let what = StatementFaultKind::Refuse { number: 3201, text: None };
     let (instance, statement) = (Some(ATLANTA.instance()), "RESTORE LOG".to_owned());
     chat.control().add_fault(StatementFault { instance, statement, times: None, what })?;
@@ -274,7 +276,7 @@ async fn failback_backs_up_diverged_database_only_once() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn using_recovered_secondary_or_discarding_database_needs_consent() -> Result<()> {
+async fn using_recovered_secondary_or_discarding_database_requires_explicit_input() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let mut chat = build(directory.path(), false).await;
     let reporter = ScenarioReporter::new(GROUP);
@@ -305,7 +307,7 @@ async fn using_recovered_secondary_or_discarding_database_needs_consent() -> Res
     let view = follow(&chat, &reporter, RunOutputVerbosity::Quiet, &run)?;
     assert!(view["phase"] == "halted" && first_failure(&view).contains("3241"), "{}", first_failure(&view));
     fs::remove_file(&obstacle)?;
-    chat.run_job(DALLAS, LogShippingJobSelector::Restore)?;
+    chat.run_job(DALLAS, LogShippingJobType::Restore)?;
     chat.cluster.json(&["retry", &run, "--reason", "the file is removed"])?;
     assert_succeeds(&chat, &reporter, &run);
     Ok(())

@@ -1,4 +1,5 @@
-//! Failovers with synchronous replication. No commit is lost, however the primary fails and returns.
+//! Tests PostgreSQL failovers with synchronous replication. No commit may be lost, regardless of how the primary fails
+//! or comes back.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -6,7 +7,7 @@ use anyhow::{Context as _, Result, ensure};
 use baton_lab::postgresql::{HOSTS, NAME};
 use rand::RngExt as _;
 
-use crate::pair::{PostgresPairFixture, RoleChangeRound, round_count, run_scenario};
+use crate::pair::{PostgresPairFixture, PrimaryChangeRound, round_count, run_scenario};
 
 /// How long to wait after a run before injecting a failure. The test group ignores failures for 3 s after a run.
 pub const GRACE: Duration = Duration::from_secs(4);
@@ -39,11 +40,12 @@ const ALL: [SynchronousPrimaryFault; 7] = [
     SynchronousPrimaryFault::Rebooted,
 ];
 
-/// Writes more WAL than fits on the disk, even if old segments are recycled. Uses no table, which could run out of
-/// space first.
+/// SQL that writes more WAL than fits on the disk, even if old segments are recycled. It writes to no table, because
+/// the table could run out of space before the WAL does.
 const FILL_WAL_SQL: &str =
     "SELECT count(pg_logical_emit_message(false, 'test', repeat('x', 1000000))) FROM generate_series(1, 600)";
-/// Writes that only this server has, because the session bypasses synchronous replication.
+/// SQL that makes a server diverge from its standby. The session bypasses synchronous replication, so the writes exist
+/// only on this server.
 pub const DIVERGENT_WRITES_SQL: &str =
     "SET synchronous_commit = local; CREATE TABLE strays (n int); INSERT INTO strays SELECT generate_series(1, 1000)";
 
@@ -53,7 +55,7 @@ impl SynchronousPrimaryFault {
     async fn inject(
         self,
         pair: &mut PostgresPairFixture,
-        RoleChangeRound { old, new, .. }: RoleChangeRound,
+        PrimaryChangeRound { old, new, .. }: PrimaryChangeRound,
     ) -> Result<()> {
         match self {
             SynchronousPrimaryFault::Killed => pair.servers()[old].kill()?,
@@ -85,7 +87,7 @@ impl SynchronousPrimaryFault {
     async fn repair(
         self,
         pair: &mut PostgresPairFixture,
-        RoleChangeRound { old, new, .. }: RoleChangeRound,
+        PrimaryChangeRound { old, new, .. }: PrimaryChangeRound,
     ) -> Result<()> {
         match self {
             SynchronousPrimaryFault::Killed => return Ok(()),
@@ -144,10 +146,12 @@ async fn lose_slot(pair: &PostgresPairFixture, primary: usize) -> Result<()> {
 
 async fn run_round(pair: &mut PostgresPairFixture, fault: SynchronousPrimaryFault) -> Result<String> {
     let (round, writer) = pair.begin_round().await?;
-    let RoleChangeRound { old, .. } = round;
+    let PrimaryChangeRound { old, .. } = round;
     // The previous round's rejoin has turned synchronous replication back on.
-    let waits = "SELECT current_setting('synchronous_standby_names') <> ''";
-    pair.wait_for_sql(old, waits).await.context("synchronous replication is off after the previous round")?;
+    let is_synchronous_sql = "SELECT current_setting('synchronous_standby_names') <> ''";
+    pair.wait_for_sql(old, is_synchronous_sql)
+        .await
+        .context("synchronous replication is off after the previous round")?;
     tokio::time::sleep(GRACE).await;
     fault.inject(pair, round).await?;
     fault.repair(pair, round).await?;

@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use baton_lab::{
     cluster::{BatonBinaries, poll_until},
     packages,
-    postgresql::{NAME, PostgresLabInstallation, PostgresServer, PostgresTestServers},
+    postgresql::{NAME, PostgresServer, PostgresServersWithBaton, PostgresTestServers},
     story::command,
 };
 use serde_json::Value;
@@ -23,20 +23,20 @@ const ACCEPT_DATA_LOSS: &str = "--accept-data-loss=orders";
 const REPORT_QUERY: &str = "SELECT pg_sleep(3600) AS long_report FROM orders";
 
 /// PostgreSQL servers with Baton and a table `orders`. Server 0 is member `a1` on host `pg1`, and is primary at first.
-struct TestCluster {
-    lab: PostgresLabInstallation,
+struct PostgresTestCluster {
+    lab: PostgresServersWithBaton,
     runtime: Runtime,
     directory: tempfile::TempDir,
 }
 
 /// The exit code of `baton`, and all of its output.
 #[derive(Debug)]
-struct CommandResult {
+struct BatonCommandOutput {
     code: Option<i32>,
     text: String,
 }
 
-impl CommandResult {
+impl BatonCommandOutput {
     fn expect(self, code: i32, expected: &[&str]) -> Result<()> {
         let matches = self.code == Some(code) && expected.iter().all(|word| self.text.contains(word));
         ensure!(matches, "expected exit code {code} and {expected:?}, got {:?}:\n{}", self.code, self.text);
@@ -55,13 +55,13 @@ fn replace(text: &str, from: &str, to: &str) -> String {
 }
 
 /// Runs a test on a new cluster, and prints the cluster's state if it fails.
-fn with_cluster(standbys: u8, test: impl FnOnce(&mut TestCluster) -> Result<()>) {
+fn with_cluster(standbys: u8, test: impl FnOnce(&mut PostgresTestCluster) -> Result<()>) {
     if !rustix::process::geteuid().is_root() {
         assert!(std::env::var_os("CI").is_none(), "starting PostgreSQL as the user postgres needs root");
         eprintln!("NOT TRIED: starting PostgreSQL as the user postgres needs root");
         return;
     }
-    let mut cluster = TestCluster::start(standbys).unwrap_or_else(|error| panic!("{error:#}"));
+    let mut cluster = PostgresTestCluster::start(standbys).unwrap_or_else(|error| panic!("{error:#}"));
     if let Err(error) = test(&mut cluster) {
         eprintln!("{}", cluster.lab.world.log_tails());
         let run = cluster.newest_run().ok().flatten().unwrap_or_default();
@@ -72,7 +72,7 @@ fn with_cluster(standbys: u8, test: impl FnOnce(&mut TestCluster) -> Result<()>)
     }
 }
 
-impl TestCluster {
+impl PostgresTestCluster {
     fn start(standbys: u8) -> Result<Self> {
         baton_platform::tls::install_crypto_provider();
         let runtime = Runtime::new()?;
@@ -83,19 +83,21 @@ impl TestCluster {
             let programs = packages::ensure(&packages::POSTGRESQL, |line| println!("{line}")).await?;
             PostgresTestServers::build_with_standbys(directory.path(), &programs, standbys).await
         })?;
-        let lab = PostgresLabInstallation::take_over(world, directory.path(), BatonBinaries::locate()?, |_| {})?;
+        let lab = PostgresServersWithBaton::take_over(world, directory.path(), BatonBinaries::locate()?, |_| {})?;
         let cluster = Self { lab, runtime, directory };
         cluster.apply("observe", |_, text| text)?;
         cluster.sql(0, "CREATE TABLE orders (id serial); INSERT INTO orders DEFAULT VALUES")?;
         for server in 0..=usize::from(standbys) {
-            // Recovery conflicts last until the test ends them.
+            // Let a standby query block WAL replay indefinitely, so that a recovery conflict lasts until the test ends
+            // it.
             cluster.set(server, "max_standby_streaming_delay", "-1")?;
         }
         cluster.wait_for_replay(0, standbys.into())?;
         Ok(cluster)
     }
 
-    /// Applies the shipped files with frequent samples, and with a lease that survives a busy machine.
+    /// Applies the shipped PostgreSQL group and runbooks. Samples the replication status more often, and lengthens the
+    /// lease so that it does not expire on a busy machine.
     fn apply(&self, mode: &str, edit: impl Fn(&str, String) -> String) -> Result<()> {
         self.lab.apply_edited(mode, "test", |file, mut text| {
             if file == "group.yaml" {
@@ -160,16 +162,16 @@ impl TestCluster {
         Ok(report)
     }
 
-    fn baton(&self, args: &[&str]) -> Result<CommandResult> {
+    fn baton(&self, args: &[&str]) -> Result<BatonCommandOutput> {
         let output = self.lab.cluster.baton(args)?;
         let text = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).concat();
         // Messages are wrapped, so ignore line breaks.
         let text = text.lines().map(str::trim).collect::<Vec<_>>().join(" ");
-        Ok(CommandResult { code: output.status.code(), text })
+        Ok(BatonCommandOutput { code: output.status.code(), text })
     }
 
     /// Starts a runbook, and follows the run until it ends or halts.
-    fn run(&self, runbook: &str, arguments: &[&str]) -> Result<CommandResult> {
+    fn run(&self, runbook: &str, arguments: &[&str]) -> Result<BatonCommandOutput> {
         self.baton(&[&["run", NAME, runbook, "--yes", "--reason", "test"], arguments].concat())
     }
 

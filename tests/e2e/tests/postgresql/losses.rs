@@ -1,8 +1,10 @@
-//! Failovers with asynchronous replication, where the primary's last writes were never sent.
+//! Tests failovers with asynchronous replication, where the primary's last writes never reached the standby.
 //!
-//! If its host is up, they are fetched and nothing is lost. If the host is lost, no standby is promoted until an
-//! operator accepts the loss. Only writes that the standby had not received are then lost, and no more than the plan's
-//! data-loss estimate. The same holds if replication was synchronous until both hosts lost power.
+//! If the primary's host is still up, Baton fetches the missing WAL and nothing is lost. If the host is lost, Baton
+//! promotes the standby only after an operator accepts the data loss. Only writes that the standby had not received may
+//! then be lost, and no more than the plan estimated.
+//!
+//! The same rules apply if replication was synchronous until both hosts lost power.
 
 use std::{
     collections::BTreeSet,
@@ -20,15 +22,15 @@ use baton_model::data_loss::DataLossEstimate;
 
 use crate::{
     failovers::GRACE,
-    pair::{PostgresPairFixture, RoleChangeRound, round_count, run_scenario},
+    pair::{PostgresPairFixture, PrimaryChangeRound, round_count, run_scenario},
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum AsynchronousPrimaryFault {
     /// The server is killed, but its host stays up.
     Killed,
-    /// The primary's host is lost. `was_sampled` says whether Baton took another replication sample of the primary
-    /// after the unsent writes.
+    /// The primary's host is lost. `was_sampled` is true if Baton sampled the primary's replication status after the
+    /// unreplicated writes.
     HostLost { was_sampled: bool },
 }
 
@@ -44,7 +46,7 @@ const TIMELINE_HISTORY_SQL: &str =
 async fn write_unsent(
     pair: &PostgresPairFixture,
     writer: &PostgresWriteClients,
-    RoleChangeRound { old, new, .. }: RoleChangeRound,
+    PrimaryChangeRound { old, new, .. }: PrimaryChangeRound,
 ) -> Result<BTreeSet<i64>> {
     let sent = writer.acknowledged_by(old);
     let last = sent.last().context("clients write")?;
@@ -73,7 +75,7 @@ fn refresh_samples(pair: &PostgresPairFixture) -> Result<()> {
 /// time after which commits may be lost according to the estimate.
 async fn lose_host(
     pair: &mut PostgresPairFixture,
-    RoleChangeRound { old, new, .. }: RoleChangeRound,
+    PrimaryChangeRound { old, new, .. }: PrimaryChangeRound,
     was_sampled: bool,
 ) -> Result<Instant> {
     if was_sampled {
@@ -109,9 +111,10 @@ async fn run_round(pair: &mut PostgresPairFixture, fault: AsynchronousPrimaryFau
     // data is lost, and block the operator's forced failover.
     pair.lab.apply(if fault == AsynchronousPrimaryFault::Killed { "on" } else { "observe" }, "the long test")?;
     let (round, writer) = pair.begin_round().await?;
-    let RoleChangeRound { old, new, .. } = round;
+    let PrimaryChangeRound { old, new, .. } = round;
     tokio::time::sleep(GRACE).await;
-    // The primary's last sample may predate its promotion, which would make the data loss unknown.
+    // Refresh the replication status samples. The primary's latest sample may predate its promotion, and Baton could
+    // then not estimate the data loss.
     refresh_samples(pair)?;
     let sent = write_unsent(pair, &writer, round).await?;
     let safe_until = match fault {
@@ -141,7 +144,7 @@ async fn run_round(pair: &mut PostgresPairFixture, fault: AsynchronousPrimaryFau
 }
 
 #[test]
-fn asynchronous_failover_loses_only_unsent_writes_of_lost_host() {
+fn asynchronous_failover_loses_only_unreplicated_writes() {
     run_scenario(async |pair: &mut PostgresPairFixture| {
         let all = [
             AsynchronousPrimaryFault::Killed,
@@ -162,7 +165,7 @@ fn asynchronous_failover_loses_only_unsent_writes_of_lost_host() {
 async fn lose_both_hosts(pair: &mut PostgresPairFixture) -> Result<()> {
     pair.set_synchronous(true)?;
     let (round, writer) = pair.begin_round().await?;
-    let RoleChangeRound { old, new, .. } = round;
+    let PrimaryChangeRound { old, new, .. } = round;
     pair.lab.crash(old)?;
     pair.lab.crash(new)?;
     // Create `standby.signal`, so that the rebooted server is read-only until a run promotes it.
@@ -204,6 +207,6 @@ async fn lose_both_hosts(pair: &mut PostgresPairFixture) -> Result<()> {
 }
 
 #[test]
-fn promotion_invalidates_earlier_proof_of_synchronous_replication() {
+fn failover_does_not_trust_synchronous_status_from_before_last_promotion() {
     run_scenario(async |pair: &mut PostgresPairFixture| lose_both_hosts(pair).await.context("both hosts lost power"));
 }

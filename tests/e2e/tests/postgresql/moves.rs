@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use anyhow::{Context as _, Result};
 use baton_lab::postgresql::{MEMBERS, NAME};
 
-use crate::pair::{PostgresPairFixture, RoleChangeRound, round_count, run_scenario};
+use crate::pair::{PostgresPairFixture, PrimaryChangeRound, round_count, run_scenario};
 
 /// The fault on the target standby when the switchover is requested.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,7 +65,7 @@ impl SwitchoverTargetFault {
 
 async fn run_round(pair: &mut PostgresPairFixture, fault: SwitchoverTargetFault) -> Result<String> {
     let (round, writer) = pair.begin_round().await?;
-    let RoleChangeRound { old, new, .. } = round;
+    let PrimaryChangeRound { old, new, .. } = round;
     let args = ["switchover", NAME, "--to", MEMBERS[new], "--yes", "--reason", "the long test"];
     let mut first = String::new();
     if fault != SwitchoverTargetFault::Nothing {

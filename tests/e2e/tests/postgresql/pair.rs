@@ -1,7 +1,7 @@
-//! Two servers managed by Baton, each on its own disk, and a simulated operator.
+//! A test fixture with two PostgreSQL servers managed by Baton, each on its own disk, and a simulated operator.
 //!
-//! Only the clients' records decide whether a round passed, not Baton's reports. The operator follows the manual: fix
-//! the cause, retry or abort a halted run, and repeat a refused command.
+//! Whether a test passes depends only on the writes that the clients recorded, not on Baton's reports. The operator
+//! follows the manual: it fixes the cause, retries or aborts a halted run, and repeats a refused command.
 
 use std::{
     cell::Cell,
@@ -16,7 +16,7 @@ use baton_lab::{
     cluster::{BatonBinaries, poll_until},
     packages::{self, DatabaseBinaries},
     postgresql::{
-        HOSTS, MEMBERS, NAME, PostgresLabInstallation, PostgresServer, PostgresTestServers, PostgresWriteClients,
+        HOSTS, MEMBERS, NAME, PostgresServer, PostgresServersWithBaton, PostgresTestServers, PostgresWriteClients,
     },
     story::command,
 };
@@ -34,7 +34,7 @@ const REASON: &str = "the long test";
 const DISK_SIZE_MIB: u32 = 1_536;
 /// How long clients write before a fault is injected.
 const WARM_UP: Duration = Duration::from_millis(300);
-/// A standby that is not streaming within this time is rejoined.
+/// If a standby is not streaming within this time, the fixture runs the `rejoin` runbook for it.
 const STREAMING_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a halted run is retried before it is aborted.
 const RETRIES: u32 = 3;
@@ -44,7 +44,7 @@ const OUTPUT_TAIL_LINES: usize = 6;
 /// A primary and a standby managed by Baton, with the simulated operator's state.
 pub struct PostgresPairFixture {
     // Drop order matters: first the processes, then their disks.
-    pub lab: PostgresLabInstallation,
+    pub lab: PostgresServersWithBaton,
     pub disks: [SizeLimitedTmpfs; 2],
     _directory: tempfile::TempDir,
     /// All acknowledged writes, except those whose loss was accepted.
@@ -55,9 +55,9 @@ pub struct PostgresPairFixture {
     retried: Cell<u32>,
 }
 
-/// One role change: the old primary, the new primary and the start time.
+/// One test round, in which the primary moves from server `old` to server `new`.
 #[derive(Debug, Clone, Copy)]
-pub struct RoleChangeRound {
+pub struct PrimaryChangeRound {
     pub old: usize,
     pub new: usize,
     pub begun: Instant,
@@ -73,8 +73,8 @@ pub fn run_scenario(scenario: impl AsyncFnOnce(&mut PostgresPairFixture) -> Resu
     if !small_disk::can_mount() {
         return;
     }
-    // This thread creates the runtime's threads, so they see the same mounts.
-    let runtime = tokio::runtime::Runtime::new().expect("this machine has threads");
+    // Create the runtime on this thread, so that its worker threads inherit this thread's mounts.
+    let runtime = tokio::runtime::Runtime::new().expect("create a Tokio runtime");
     runtime.block_on(async {
         let programs = packages::ensure(&packages::POSTGRESQL, |line| println!("{line}")).await;
         let programs = programs.unwrap_or_else(|error| panic!("{error:#}"));
@@ -102,19 +102,12 @@ impl PostgresPairFixture {
         fs::create_dir(&other)?;
         let disks = [SizeLimitedTmpfs::over(&one, DISK_SIZE_MIB), SizeLimitedTmpfs::over(&other, DISK_SIZE_MIB)];
         let world = PostgresTestServers::build(directory.path(), programs).await?;
-        let say = |line: &str| println!("{line}");
-        let lab = PostgresLabInstallation::take_over(world, directory.path(), BatonBinaries::locate()?, say)?;
+        let print_line = |line: &str| println!("{line}");
+        let lab = PostgresServersWithBaton::take_over(world, directory.path(), BatonBinaries::locate()?, print_line)?;
         let seed = seed::seed();
         println!("BATON_SEED={seed}");
-        let chance = StdRng::seed_from_u64(seed);
-        Ok(Self {
-            lab,
-            disks,
-            _directory: directory,
-            acknowledged: BTreeSet::new(),
-            rng: chance,
-            retried: Cell::new(0),
-        })
+        let rng = StdRng::seed_from_u64(seed);
+        Ok(Self { lab, disks, _directory: directory, acknowledged: BTreeSet::new(), rng, retried: Cell::new(0) })
     }
 
     /// Chooses the faults for `count` rounds: each fault once, then random ones.
@@ -128,13 +121,13 @@ impl PostgresPairFixture {
     }
 
     /// Waits until the standby is streaming, starts the clients and begins the next round.
-    pub async fn begin_round(&self) -> Result<(RoleChangeRound, PostgresWriteClients)> {
+    pub async fn begin_round(&self) -> Result<(PrimaryChangeRound, PostgresWriteClients)> {
         let servers = self.servers();
         let old = usize::from(!servers[0].is_writable().await.unwrap_or(false));
         servers[old].wait_for_standbys(1).await?;
         let writer = PostgresWriteClients::start(servers, old).await?;
         tokio::time::sleep(WARM_UP).await;
-        Ok((RoleChangeRound { old, new: 1 - old, begun: Instant::now() }, writer))
+        Ok((PrimaryChangeRound { old, new: 1 - old, begun: Instant::now() }, writer))
     }
 
     /// Runs `baton` with these arguments. Returns whether it succeeded, and the end of its output.
@@ -228,11 +221,11 @@ impl PostgresPairFixture {
     /// `accepted_losses` are the writes whose loss the operator accepted.
     pub async fn verify_round(
         &mut self,
-        round: RoleChangeRound,
+        round: PrimaryChangeRound,
         writer: PostgresWriteClients,
         accepted_losses: &BTreeSet<i64>,
     ) -> Result<Duration> {
-        let RoleChangeRound { old, new, begun } = round;
+        let PrimaryChangeRound { old, new, begun } = round;
         writer.wait_for_ack(new, begun, TIMEOUT).await?;
         self.servers()[new].wait_for_standbys(1).await?;
         ensure!(!self.servers()[old].is_writable().await?, "split brain: {} still accepts writes", HOSTS[old]);
@@ -250,12 +243,13 @@ impl PostgresPairFixture {
         self.verify_writes_from(new, first).await?;
         self.remove_old_data_directories()?;
         // Switch to a new WAL segment so that the disk does not fill up. Each promotion copies the current segment, and
-        // the copies are kept until that segment is recycled, which these clients write too little to cause.
+        // PostgreSQL keeps the copies until it recycles that segment. The test clients write too little to trigger that
+        // on their own.
         self.servers()[new].run("SELECT pg_switch_wal()").await?;
         Ok(outage.duration)
     }
 
-    /// Fails unless this server has all acknowledged writes from this number on.
+    /// Fails unless the server has every acknowledged write numbered `first` or higher.
     async fn verify_writes_from(&self, server: usize, first: i64) -> Result<()> {
         let client = self.servers()[server].client().await?;
         let rows = client.query("SELECT number FROM writes WHERE number >= $1", &[&first]).await?;

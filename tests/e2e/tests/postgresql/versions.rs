@@ -1,7 +1,7 @@
-//! Tests each PostgreSQL version with real servers: one switchover, two failovers and two rejoins.
+//! Tests each PostgreSQL major version with real servers: one switchover, two failovers and two rejoins.
 //!
-//! `tests/long servers` downloads them into a directory laid out like `/usr/lib/postgresql`. This test mounts it over
-//! that path, where agents look for binaries.
+//! `tests/long servers` downloads the PostgreSQL binaries into a directory with the layout of `/usr/lib/postgresql`.
+//! This test mounts that directory over `/usr/lib/postgresql`, where agents look for binaries.
 
 use std::{collections::BTreeSet, env, fs, os::unix::fs::PermissionsExt as _, path::Path, process::Command};
 
@@ -15,7 +15,7 @@ use baton_system_tests::small_disk::{self, BindMount};
 
 use crate::{
     failovers::DIVERGENT_WRITES_SQL,
-    pair::{PostgresPairFixture, RoleChangeRound},
+    pair::{PostgresPairFixture, PrimaryChangeRound},
 };
 
 const INSTALL_ROOT: &str = "/usr/lib/postgresql";
@@ -28,10 +28,11 @@ const COLUMNS: &str =
 const UNSUPPORTED_VERSION_CODE: &str = "BTN-0830";
 const REMEDY: &str = "pg_upgrade";
 
-/// Runs all operations on the pair, and adds a table cell for each that succeeds.
+/// Runs each operation on the server pair. For each one that succeeds, adds an entry to `cells`, which is this
+/// version's row in the results table.
 async fn run_all_operations(pair: &mut PostgresPairFixture, cells: &mut Vec<String>) -> Result<()> {
     let (round, writer) = pair.begin_round().await?;
-    let RoleChangeRound { old, new, .. } = round;
+    let PrimaryChangeRound { old, new, .. } = round;
     pair.wait_for_primary(new, Some(&["switchover", NAME, "--to", MEMBERS[new], "--yes", "--reason", "a test"]))?;
     pair.ensure_streaming(old).await?;
     pair.verify_round(round, writer, &BTreeSet::new()).await?;
@@ -41,7 +42,7 @@ async fn run_all_operations(pair: &mut PostgresPairFixture, cells: &mut Vec<Stri
     cells.push("yes".to_owned());
 
     let (round, writer) = pair.begin_round().await?;
-    let RoleChangeRound { old, new, .. } = round;
+    let PrimaryChangeRound { old, new, .. } = round;
     pair.servers()[old].kill()?;
     pair.wait_for_primary(new, Some(&["failover", NAME, "--yes", "--reason", "a test"]))?;
     pair.rejoin(old)?;
@@ -49,7 +50,7 @@ async fn run_all_operations(pair: &mut PostgresPairFixture, cells: &mut Vec<Stri
     cells.push("yes".to_owned());
 
     let (round, writer) = pair.begin_round().await?;
-    let RoleChangeRound { old, new, .. } = round;
+    let PrimaryChangeRound { old, new, .. } = round;
     pair.lab.crash(old)?;
     let accepted = format!("--accept-data-loss={NAME}");
     pair.wait_for_primary(new, Some(&["run", NAME, "force", "--yes", &accepted, "--reason", "a test"]))?;
@@ -87,7 +88,8 @@ fn check_version_refused(pair: &PostgresPairFixture) -> Result<()> {
     Ok(())
 }
 
-/// Returns the version's table row. On failure, returns the row together with the error.
+/// Tests one PostgreSQL version and returns its row of the results table. On failure, returns the row together with the
+/// error.
 async fn test_version(version: u32) -> Result<String, (String, anyhow::Error)> {
     let programs = DatabaseBinaries {
         postgres: Path::new(INSTALL_ROOT).join(version.to_string()).join("bin"),
@@ -133,7 +135,7 @@ fn postgresql_versions_match_documented_support() {
     copy(Path::new(&source), &all);
     copy(&Path::new(INSTALL_ROOT).join("15"), &all.join("15"));
     let _cover = BindMount::over(Path::new(INSTALL_ROOT), &all);
-    let runtime = tokio::runtime::Runtime::new().expect("this machine has threads");
+    let runtime = tokio::runtime::Runtime::new().expect("create a Tokio runtime");
     let (mut table, mut failures) = (COLUMNS.to_owned(), Vec::new());
     for version in VERSIONS {
         println!("PostgreSQL {version}");

@@ -11,7 +11,7 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use baton_lab::namespaces::{
-    NamespaceNetwork,
+    LinuxNamespaceNetwork,
     component::now_ns,
     network::{self, HOSTS, OUTSIDE, address},
 };
@@ -31,7 +31,7 @@ pub struct WritingClients {
 
 impl WritingClients {
     /// Starts one client for each host, which writes to this service.
-    pub fn start(&mut self, network: &NamespaceNetwork, service: &PackagedService) -> Result<()> {
+    pub fn start(&mut self, network: &LinuxNamespaceNetwork, service: &PackagedService) -> Result<()> {
         for host in HOSTS {
             let file = network.file(OUTSIDE);
             let namespace = File::open(&file).with_context(|| format!("open {}", file.display()))?;

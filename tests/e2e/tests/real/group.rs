@@ -1,5 +1,5 @@
-//! Generates a service's group file and runbooks as an operator would write them: one exclusive component with a lease,
-//! and automatic failover.
+//! Generates the group file and runbooks for a service, as an operator would write them. The group has one primary-only
+//! service, a lease and automatic failover.
 
 use std::{
     fs,

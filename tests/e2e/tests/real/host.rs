@@ -1,4 +1,4 @@
-//! A host with an agent, installed as `docs/start.md` says.
+//! Creates a virtual host with the Baton agent installed as `docs/start.md` describes.
 
 use std::path::Path;
 
@@ -6,7 +6,7 @@ use anyhow::{Result, anyhow};
 use baton_lab::{
     cluster::{PORT, TestBatonCluster},
     namespaces::{
-        NamespaceNetwork,
+        LinuxNamespaceNetwork,
         network::{COORDINATORS, address},
     },
     virtual_host::VirtualHost,
@@ -24,7 +24,7 @@ pub const LOG: &str = "/var/log/baton-agent.log";
 /// Creates a powered-off host that starts its agent at boot. The agent's policy allows `services`.
 pub fn install(
     name: &str,
-    network: &NamespaceNetwork,
+    network: &LinuxNamespaceNetwork,
     cluster: &TestBatonCluster,
     program: &Path,
     services: &[&str],
@@ -37,14 +37,15 @@ pub fn install(
     host.create_opaque_dir("/var/lib/postgresql")?;
     host.share(program, "/usr/bin/baton-agent")?;
     host.write(&format!("/etc/systemd/system/{AGENT}"), UNIT)?;
-    let coordinators = COORDINATORS.map(|place| format!("{}:{PORT}", address(place)));
+    let coordinators = COORDINATORS.map(|node| format!("{}:{PORT}", address(node)));
     // The watchdog device belongs to the real machine, so it is not used.
     let configuration = format!(
         "identity = \"/etc/baton/identity\"\ncoordinators = {coordinators:?}\nstate = \"/var/lib/baton-agent\"\n\
          policy = \"/etc/baton/policy.toml\"\n[log]\nfile = \"{LOG}\"\n[watchdog]\nmode = \"off\"\n"
     );
     host.write("/etc/baton/agent.toml", &configuration)?;
-    // Enabled units start at boot. The agent adds a start condition to each.
+    // Enabled systemd units would start at boot even on a standby. `start_conditions` lets the agent add a start
+    // condition to each unit to prevent that.
     let policy = format!("services = {services:?}\nstart_conditions = {services:?}\n");
     host.write("/etc/baton/policy.toml", &policy)?;
     let authority = CertificateAuthority::open(&cluster.directory().join("ca"))?;

@@ -1,4 +1,5 @@
-//! Tests with other packaged servers. Each host installs them separately, so each has its own data.
+//! Failover tests with MariaDB, Redis, nginx and webfs from Debian packages. Each host has its own installation and its
+//! own data.
 
 use std::{fs::OpenOptions, io::Write as _};
 
@@ -63,10 +64,10 @@ const REDIS: &str = "\nbind 0.0.0.0\nprotected-mode no\nsave \"\"\n";
 
 /// Installs a client on the machine itself, and only downloads the servers' packages.
 fn fetch() -> Result<()> {
-    let say = |line: &str| println!("{line}");
+    let print_line = |line: &str| println!("{line}");
     tokio::runtime::Runtime::new()?.block_on(async {
-        packages::ensure(&CLIENT, say).await?;
-        packages::fetch(&SERVERS, say).await?;
+        packages::ensure(&CLIENT, print_line).await?;
+        packages::fetch(&SERVERS, print_line).await?;
         Ok(())
     })
 }
@@ -94,7 +95,8 @@ fn packaged_services_fail_over_without_split_brain() {
     if !virtual_host::is_supported() {
         return;
     }
-    // Do this before creating the hosts: their file systems overlay the machine's, which must not change afterwards.
+    // Fetch the packages before creating the virtual hosts. Their file systems are overlays on the test machine's,
+    // which must not change afterwards.
     fetch().expect("packages of Debian");
     let Some(world) = VirtualHostTestEnvironment::build(&SERVICES.map(|service| service.unit)) else { return };
     world.run_scenario(|world| {

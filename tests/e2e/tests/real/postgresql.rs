@@ -20,8 +20,8 @@ const WRAPPER: PackagedService =
 const SERVER: PackagedService = PackagedService { unit: "postgresql@15-main", ..WRAPPER };
 const CONFIG_DIRECTORY: &str = "/etc/postgresql/15/main";
 
-/// A small server without fsync. Its shared memory is in its own directory, because /dev/shm belongs to the real
-/// machine.
+/// Settings for a small PostgreSQL server without fsync. Dynamic shared memory uses files in the data directory,
+/// because `/dev/shm` is shared with the real machine.
 const CONFIGURATION: &str = "
 listen_addresses = '*'
 dynamic_shared_memory_type = mmap

@@ -26,12 +26,12 @@ pub struct PackagedService {
     pub protocol: ClientWriteProtocol,
 }
 
-/// How a client writes.
+/// The protocol that a test client uses to write to a service.
 #[derive(Debug, Clone, Copy)]
 pub enum ClientWriteProtocol {
-    /// Over a connection that stays open as long as the server allows.
+    /// Writes over one PostgreSQL connection, which stays open as long as the server allows.
     PostgreSql,
-    /// With Debian's own client, which is started for each write.
+    /// Runs Debian's `mariadb` command-line client once for each write.
     MariaDb,
     /// Sends a request on a new connection. A successful response begins with `success_prefix`.
     Text { port: u16, request: &'static str, success_prefix: &'static str },
@@ -56,15 +56,15 @@ impl ClientWriteProtocol {
                 on_acknowledged(begun_ns);
                 Ok(())
             }
-            ClientWriteProtocol::Text { port, request: question, success_prefix: served } => {
+            ClientWriteProtocol::Text { port, request, success_prefix } => {
                 let begun_ns = now_ns();
                 let mut stream = TcpStream::connect_timeout(&SocketAddr::from((address, port)), WRITE_TIMEOUT)?;
                 stream.set_read_timeout(Some(WRITE_TIMEOUT))?;
-                stream.write_all(question.as_bytes())?;
+                stream.write_all(request.as_bytes())?;
                 let mut response = [0; 64];
                 let length = stream.read(&mut response)?;
                 let response = String::from_utf8_lossy(&response[..length]);
-                ensure!(response.starts_with(served), "{response}");
+                ensure!(response.starts_with(success_prefix), "{response}");
                 on_acknowledged(begun_ns);
                 Ok(())
             }

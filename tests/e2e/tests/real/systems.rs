@@ -1,5 +1,5 @@
-//! A release's packages on fresh systems, installed as `docs/start.md` describes. They are upgraded while their host is
-//! primary with a lease, then removed and purged.
+//! Tests Baton's Debian packages on fresh systems. The packages are installed as `docs/start.md` describes, upgraded
+//! while the host is primary and holds a lease, and then removed and purged.
 //!
 //! `tests/long systems` builds the systems and two revisions of the packages.
 
@@ -113,7 +113,7 @@ impl PackageTestHost {
             Ok(())
         })?;
         self.shell("systemctl reload baton-agent baton-coordinator")?;
-        // The lease is longer than a coordinator may take for its restart.
+        // Use a lease that outlasts the coordinator's restart during the package upgrade.
         self.apply("lease: { lasts: 60s, stop_within: 5s }")?;
         self.shell("baton run worker start --yes --reason trial")?;
         self.wait_until_restartable(false)?;

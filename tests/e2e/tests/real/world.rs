@@ -1,7 +1,7 @@
-//! The test environment: three coordinators, two hosts with one agent each, and clients.
+//! The test environment: three coordinators, two virtual hosts with one agent each, and writing clients.
 //!
-//! It waits for conditions, never for durations. A service counts as moved only when the other host acknowledges the
-//! clients' writes, regardless of what Baton reports.
+//! Its helpers poll for conditions instead of sleeping for a fixed time. A service counts as moved only when the other
+//! host acknowledges the clients' writes, regardless of what Baton reports.
 
 use std::{
     collections::BTreeMap,
@@ -16,10 +16,10 @@ use anyhow::{Context as _, Result, anyhow, ensure};
 use baton_lab::{
     cluster::{BatonBinaries, OPERATOR, PORT, TestBatonCluster, TestClusterNetwork, poll_until},
     namespaces::{
-        NamespaceNetwork,
+        LinuxNamespaceNetwork,
         network::{COORDINATORS, HOSTS, OUTSIDE, address},
     },
-    processes::ProcessRegistry,
+    processes::TestProcessRegistry,
     virtual_host::{self, VirtualHost},
 };
 use serde_json::Value;
@@ -28,7 +28,7 @@ use crate::{
     clients::WritingClients,
     group::{self, member},
     host,
-    record::{self, PrimaryPeriod},
+    record::{self, HostWritePeriod},
     service::PackagedService,
 };
 
@@ -47,8 +47,8 @@ pub struct VirtualHostTestEnvironment {
     pub clients: WritingClients,
     pub hosts: BTreeMap<&'static str, VirtualHost>,
     pub cluster: TestBatonCluster,
-    _registry: ProcessRegistry,
-    pub network: NamespaceNetwork,
+    _registry: TestProcessRegistry,
+    pub network: LinuxNamespaceNetwork,
     root: PathBuf,
     _directory: tempfile::TempDir,
     /// The hosts that each service has run on, in order.
@@ -67,25 +67,25 @@ impl VirtualHostTestEnvironment {
         let binaries = BatonBinaries::locate()?;
         let directory = tempfile::Builder::new().prefix("baton-lab-").tempdir()?;
         let root = directory.path().canonicalize()?;
-        let (registry, _) = ProcessRegistry::create_with_cleanup(&root)?;
-        let network = NamespaceNetwork::create()?;
-        let places = COORDINATORS.map(|place| (place, network.file(place))).into_iter();
-        let files: BTreeMap<&str, PathBuf> = places.chain([(OPERATOR, network.file(OUTSIDE))]).collect();
-        let enter = move |place: &str, program: &Path| {
+        let (registry, _) = TestProcessRegistry::create_with_cleanup(&root)?;
+        let network = LinuxNamespaceNetwork::create()?;
+        let hosts_in_sequence = COORDINATORS.map(|node| (node, network.file(node))).into_iter();
+        let files: BTreeMap<&str, PathBuf> = hosts_in_sequence.chain([(OPERATOR, network.file(OUTSIDE))]).collect();
+        let enter = move |node: &str, program: &Path| {
             let mut command = Command::new("nsenter");
-            command.arg(format!("--net={}", files[place].display())).arg("--").arg(program);
+            command.arg(format!("--net={}", files[node].display())).arg("--").arg(program);
             command
         };
-        let coordinators = COORDINATORS.map(|place| SocketAddr::from((address(place), PORT)));
-        let ground = TestClusterNetwork::new(coordinators, DELIVERY_CONFIG.to_owned(), enter);
-        let cluster = TestBatonCluster::start_on(ground, &registry, &root.join("baton"), binaries.clone())?;
+        let coordinators = COORDINATORS.map(|node| SocketAddr::from((address(node), PORT)));
+        let cluster_network = TestClusterNetwork::new(coordinators, DELIVERY_CONFIG.to_owned(), enter);
+        let cluster = TestBatonCluster::start_on(cluster_network, &registry, &root.join("baton"), binaries.clone())?;
         let mut hosts = BTreeMap::new();
         for name in HOSTS {
             let mut host = host::install(name, &network, &cluster, &binaries.agent, services)?;
             host.boot().with_context(|| format!("boot {name}"))?;
             hosts.insert(name, host);
         }
-        let (clients, places) = (WritingClients::default(), BTreeMap::new());
+        let (clients, hosts_in_sequence) = (WritingClients::default(), BTreeMap::new());
         Ok(Self {
             clients,
             hosts,
@@ -94,7 +94,7 @@ impl VirtualHostTestEnvironment {
             network,
             root,
             _directory: directory,
-            host_history: places,
+            host_history: hosts_in_sequence,
         })
     }
 
@@ -143,16 +143,16 @@ impl VirtualHostTestEnvironment {
     /// Cuts a host's power. The network is cut first, so that its last messages are not delivered.
     pub fn cut_power(&mut self, host: &str) -> Result<()> {
         self.network.unplug(host)?;
-        self.hosts.get_mut(host).context("a host of this world")?.cut_power();
+        self.hosts.get_mut(host).context("unknown test host")?.cut_power();
         Ok(())
     }
 
     /// Boots a host, and waits until every enabled systemd unit has started or failed.
     pub fn restore_power(&mut self, host: &str) -> Result<()> {
         self.network.heal()?;
-        self.hosts.get_mut(host).context("a host of this world")?.boot()?;
+        self.hosts.get_mut(host).context("unknown test host")?.boot()?;
         poll_until(TIMEOUT, &format!("end of the boot of {host}"), || {
-            // systemd has no more jobs to do.
+            // The boot is complete when systemd has no pending jobs.
             let pending_jobs = self.run_on_host(host, &["systemctl", "list-jobs", "--no-legend"])?;
             ensure!(pending_jobs.trim().is_empty() || pending_jobs.contains("No jobs"), "{pending_jobs}");
             Ok(())
@@ -161,7 +161,10 @@ impl VirtualHostTestEnvironment {
 
     /// Returns the host on which a service runs.
     pub fn current_host(&self, service: &PackagedService) -> &'static str {
-        self.host_history.get(service.name).and_then(|places| places.last().copied()).expect("it was taken over")
+        self.host_history
+            .get(service.name)
+            .and_then(|hosts_in_sequence| hosts_in_sequence.last().copied())
+            .expect("take_over was called for the service")
     }
 
     /// Returns the host on which the service does not run.
@@ -172,7 +175,7 @@ impl VirtualHostTestEnvironment {
     /// Waits until the other host has acknowledged a write, after a move has begun.
     pub fn wait_until_moved(&mut self, service: &PackagedService) -> Result<()> {
         let to = self.other_host(service);
-        let is_there = |periods: &[PrimaryPeriod]| periods.last().is_some_and(|period| period.host == to);
+        let is_there = |periods: &[HostWritePeriod]| periods.last().is_some_and(|period| period.host == to);
         self.wait_for_writes(service, &format!("write to {} accepted by {to}", service.name), is_there)?;
         self.host_history.entry(service.name).or_default().push(to);
         Ok(())
@@ -189,15 +192,15 @@ impl VirtualHostTestEnvironment {
     }
 
     /// Waits until no run is open, and the service is reported healthy on this host and stopped on the other.
-    fn wait_until_stable(&self, service: &PackagedService, place: &str) -> Result<Value> {
+    fn wait_until_stable(&self, service: &PackagedService, node: &str) -> Result<Value> {
         poll_until(TIMEOUT, &format!("settled {}", service.name), || {
             let status = self.cluster.json(&["status", service.name])?;
             let components = status["components"].as_array().context("a group has components")?;
             let is_right = |component: &Value| {
-                component["health"] == if component["host"] == place { "healthy" } else { "stopped" }
+                component["health"] == if component["host"] == node { "healthy" } else { "stopped" }
             };
-            let is_held = !status["lease"]["holders"][place].is_null();
-            let settled = status["open_run"].is_null() && status["primary"] == member(place) && is_held;
+            let is_held = !status["lease"]["holders"][node].is_null();
+            let settled = status["open_run"].is_null() && status["primary"] == member(node) && is_held;
             ensure!(settled && components.iter().all(is_right), "{status}");
             Ok(status)
         })
@@ -205,15 +208,15 @@ impl VirtualHostTestEnvironment {
 
     /// Waits until the service's host has acknowledged more writes. Fails if another host acknowledges one meanwhile.
     fn wait_for_more_writes(&self, service: &PackagedService) -> Result<()> {
-        let count = |periods: &[PrimaryPeriod]| periods.iter().map(|period| period.writes).sum::<usize>();
+        let count = |periods: &[HostWritePeriod]| periods.iter().map(|period| period.writes).sum::<usize>();
         let enough = count(&self.primary_periods(service)?) + WRITES_BETWEEN;
         let periods =
             self.wait_for_writes(service, &format!("more writes to {}", service.name), |now| count(now) >= enough)?;
         let hosts: Vec<&str> = periods.iter().map(|period| period.host).collect();
-        let places = &self.host_history[service.name];
+        let hosts_in_sequence = &self.host_history[service.name];
         ensure!(
-            hosts == *places,
-            "{} should have run on {places:?} in that order, but writes were accepted by {periods:?}",
+            hosts == *hosts_in_sequence,
+            "{} should have run on {hosts_in_sequence:?} in that order, but writes were accepted by {periods:?}",
             service.name
         );
         Ok(())
@@ -224,8 +227,8 @@ impl VirtualHostTestEnvironment {
         &self,
         service: &PackagedService,
         description: &str,
-        condition: impl Fn(&[PrimaryPeriod]) -> bool,
-    ) -> Result<Vec<PrimaryPeriod>> {
+        condition: impl Fn(&[HostWritePeriod]) -> bool,
+    ) -> Result<Vec<HostWritePeriod>> {
         poll_until(TIMEOUT, description, || match self.primary_periods(service) {
             Ok(periods) => {
                 ensure!(condition(&periods), "writes were accepted by {periods:?}");
@@ -236,7 +239,7 @@ impl VirtualHostTestEnvironment {
     }
 
     /// Returns the successive periods in which each host accepted the service's writes. Fails on split brain.
-    pub fn primary_periods(&self, service: &PackagedService) -> Result<Vec<PrimaryPeriod>> {
+    pub fn primary_periods(&self, service: &PackagedService) -> Result<Vec<HostWritePeriod>> {
         record::primary_periods(service.name, &self.clients.writes()).map_err(|error| anyhow!(error))
     }
 

@@ -1,11 +1,13 @@
-//! The MariaDB sample never promotes an unhealthy replica without consent, and never destroys the only copy of a write.
+//! Tests the MariaDB sample group. It must not promote an unhealthy replica unless the operator accepts data loss, and
+//! must never destroy the only copy of a write.
 
 use baton_system_tests::eventually;
 use rustix::process::Signal;
 
 use crate::{mariadb_servers::MariaDbPair, sample_group::assert_exit};
 
-/// Case name, SQL to run on the replica, expected assessment, and part of its reason.
+/// Replica faults to inject. Each case holds a name, the SQL to run on the replica, the expected replication
+/// assessment, and a substring of its reason.
 const REPLICA_FAULTS: [(&str, &str, &str, &str); 8] = [
     ("paused", "STOP SLAVE SQL_THREAD", "not_ready", "SQL thread is stopped"),
     ("disconnected", "STOP SLAVE IO_THREAD", "not_ready", "I/O thread is not running"),
@@ -71,7 +73,8 @@ fn force_failover_and_rejoin(db: &mut MariaDbPair, old: usize) {
     assert_exit(&db.group.rejoin(old), 0);
 }
 
-/// The forced failover is refused with `remedy` in its message, and works after `repair`.
+/// Checks that a forced failover is refused with `remedy` in the error message, and that it succeeds after `repair` has
+/// run.
 fn check_case_with_remedy(db: &mut MariaDbPair, assessment: &str, remedy: &str, repair: impl FnOnce(&mut MariaDbPair)) {
     let primary = db.group.primary();
     assert_moves_are_refused(db, primary, assessment, "");
@@ -138,13 +141,13 @@ fn unresponsive_mariadb_replica_is_promoted_only_after_repair() {
 #[test]
 fn mariadb_switchover_failover_and_rejoin_lose_no_data() {
     let mut db = MariaDbPair::start();
-    rejoin_restores_a_table_that_strict_mode_refuses(&db);
+    rejoin_copies_table_that_innodb_strict_mode_would_reject(&db);
     failed_switchover_rolls_back(&db);
-    failover_applies_transactions_queued_for_workers(&mut db);
-    restarted_primary_accepts_writes_after_start(&mut db);
+    failover_waits_for_replica_to_apply_its_relay_log(&mut db);
+    start_runbook_makes_restarted_primary_writable(&mut db);
 }
 
-fn rejoin_restores_a_table_that_strict_mode_refuses(db: &MariaDbPair) {
+fn rejoin_copies_table_that_innodb_strict_mode_would_reject(db: &MariaDbPair) {
     let (primary, replica) = roles(db);
     let columns: Vec<String> = (0..40).map(|number| format!("c{number} CHAR(255)")).collect();
     let wide = format!("CREATE TABLE shop.legacy ({}) CHARSET latin1", columns.join(", "));
@@ -204,7 +207,7 @@ fn failed_switchover_rolls_back(db: &MariaDbPair) {
     assert!(db.insert_order(primary, "after the rollback"));
 }
 
-fn failover_applies_transactions_queued_for_workers(db: &mut MariaDbPair) {
+fn failover_waits_for_replica_to_apply_its_relay_log(db: &mut MariaDbPair) {
     let (old, new) = roles(db);
     db.apply(&[("max_lag: 3s", "max_lag: 1h")]);
     let session = db.lock(new, "LOCK TABLES shop.orders READ");
@@ -217,7 +220,7 @@ fn failover_applies_transactions_queued_for_workers(db: &mut MariaDbPair) {
     db.group.wait_for_assessment(new, "ready", "");
     db.servers[old].kill();
     let run = db.group.world.start_run(&["failover", "shopdb"]);
-    db.group.world.until(&run, "waits for the relay log", |view| {
+    db.group.world.wait_for_run(&run, "waits for the relay log", |view| {
         let mut steps = view["steps"].as_array().into_iter().flatten();
         steps.any(|step| step["name"] == "Apply the relay log" && step["state"] == "running")
     });
@@ -227,7 +230,7 @@ fn failover_applies_transactions_queued_for_workers(db: &mut MariaDbPair) {
     assert_eq!(db.count(new, "queued"), "20");
 }
 
-fn restarted_primary_accepts_writes_after_start(db: &mut MariaDbPair) {
+fn start_runbook_makes_restarted_primary_writable(db: &mut MariaDbPair) {
     let primary = db.group.primary();
     db.servers[primary].kill();
     db.restart(primary);

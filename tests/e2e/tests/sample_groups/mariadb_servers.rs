@@ -25,7 +25,7 @@ pub struct MariaDbPair {
 }
 
 impl MariaDbPair {
-    /// Member 0 is primary and has the table `shop.orders`.
+    /// Starts both servers and applies the sample group. Server 0 is the primary and has the table `shop.orders`.
     pub fn start() -> Self {
         let group = ExampleGroupFixture::start("mariadb", "shopdb", ["db1", "db2"], ["h1", "h2"]);
         let mut db = Self { servers: Vec::new(), group };

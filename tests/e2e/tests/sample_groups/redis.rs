@@ -21,8 +21,8 @@ fn start_server(group: &ExampleGroupFixture, member: usize) -> TestChildProcess 
         group.address(member)
     );
     let configuration = group.world.write(&format!("redis{member}.conf"), &settings);
-    // Debian's redis-server is only a symlink to this program. The redis-server package is not used, because installing
-    // it would start a service on this machine.
+    // Create the `redis-server` symlink by hand. On Debian it points to `redis-check-rdb`, and installing the
+    // redis-server package would start a service on this machine.
     let program = directory.join("redis-server");
     if !program.exists() {
         std::os::unix::fs::symlink("/usr/bin/redis-check-rdb", &program).expect("a link");
@@ -49,7 +49,8 @@ fn redis_failover_to_disconnected_replica_requires_accepting_data_loss() {
     ];
     let runbooks = ["switchover", "failover", "rejoin"];
 
-    // The wait for the replica fails after the primary has begun to refuse writes.
+    // Edit the runbook so that the wait for the replica fails, after the primary has started to refuse writes. The
+    // switchover must then roll back.
     group.apply(&runbooks, &[&usual[..], &[("size(lines) == 5", "size(lines) == 9"), ("30s", "1s")]].concat());
     group.wait_until_healthy();
     assert_exit(&group.switchover(), 1);

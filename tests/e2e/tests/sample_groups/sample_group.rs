@@ -8,7 +8,8 @@ use serde_json::Value;
 
 pub const PASSWORD: &str = "sample-password";
 
-/// Members are numbered 0 and 1. Their servers listen on the standard port, each on a loopback address of its own.
+/// A Baton cluster that manages one of the shipped sample groups. The group's two members have the indexes 0 and 1.
+/// Each member's server listens on the standard port at its own loopback address.
 pub struct ExampleGroupFixture {
     pub world: TestInstallation,
     pub name: &'static str,

@@ -1,4 +1,5 @@
-//! Admission, rollback and alerts for a user-defined product, whose state is a few files that the tests edit.
+//! Tests the checks that can refuse a run, as well as rollback and alerts. The tests use a fake user-defined product
+//! whose state is a few files that they edit.
 
 use std::fs;
 
@@ -56,7 +57,7 @@ fn runbook(name: &str, head: &str, steps: &[&str]) -> String {
     format!("runbook: {name}\n{head}steps:\n{}", steps.concat())
 }
 
-fn start_world(group: &str, runbooks: &[(&str, &str)]) -> TestInstallation {
+fn start_installation(group: &str, runbooks: &[(&str, &str)]) -> TestInstallation {
     let world = TestInstallation::start(&HOSTS);
     world.write("db1.up", "");
     set_state(&world, "db1", "primary", "", 5);
@@ -85,7 +86,7 @@ fn alert<'a>(status: &'a Value, key: &str) -> Option<&'a Value> {
 
 fn wait_for_alert(world: &TestInstallation, key: &str) -> Value {
     let status = wait_for(world, key, |status| alert(status, key).is_some());
-    alert(&status, key).expect("it was waited for").clone()
+    alert(&status, key).expect("the alert is present").clone()
 }
 
 #[test]
@@ -94,7 +95,8 @@ fn unhealthy_standby_blocks_switchover_and_automatic_failover() {
     let failover = runbook("failover", "kind: forced\n", &[STOP, TRANSFER, START]);
     let automatic =
         "automatic: { mode: on, any: [service], for: 500ms, grace: 1s, runbook: failover, two_primaries: accepted }\n";
-    let world = start_world(&format!("{SAMPLE}{automatic}"), &[("switchover", &switchover), ("failover", &failover)]);
+    let world =
+        start_installation(&format!("{SAMPLE}{automatic}"), &[("switchover", &switchover), ("failover", &failover)]);
 
     set_state(&world, "db1", "primary", "", 6);
     world.baton(&["switchover", "shop", "--yes"]).assert_refused("BTN-0262", &["b is not ready"]);
@@ -123,7 +125,7 @@ fn unhealthy_standby_blocks_switchover_and_automatic_failover() {
 fn failed_switchover_rolls_back_and_raises_alert() {
     let check = "  - { name: Check, on: new.database, exec.check: { argv: [/bin/sh, -c, 'test -e \"$0\"', \"${vars.files}/ok\"] } }\n";
     let switchover = runbook("switchover", "on_failure: rollback\n", &[STOP, check, TRANSFER, START]);
-    let world = start_world("", &[("switchover", &switchover)]);
+    let world = start_installation("", &[("switchover", &switchover)]);
     let failed = world.baton(&["switchover", "shop", "--yes"]);
     assert_eq!(failed.code, 1, "{failed:?}");
     world.wait_for_end("shop-1", "rolled back");
@@ -139,9 +141,9 @@ fn failed_switchover_rolls_back_and_raises_alert() {
 }
 
 #[test]
-fn switchover_is_refused_if_step_after_promotion_would_fail() {
+fn switchover_is_refused_when_dry_run_predicts_later_step_failure() {
     let switchover = runbook("switchover", "", &[STOP, TRANSFER, START, EDIT]);
-    let world = start_world("", &[("switchover", &switchover)]);
+    let world = start_installation("", &[("switchover", &switchover)]);
     world.baton(&["switchover", "shop", "--yes"]).assert_refused("BTN-0818", &["app.conf", "--anyway"]);
     assert!(world.path("db1.up").exists());
 }
@@ -149,7 +151,7 @@ fn switchover_is_refused_if_step_after_promotion_would_fail() {
 #[test]
 fn skipped_host_raises_alert_until_its_missed_steps_run() {
     let switchover = runbook("switchover", "", &[STOP, TRANSFER, START, EDIT]);
-    let mut world = start_world("", &[("switchover", &switchover)]);
+    let mut world = start_installation("", &[("switchover", &switchover)]);
     world.write("app.conf", "host = db1\n");
     world.cluster.kill_agent("app1");
     world.wait_for_end(&world.start_run(&["switchover", "shop"]), "succeeded");
@@ -164,9 +166,9 @@ fn skipped_host_raises_alert_until_its_missed_steps_run() {
 }
 
 #[test]
-fn catch_up_runbook_overwrites_data_only_if_loss_accepted() {
+fn catching_up_skipped_destructive_step_requires_accepting_data_loss() {
     let restore = RESTORE.replace("TARGET", "host:db2\n    saved_to: yesterday's backup");
-    let mut world = start_world("", &[("restore", &runbook("restore", "", &[&restore]))]);
+    let mut world = start_installation("", &[("restore", &runbook("restore", "", &[&restore]))]);
     world.cluster.kill_agent("db2");
     world.wait_for_end(&world.start_run(&["run", "shop", "restore"]), "succeeded");
     world.write("data", "the only copy\n");
@@ -182,10 +184,10 @@ fn catch_up_runbook_overwrites_data_only_if_loss_accepted() {
 }
 
 #[test]
-fn overwriting_shared_host_requires_backup_or_accepted_data_loss() {
+fn overwriting_application_host_data_requires_backup_or_accepted_loss() {
     let unsaved = runbook("unsaved", "", &[&RESTORE.replace("TARGET", "app")]);
     let saved = runbook("saved", "", &[&RESTORE.replace("TARGET", "app\n    saved_to: /backup")]);
-    let world = start_world("", &[("unsaved", &unsaved), ("saved", &saved)]);
+    let world = start_installation("", &[("unsaved", &unsaved), ("saved", &saved)]);
     world.write("data", "the only copy\n");
     let refused = world.baton(&["run", "shop", "unsaved", "--yes"]);
     assert_eq!(world.read("data"), "the only copy\n");
@@ -198,7 +200,7 @@ fn overwriting_shared_host_requires_backup_or_accepted_data_loss() {
 }
 
 #[test]
-fn switchover_is_refused_if_later_step_lacks_its_executable() {
+fn run_is_refused_if_later_step_needs_missing_executable() {
     let step = |action: &str| format!("  - {{ on: new.database, {action}: {{ argv: [\"${{vars.files}}/hook\"] }} }}\n");
     let install = r#"  - on: new.database
     exec.run: { argv: [/bin/sh, -c, 'ln -sf /bin/true "$0"', "${vars.files}/hook"], repeatable: true }
@@ -209,7 +211,7 @@ fn switchover_is_refused_if_later_step_lacks_its_executable() {
         ("wait", runbook("wait", "", &[STOP, TRANSFER, START, &step("wait.until")])),
         ("install", runbook("install", "", &[STOP, TRANSFER, START, install, &step("exec.run")])),
     ];
-    let world = start_world("", &runbooks.each_ref().map(|(name, text)| (*name, text.as_str())));
+    let world = start_installation("", &runbooks.each_ref().map(|(name, text)| (*name, text.as_str())));
     let programs = format!("programs = ['/bin/sh', '{}']", world.path("hook").display());
     let path = world.cluster.agent_directory("db2").join("policy.toml");
     let policy = fs::read_to_string(&path).expect("the policy");
@@ -233,7 +235,8 @@ fn switchover_is_refused_if_later_step_lacks_its_executable() {
 fn standby_reporting_neither_lag_nor_position_is_not_ready() {
     let position = "position: \"fields.position == '0' ? null : fields.position\"\n    lag: \"null\"";
     let switchover = runbook("switchover", "", &[STOP, TRANSFER, START]);
-    let world = start_world(&SAMPLE.replace("position: fields.position", position), &[("switchover", &switchover)]);
+    let world =
+        start_installation(&SAMPLE.replace("position: fields.position", position), &[("switchover", &switchover)]);
     set_state(&world, "db2", "standby", "", 0);
     world.baton(&["switchover", "shop", "--yes"]).assert_refused("BTN-0262", &["neither a lag nor a position"]);
 }
@@ -242,7 +245,7 @@ fn standby_reporting_neither_lag_nor_position_is_not_ready() {
 fn failover_to_previously_down_standby_requires_accepting_data_loss() {
     let sample = format!("{SAMPLE}    connected: fields.role == 'standby'\n    max_lag: 2s\n");
     let failover = runbook("failover", "kind: forced\n", &[STOP, TRANSFER, START]);
-    let world = start_world(&sample, &[("failover", &failover)]);
+    let world = start_installation(&sample, &[("failover", &failover)]);
     let replication = |status: &Value, member: usize| status["members"][member]["replication"].clone();
     let seen = |status: &Value, member| replication(status, member)["seen"].as_u64().unwrap_or_default();
     wait_for(&world, "the standby is ready", |status| replication(status, 1)["assessment"] == "ready");
@@ -260,12 +263,12 @@ fn failover_to_previously_down_standby_requires_accepting_data_loss() {
 }
 
 #[test]
-fn outage_alert_follows_health_probe_results_during_run() {
+fn outage_alert_is_raised_even_while_run_is_in_progress() {
     let long_step = |name: &str| format!("  - name: Wait\n    {}", gate("host:db1", name));
     let backup = runbook("backup", "", &[&long_step("backup")]);
     let failover =
         runbook("failover", "kind: forced\n", &[STOP, &long_step("before"), TRANSFER, &long_step("after"), START]);
-    let world = start_world("", &[("backup", &backup), ("failover", &failover)]);
+    let world = start_installation("", &[("backup", &backup), ("failover", &failover)]);
     let is_outage =
         |status: &Value| alert(status, "shop/serving/service").is_some_and(|alert| alert["grade"] == "critical");
 
@@ -289,7 +292,7 @@ fn outage_alert_follows_health_probe_results_during_run() {
 
 #[test]
 fn invalid_policy_file_raises_alert_until_corrected() {
-    let world = start_world("", &[("stop", &runbook("stop", "", &[STOP]))]);
+    let world = start_installation("", &[("stop", &runbook("stop", "", &[STOP]))]);
     let path = world.cluster.agent_directory("db2").join("policy.toml");
     let policy = fs::read_to_string(&path).expect("the policy");
     let is_reported =

@@ -1,4 +1,4 @@
-//! The audit trail survives the coordinators that wrote it.
+//! Tests that the audit trail survives the loss of the coordinators that wrote it.
 
 use std::{fs, process::Command};
 
@@ -30,7 +30,7 @@ fn restore_on_first_coordinator(world: &mut TestInstallation) -> String {
     }
     let mut restore = Command::new(BatonBinaries::locate().expect("the programs are built").coordinator);
     restore.arg("--config").arg(world.cluster.coordinator_directory(0).join("coordinator.toml"));
-    let restored = restore.arg("--restore").arg(backup).output().expect("it runs");
+    let restored = restore.arg("--restore").arg(backup).output().expect("run baton-coordinator");
     assert!(restored.status.success(), "{restored:?}");
     world.cluster.start_coordinator(&world.registry, 0).expect("started");
     world.cluster.wait_for_leader(WAIT_TIMEOUT).expect("a leader");
@@ -45,7 +45,8 @@ fn restored_backup_contains_audit_trail() {
     assert!(after.starts_with(&before) && after.contains("begin anew"), "before:\n{before}after:\n{after}");
 }
 
-/// After a restore the log begins with a snapshot, so a new coordinator never applies the earlier entries.
+/// After a restore, the Raft log begins with a snapshot. A coordinator that joins later never applies the older log
+/// entries, so it must fetch their audit records separately.
 #[test]
 fn new_coordinator_fetches_audit_entries_older_than_snapshot() {
     let mut world = TestInstallation::start(&[]);

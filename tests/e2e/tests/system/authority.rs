@@ -25,7 +25,7 @@ const IDENTITIES: [(&str, &str); 5] = [
     ("operators/operator", "operator-ana"),
 ];
 
-/// The commands of the manual's procedure for a lost key.
+/// Returns the shell commands from the section of `docs/disaster.md` about a lost CA key.
 fn documented_commands() -> Vec<String> {
     let manual = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/disaster.md"));
     let manual = manual.expect("the manual");
@@ -63,10 +63,10 @@ fn reload_all(world: &TestInstallation) {
 /// Stops a coordinator, checks that the two others have a leader, and starts it again.
 fn restart(world: &mut TestInstallation, number: usize) {
     assert!(world.cluster.signal_coordinator(number, Signal::TERM));
-    eventually("it has stopped", || world.cluster.coordinator_exit_status(number).ok_or_else(String::new));
+    eventually("the coordinator has stopped", || world.cluster.coordinator_exit_status(number).ok_or_else(String::new));
     world.cluster.kill_coordinator(number);
     define(world, &[MOVE]);
-    world.cluster.start_coordinator(&world.registry, number).expect("it starts");
+    world.cluster.start_coordinator(&world.registry, number).expect("the coordinator starts");
     world.wait_for_agents(&["db1"]);
 }
 
@@ -90,7 +90,8 @@ fn lost_ca_key_recovery_keeps_cluster_available() {
     // Follow steps 1 and 2 of the manual's procedure for a lost CA key.
     create.iter().for_each(|line| shell(&world, line));
     distribute(&world, "ca/ca.pem");
-    // Follow step 3 of the procedure. The leader is stopped when only one follower has its new identity.
+    // Follow step 3 of the manual's procedure: issue and install new identities. Restart the leader when only one
+    // follower has its new identity, to check that the cluster stays available.
     for number in 0..3 {
         let address = world.cluster.coordinator_address(number).ip().to_string();
         shell(&world, &coordinator.replace("c1.example.org", &address).replace("c1", &format!("c{}", number + 1)));
@@ -122,8 +123,8 @@ fn lost_ca_key_recovery_keeps_cluster_available() {
 fn coordinator_with_untrusted_certificate_is_reported() {
     let world = TestInstallation::start(&["db1"]);
     make_leader(&world, 0);
-    // Wait for the connections first, because only existing connections hide the untrusted certificate. Without them,
-    // c3 would be reported as unreachable.
+    // Wait until all connections are established before replacing c3's certificate. Existing connections keep working
+    // with an untrusted certificate. Without them, Baton would report c3 as unreachable instead.
     world.wait_for_agents(&["db1"]);
     let address = world.cluster.coordinator_address(2).ip();
     shell(&world, "baton ca init other");
@@ -141,9 +142,9 @@ fn ca_rotation_survives_coordinator_restarts() {
     shell(&world, "baton ca replace ca new; test $? = 3");
     for number in 0..3 {
         world.cluster.kill_coordinator(number);
-        world.cluster.start_coordinator(&world.registry, number).expect("it starts");
+        world.cluster.start_coordinator(&world.registry, number).expect("the coordinator starts");
     }
-    world.cluster.start_agent(&world.registry, "db1").expect("it starts");
+    world.cluster.start_agent(&world.registry, "db1").expect("the agent starts");
     eventually("the host trusts both CAs", || {
         let material = TlsMaterial::load(&world.cluster.agent_identity("db1")).map_err(|error| error.to_string())?;
         if material.authorities().len() == 2 { Ok(()) } else { Err(format!("{:?}", material.authorities())) }
@@ -161,7 +162,7 @@ fn expired_agent_certificate_keeps_critical_alert_open() {
     let options = CertificateOptions { validity: Duration::from_secs(60) };
     let issued = authority.issue_agent(&"db1".parse().expect("a name"), &options, &earlier).expect("issued");
     issued.replace(&world.cluster.agent_identity("db1")).expect("written");
-    world.cluster.start_agent(&world.registry, "db1").expect("it starts");
+    world.cluster.start_agent(&world.registry, "db1").expect("the agent starts");
     world.wait_for_agents(&["db1"]);
     let host = eventually("its session ends", || {
         let hosts = world.json(&["hosts"]);

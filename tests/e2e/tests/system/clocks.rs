@@ -1,4 +1,5 @@
-//! A wrong clock on one coordinator raises an alert, and affects neither the Raft log's time nor anything else.
+//! Tests a coordinator whose wall clock is wrong. Baton must raise an alert, and the wrong time must not affect the
+//! timestamps in the Raft log.
 
 use std::{fs, os::unix::fs::PermissionsExt as _, path::PathBuf, process::Command, time::SystemTime};
 
@@ -7,7 +8,7 @@ use baton_system_tests::{TestInstallation, eventually, procedure::define};
 
 /// Returns the path of libfaketime.
 pub fn faketime_library() -> PathBuf {
-    let directories = fs::read_dir("/usr/lib").expect("a machine with libraries").flatten();
+    let directories = fs::read_dir("/usr/lib").expect("list /usr/lib").flatten();
     let mut found = directories.map(|directory| directory.path().join("faketime/libfaketimeMT.so.1"));
     found.find(|path| path.is_file()).expect("libfaketime is installed; tests/run does so")
 }
@@ -41,7 +42,7 @@ pub fn restart_with_environment(
     fs::set_permissions(&coordinator, fs::Permissions::from_mode(0o755)).expect("made executable");
     world.cluster.kill_coordinator(number);
     world.cluster.install_coordinator(number, &BatonBinaries { coordinator, ..programs });
-    world.cluster.start_coordinator(&world.registry, number).expect("it starts");
+    world.cluster.start_coordinator(&world.registry, number).expect("the coordinator starts");
     FaketimeCleanupGuard
 }
 

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 /// The processes to kill.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum KillTarget {
+enum BatonProcessToKill {
     Leader,
     /// The agent is killed during a task and restarted immediately. The command that it started is still blocked.
     Agent,
@@ -21,18 +21,18 @@ enum KillTarget {
     Everything,
 }
 
-/// The point of the run at which the kill happens, in runbook order.
+/// The point in the run at which a process is killed. The variants follow the sequence of the runbook's steps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum KillPoint {
+enum CrashPointInRun {
     /// Step 1: midway through `exec.run` on the old database host.
     Program,
-    /// Step 1 has just been released. Step 2, `file.line`, is being dispatched, executed or reported.
+    /// The test has just unblocked step 1. Step 2, `file.line`, is being dispatched, executed or reported.
     File,
     /// Step 3 waits for confirmation.
     Confirm,
     /// Step 4: midway through two parallel steps on two hosts.
     Together,
-    /// Step 4 has just been released. The role moves at about this time.
+    /// The test has just unblocked step 4, so step 5 is transferring the primary role at about this time.
     Transfer,
     /// Midway through step 6 on the new database host, after the role has moved.
     AfterTransfer,
@@ -68,32 +68,32 @@ steps:
     )
 }
 
-/// Returns the step on the host that never connects.
+/// Returns the runbook step that targets a host whose agent never connects.
 fn unreachable_step(view: &Value) -> &Value {
     let steps = view["steps"].as_array().expect("steps");
     steps.iter().find(|step| step["id"] == "7").expect("a step")
 }
 
-/// One run with one kill.
-struct KillTestRun<'a> {
+/// One switchover run during which the test kills `target` once, at the point `at`.
+struct SwitchoverCrashTest<'a> {
     world: &'a mut TestInstallation,
     tag: String,
-    target: KillTarget,
-    at: KillPoint,
+    target: BatonProcessToKill,
+    at: CrashPointInRun,
     /// The database hosts of the old and of the new primary.
     old: &'static str,
     new: &'static str,
     killed_leader: Option<usize>,
 }
 
-impl KillTestRun<'_> {
+impl SwitchoverCrashTest<'_> {
     fn gate(&self, step: &str) -> String {
         format!("{}.{step}", self.tag)
     }
 
     /// Waits until the run reaches the given blocking steps, kills the target process if `at` is the chosen kill point,
     /// and then releases the steps.
-    fn pass_gates(&mut self, at: KillPoint, gates: &[(&str, &str)]) {
+    fn pass_gates(&mut self, at: CrashPointInRun, gates: &[(&str, &str)]) {
         let names: Vec<String> = gates.iter().map(|(step, _)| self.gate(step)).collect();
         names.iter().for_each(|gate| self.world.wait_for_gate(gate, 1));
         if at != self.at {
@@ -102,13 +102,13 @@ impl KillTestRun<'_> {
         }
         let hosts: Vec<&str> = gates.iter().map(|(_, host)| *host).collect();
         match self.target {
-            KillTarget::Leader => self.kill_and_restart(&hosts),
-            KillTarget::Agent => {
+            BatonProcessToKill::Leader => self.kill_and_restart(&hosts),
+            BatonProcessToKill::Agent => {
                 self.kill_and_restart(&hosts);
-                // The interrupted commands are killed and restarted from the beginning.
+                // The restarted agent kills the interrupted commands and runs them again. Wait for their second start.
                 names.iter().for_each(|gate| self.world.wait_for_gate(gate, 2));
             }
-            KillTarget::AgentLate | KillTarget::Everything => {
+            BatonProcessToKill::AgentLate | BatonProcessToKill::Everything => {
                 self.kill(&hosts);
                 names.iter().for_each(|gate| self.world.release(gate));
                 let world = &*self.world;
@@ -125,7 +125,7 @@ impl KillTestRun<'_> {
     }
 
     /// Kills the target process if `at` is the chosen kill point. Used at points where no command is blocked.
-    fn kill_if_at(&mut self, at: KillPoint, host: &str) {
+    fn kill_if_at(&mut self, at: CrashPointInRun, host: &str) {
         if at == self.at {
             self.kill_and_restart(&[host]);
         }
@@ -139,13 +139,15 @@ impl KillTestRun<'_> {
     fn kill(&mut self, hosts: &[&str]) {
         let cluster = &mut self.world.cluster;
         match self.target {
-            KillTarget::Leader => {
+            BatonProcessToKill::Leader => {
                 let leader = cluster.wait_for_leader(WAIT_TIMEOUT).expect("a leader");
                 cluster.kill_coordinator(leader);
                 self.killed_leader = Some(leader);
             }
-            KillTarget::Agent | KillTarget::AgentLate => hosts.iter().for_each(|host| cluster.kill_agent(host)),
-            KillTarget::Everything => {
+            BatonProcessToKill::Agent | BatonProcessToKill::AgentLate => {
+                hosts.iter().for_each(|host| cluster.kill_agent(host))
+            }
+            BatonProcessToKill::Everything => {
                 (0..cluster.coordinator_count()).for_each(|number| cluster.kill_coordinator(number));
                 HOSTS.iter().for_each(|host| cluster.kill_agent(host));
             }
@@ -157,11 +159,11 @@ impl KillTestRun<'_> {
         let world = &mut *self.world;
         let (cluster, registry) = (&mut world.cluster, &world.registry);
         match self.target {
-            KillTarget::Leader => {}
-            KillTarget::Agent | KillTarget::AgentLate => {
+            BatonProcessToKill::Leader => {}
+            BatonProcessToKill::Agent | BatonProcessToKill::AgentLate => {
                 hosts.iter().for_each(|host| cluster.start_agent(registry, host).expect("started"));
             }
-            KillTarget::Everything => {
+            BatonProcessToKill::Everything => {
                 for number in 0..cluster.coordinator_count() {
                     cluster.start_coordinator(registry, number).expect("started");
                 }
@@ -174,24 +176,25 @@ impl KillTestRun<'_> {
         let (old, new) = (self.old, self.new);
         let to = if new == "db2" { "b" } else { "a" };
         let epoch = self.world.json(&["status"])["groups"][0]["epoch"].as_u64().expect("an epoch");
-        let ghost = self.at == KillPoint::Unreachable;
+        let ghost = self.at == CrashPointInRun::Unreachable;
         let (tag, ghost_input) = (format!("tag={}", self.tag), format!("ghost={ghost}"));
         let run = self.world.start_run(&["switchover", "shop", "--to", to, "-i", &tag, "-i", &ghost_input]);
 
-        self.pass_gates(KillPoint::Program, &[("1", old)]);
-        self.kill_if_at(KillPoint::File, "app1");
-        self.world.until(&run, "waits for confirmation", |view| view["steps"][2]["state"] == "waiting");
-        self.kill_if_at(KillPoint::Confirm, "app1");
+        self.pass_gates(CrashPointInRun::Program, &[("1", old)]);
+        self.kill_if_at(CrashPointInRun::File, "app1");
+        self.world.wait_for_run(&run, "waits for confirmation", |view| view["steps"][2]["state"] == "waiting");
+        self.kill_if_at(CrashPointInRun::Confirm, "app1");
         let output = self.world.baton(&["confirm", &run]);
         assert_eq!(output.code, 0, "{output:?}");
-        self.pass_gates(KillPoint::Together, &[("4a", "app1"), ("4n", new)]);
-        self.kill_if_at(KillPoint::Transfer, new);
-        self.pass_gates(KillPoint::AfterTransfer, &[("6", new)]);
+        self.pass_gates(CrashPointInRun::Together, &[("4a", "app1"), ("4n", new)]);
+        self.kill_if_at(CrashPointInRun::Transfer, new);
+        self.pass_gates(CrashPointInRun::AfterTransfer, &[("6", new)]);
         if ghost {
-            self.world
-                .until(&run, "waits for the unreachable host", |view| unreachable_step(view)["state"] == "running");
+            self.world.wait_for_run(&run, "waits for the unreachable host", |view| {
+                unreachable_step(view)["state"] == "running"
+            });
         }
-        self.kill_if_at(KillPoint::Unreachable, "app1");
+        self.kill_if_at(CrashPointInRun::Unreachable, "app1");
 
         let view = self.world.wait_for_end(&run, "succeeded");
         self.verify(&view, to, epoch);
@@ -213,7 +216,7 @@ impl KillTestRun<'_> {
             let skipped = task["state"] == "skipped";
             assert!(skipped || task["attempt"] == 1, "expected the first attempt, not a retry; {case}");
         }
-        if self.at == KillPoint::Unreachable {
+        if self.at == CrashPointInRun::Unreachable {
             let note = unreachable_step(view)["tasks"][0]["summary"].as_str().expect("a summary");
             assert!(note.contains("no session with"), "{note}; {case}");
         }
@@ -229,49 +232,60 @@ impl KillTestRun<'_> {
     }
 }
 
-fn kill_at_each_point(target: KillTarget, points: &[KillPoint]) {
+fn kill_at_each_point(target: BatonProcessToKill, points: &[CrashPointInRun]) {
     let mut world = TestInstallation::start(&HOSTS);
     define(&world, &[("switchover", &runbook())]);
     world.write("list", "");
     for (number, at) in points.iter().enumerate() {
         let (old, new) = if number % 2 == 0 { ("db1", "db2") } else { ("db2", "db1") };
         let tag = format!("{target:?}-{at:?}");
-        KillTestRun { world: &mut world, tag, target, at: *at, old, new, killed_leader: None }.run();
+        SwitchoverCrashTest { world: &mut world, tag, target, at: *at, old, new, killed_leader: None }.run();
     }
 }
 
-const BEFORE_TRANSFER: &[KillPoint] = &[KillPoint::Program, KillPoint::File, KillPoint::Confirm, KillPoint::Together];
-const FROM_TRANSFER_ON: &[KillPoint] = &[KillPoint::Transfer, KillPoint::AfterTransfer, KillPoint::Unreachable];
+const BEFORE_TRANSFER: &[CrashPointInRun] =
+    &[CrashPointInRun::Program, CrashPointInRun::File, CrashPointInRun::Confirm, CrashPointInRun::Together];
+const FROM_TRANSFER_ON: &[CrashPointInRun] =
+    &[CrashPointInRun::Transfer, CrashPointInRun::AfterTransfer, CrashPointInRun::Unreachable];
 
 #[test]
 fn switchover_survives_leader_crash_before_role_transfer() {
-    kill_at_each_point(KillTarget::Leader, BEFORE_TRANSFER);
+    kill_at_each_point(BatonProcessToKill::Leader, BEFORE_TRANSFER);
 }
 
 #[test]
 fn switchover_survives_leader_crash_during_and_after_role_transfer() {
-    kill_at_each_point(KillTarget::Leader, FROM_TRANSFER_ON);
+    kill_at_each_point(BatonProcessToKill::Leader, FROM_TRANSFER_ON);
 }
 
 #[test]
 fn switchover_survives_agent_crash_with_immediate_restart() {
     kill_at_each_point(
-        KillTarget::Agent,
-        &[KillPoint::Program, KillPoint::File, KillPoint::Together, KillPoint::Transfer, KillPoint::AfterTransfer],
+        BatonProcessToKill::Agent,
+        &[
+            CrashPointInRun::Program,
+            CrashPointInRun::File,
+            CrashPointInRun::Together,
+            CrashPointInRun::Transfer,
+            CrashPointInRun::AfterTransfer,
+        ],
     );
 }
 
 #[test]
 fn switchover_survives_agent_crash_while_its_command_completes() {
-    kill_at_each_point(KillTarget::AgentLate, &[KillPoint::Program, KillPoint::Together, KillPoint::AfterTransfer]);
+    kill_at_each_point(
+        BatonProcessToKill::AgentLate,
+        &[CrashPointInRun::Program, CrashPointInRun::Together, CrashPointInRun::AfterTransfer],
+    );
 }
 
 #[test]
 fn switchover_survives_full_cluster_crash_before_role_transfer() {
-    kill_at_each_point(KillTarget::Everything, BEFORE_TRANSFER);
+    kill_at_each_point(BatonProcessToKill::Everything, BEFORE_TRANSFER);
 }
 
 #[test]
 fn switchover_survives_full_cluster_crash_during_and_after_role_transfer() {
-    kill_at_each_point(KillTarget::Everything, FROM_TRANSFER_ON);
+    kill_at_each_point(BatonProcessToKill::Everything, FROM_TRANSFER_ON);
 }

@@ -1,4 +1,5 @@
-//! Missing or corrupt data and invalid configuration. Each is reported clearly, and no process acts on a guess.
+//! Tests agents and coordinators with missing or corrupt data, or an invalid configuration. Each problem must be
+//! reported clearly, and must not lead to an unsafe action.
 
 use std::{fs, os::unix::fs::PermissionsExt as _, path::PathBuf};
 
@@ -13,7 +14,8 @@ fn work() -> String {
 
 /// Waits until a process exits with an error. Returns the end of its log.
 fn wait_for_failure_log(log: PathBuf, mut exit_status: impl FnMut() -> Option<std::process::ExitStatus>) -> String {
-    let status = eventually("the process exits", || exit_status().ok_or_else(|| "it runs".to_owned()));
+    let status =
+        eventually("the process exits", || exit_status().ok_or_else(|| "the process is still running".to_owned()));
     let text = fs::read_to_string(log).expect("a log");
     assert!(!status.success(), "{status:?}: {text}");
     text.lines().rev().take(8).collect::<Vec<_>>().into_iter().rev().collect::<Vec<_>>().join("\n")
@@ -93,7 +95,7 @@ fn agent_exits_with_error_on_invalid_journal_or_configuration() {
     assert!(output.contains("not to an agent") && output.contains("baton://operator/operator"), "{output}");
     fs::write(&config, &text).expect("written");
 
-    // Two agents with one journal would both perform the same task.
+    // A second agent must refuse to open the same journal, because both would then perform the same tasks.
     world.cluster.start_agent(&world.registry, "app1").expect("started");
     world.wait_for_agents(&["app1"]);
     let mut second = std::process::Command::new(baton_lab::cluster::BatonBinaries::locate().expect("built").agent);
@@ -109,7 +111,8 @@ fn coordinator_exits_with_error_on_wrong_identity_or_configuration() {
     let (one, two) = ((leader + 1) % 3, (leader + 2) % 3);
     world.cluster.kill_coordinator(one);
     let table = world.baton(&["cluster", "members"]).stdout;
-    let unreachable_row = table.lines().find(|line| line.contains("unreachable")).expect("one is gone");
+    let unreachable_row =
+        table.lines().find(|line| line.contains("unreachable")).expect("one coordinator is unreachable");
     assert!(unreachable_row.starts_with(&format!("c{}", one + 1)), "{table}");
     let directory = world.cluster.coordinator_directory(one);
     let config = directory.join("coordinator.toml");
@@ -151,7 +154,7 @@ fn coordinator_exits_with_error_on_wrong_identity_or_configuration() {
     assert!(output.contains("log.redb") && !output.contains("panicked"), "{output}");
     fs::write(&data, good).expect("written");
 
-    // With its own disk the coordinator is accepted again.
+    // With its original configuration and Raft log restored, the coordinator must rejoin the cluster.
     world.cluster.start_coordinator(&world.registry, one).expect("started");
     eventually("the coordinator has rejoined the cluster", || {
         let address = world.cluster.coordinator_address(one).to_string();

@@ -44,7 +44,7 @@ impl WatchProcess {
     fn wait_for_exit(&mut self) -> i32 {
         let child = &mut self.child;
         let file = self.file.clone();
-        eventually("the watch ends", || match child.try_wait().expect("asked") {
+        eventually("the watch ends", || match child.try_wait().expect("poll the child process") {
             Some(status) => Ok(status.code().unwrap_or(-1)),
             None => Err(std::fs::read_to_string(&file).unwrap_or_default()),
         })
@@ -73,7 +73,7 @@ fn watch_command_survives_leader_crash_and_reports_result() {
     world.release("second");
     assert_eq!(watch.wait_for_exit(), 0, "{}", watch.output());
     let output = watch.output();
-    let last = output.lines().rfind(|line| line.starts_with('{')).expect("a document a line");
+    let last = output.lines().rfind(|line| line.starts_with('{')).expect("a line of JSON output");
     let last: serde_json::Value = serde_json::from_str(last).expect("a document");
     assert_eq!((&last["phase"], &last["id"]), (&"succeeded".into(), &run.as_str().into()), "{output}");
     assert_eq!((world.effects("first"), world.effects("second")), (1, 1));
@@ -104,7 +104,7 @@ async fn graceful_leader_shutdown_transfers_leadership() {
     world.wait_for_gate("first", 1);
     let term = world.json(&["cluster", "members"])["term"].as_u64().expect("a term");
     let leader = world.cluster.leader().expect("a leader");
-    let status = world.cluster.stop_coordinator(leader).await.expect("it ran");
+    let status = world.cluster.stop_coordinator(leader).await.expect("the coordinator was running");
     assert!(status.success(), "{status:?}");
     let next = world.cluster.wait_for_leader(WAIT_TIMEOUT).expect("a leader");
     assert_ne!(next, leader);
@@ -145,7 +145,7 @@ fn followers_redirect_clients_to_leader() {
             if status["cluster"]["leader"] == leader { Ok(()) } else { Err(format!("{leader} leads: {status}")) }
         });
     }
-    assert_eq!(world.effects("first"), 1, "the first run had the effect, the others found it");
+    assert_eq!(world.effects("first"), 1, "only the first run may apply the change");
     // An isolated coordinator has no quorum, and responds that there is no leader.
     let leader = world.cluster.leader().expect("a leader");
     let (one, two) = ((leader + 1) % 3, (leader + 2) % 3);

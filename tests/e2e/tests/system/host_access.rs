@@ -8,7 +8,8 @@ use baton_system_tests::{TestInstallation, eventually, procedure::gate, world::C
 
 const TEAM: &str = r#"team: { role: admin, groups: ["test-*"] }, ci: { role: operator, groups: ["test-*"] }"#;
 
-/// Writes a group on one host, with a precheck, and a step that creates the file `GROUP.ran`.
+/// Writes a group file whose runbook `work` runs on `host`, and returns its path. The runbook has a precheck, and a
+/// step that creates the file `GROUP.ran`.
 fn group_file(world: &TestInstallation, group: &str, host: &str) -> String {
     let files = world.path("").display().to_string();
     let runbook = format!(
@@ -61,7 +62,7 @@ fn restricted_admin_cannot_use_hosts_of_other_groups() {
 }
 
 #[test]
-fn host_used_by_restricted_admin_cannot_be_added_elsewhere() {
+fn host_used_by_restricted_admin_cannot_join_another_group() {
     let world = TestInstallation::start(&["db1"]);
     set_access(&world, TEAM);
     assert_succeeds(run_as(&world, "team", &["apply", &group_file(&world, "test-shop", "db1")]));
@@ -80,7 +81,11 @@ fn host_shared_between_groups_blocks_only_restricted_users() {
     let plan = |identity| {
         world.baton_as(identity, OperatorRole::Admin, &["plan", "test-shop", "work", "-o", "json"]).document()
     };
-    assert_ne!(plan("ana")["observations"], plan("team")["observations"], "no host is asked for team");
+    assert_ne!(
+        plan("ana")["observations"],
+        plan("team")["observations"],
+        "hosts must not be queried for the restricted identity team"
+    );
     let tomorrow = SystemTime::UNIX_EPOCH.elapsed().expect("after 1970").as_secs() + 86_400;
     let tomorrow = Moment(tomorrow * 1000).utc();
     let run = ["run", "test-shop", "work", "--yes"];
@@ -103,7 +108,7 @@ fn host_shared_between_groups_blocks_only_restricted_users() {
 }
 
 #[test]
-fn run_commands_denied_by_access_file_are_refused() {
+fn abort_is_refused_when_access_file_denies_it() {
     let world = TestInstallation::start(&["db1"]);
     let [shop, copy] = ["shop", "test-shop"].map(|group| group_file(&world, group, "db1"));
     world.write("test-shop-work.yaml", &format!("runbook: work\nsteps:\n  - name: Wait\n    {}", gate("app", "wait")));

@@ -11,19 +11,19 @@ fn revoking_enrolled_host_certificate_closes_its_session() {
     let mut world = TestInstallation::start(&["db1"]);
     let directory = world.cluster.agent_directory("db1");
     world.cluster.kill_agent("db1");
-    fs::remove_dir_all(world.cluster.agent_identity("db1")).expect("it had one");
+    fs::remove_dir_all(world.cluster.agent_identity("db1")).expect("remove the agent identity");
 
     let ca = world.cluster.directory().join("ca").display().to_string();
     let invitation = world.json(&["ca", "invite", "agent", "db1", "--ca", &ca]);
     let mut join = Command::new(BatonBinaries::locate().expect("the programs are built").agent);
     join.arg("--config").arg(directory.join("agent.toml")).args(["join", invitation["line"].as_str().expect("a line")]);
     let mut joining = in_background(join, &world.path("join"));
-    eventually("its request is signed", || {
+    eventually("the agent's certificate request is signed", || {
         let output = world.baton(&["ca", "sign", "--ca", &ca]);
         if output.stdout == "signed baton://agent/db1\n" { Ok(()) } else { Err(format!("{output:?}")) }
     });
-    assert!(joining.wait().expect("it ends").success(), "{}", world.read("join"));
-    world.cluster.start_agent(&world.registry, "db1").expect("it starts");
+    assert!(joining.wait().expect("the join command exits").success(), "{}", world.read("join"));
+    world.cluster.start_agent(&world.registry, "db1").expect("the agent starts");
     world.wait_for_agents(&["db1"]);
 
     let output = world.baton(&["revoke", "agent/db1", "--reason", "its disk was sold"]);
@@ -43,7 +43,8 @@ fn revoking_enrolled_host_certificate_closes_its_session() {
     });
 }
 
-/// Slow and mostly idle: processes poll for CA changes at intervals of up to a minute.
+/// This test is slow and mostly idle, because agents and coordinators poll for CA changes at intervals of up to a
+/// minute.
 #[test]
 fn ca_rotation_completes_without_interrupting_cluster() {
     let mut world = TestInstallation::start(&["db1"]);
@@ -77,6 +78,6 @@ fn ca_rotation_completes_without_interrupting_cluster() {
     wait("no process trusts the old CA", &["db1", "c1", "c2", "c3"], &|now| now.len() == 1 && now != before);
 
     world.cluster.kill_agent("db1");
-    world.cluster.start_agent(&world.registry, "db1").expect("it starts");
+    world.cluster.start_agent(&world.registry, "db1").expect("the agent starts");
     world.wait_for_agents(&["db1"]);
 }

@@ -1,4 +1,4 @@
-//! Leases and automatic failover as an operator sees them: refusals and status output.
+//! Tests the CLI errors and status output for leases and automatic failover.
 
 use baton_system_tests::{
     TestInstallation, eventually,
@@ -26,10 +26,10 @@ fn lease_shorter_than_leader_election_time_is_rejected() {
 }
 
 #[test]
-fn pausing_automatic_failover_requires_and_records_reason() {
+fn pausing_automatic_failover_requires_a_reason() {
     let world = TestInstallation::start(&HOSTS);
     define(&world, &[("note", NOTE)]);
-    assert_eq!(world.baton(&["auto", "pause", "shop"]).code, 2, "a reason is asked for");
+    assert_eq!(world.baton(&["auto", "pause", "shop"]).code, 2, "a reason is required");
     let refused = world.baton(&["auto", "pause", "shop", "-r", " "]);
     assert!(refused.code == 5 && refused.stderr.contains("BTN-0122"), "{refused:?}");
     assert_eq!(world.baton(&["auto", "pause", "shop", "-r", "a disk is replaced"]).code, 0);
@@ -80,8 +80,8 @@ fn marking_reachable_standby_as_lost_requires_override_flag() {
     assert_eq!((output.code, standing()), (0, "lost".into()), "{output:?}");
 }
 
-/// Regression test: if the group has a lease, a restarted agent does not start task orders received before the restart.
-/// The leader did not resend the order, so the step waited until its timeout.
+/// Regression test. In a group with a lease, a restarted agent does not start tasks that it received before the
+/// restart, so the leader must send them again. The leader used not to, and the step waited until its timeout.
 #[test]
 fn restarted_agent_resumes_task_of_halted_run() {
     let mut world = TestInstallation::start(&HOSTS);
@@ -94,10 +94,12 @@ fn restarted_agent_resumes_task_of_halted_run() {
     world.apply("shop");
     let run = world.start_run(&["run", "shop", "work"]);
     world.wait_for_gate("long", 1);
-    world.until(&run, "is halted", |view| view["phase"] == "halted");
+    world.wait_for_run(&run, "is halted", |view| view["phase"] == "halted");
     world.cluster.kill_agent("db1");
     world.cluster.start_agent(&world.registry, "db1").expect("started");
     world.wait_for_gate("long", 2);
     world.release("long");
-    eventually("its effect", || if world.effects("long") == 1 { Ok(()) } else { Err(world.read("begun.long")) });
+    eventually("the task takes effect exactly once", || {
+        if world.effects("long") == 1 { Ok(()) } else { Err(world.read("begun.long")) }
+    });
 }

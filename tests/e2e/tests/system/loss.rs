@@ -1,5 +1,5 @@
-//! A failover with data loss. The hosts' last samples remain available after the hosts are gone, even to a new leader.
-//! The failover is forced only if the operator types the group's name.
+//! Tests a forced failover that loses data. The last replication status sample of each host stays available after the
+//! host is gone, even to a new leader. The operator must type the group's name to accept the data loss.
 
 use baton_model::data_loss::DataLossEstimate;
 use baton_platform::identity::OperatorRole;
@@ -71,7 +71,7 @@ fn data_loss_estimate_survives_leader_crash() {
     assert!(estimate.verdict().starts_with("orders: at most 3 s of commits, plus any made in the "), "{estimate:?}");
     let (digest, revision) = (view["digest"].clone(), view["plan"]["group_revision"].clone());
 
-    // The primary keeps sending new samples. They do not invalidate a plan.
+    // A new replication status sample from the primary must not invalidate a plan that was already shown.
     primary.set_sample_data(replica_sample("SQL1", "PRIMARY", 950, "49.000"));
     let applied = || world.json(&["status"])["cluster"]["applied"].as_u64().expect("a number");
     let polls = (primary.sample_request_count(), target.sample_request_count());
@@ -92,8 +92,8 @@ fn data_loss_estimate_survives_leader_crash() {
     let (view, confirmed) = plan(&world);
     assert_eq!((&view["digest"], &view["plan"]["group_revision"]), (&digest, &revision));
 
-    // The primary is lost, and then the leader. The new leader has everything that the old one wrote, including the
-    // primary's last sample.
+    // Lose the primary host, and then the coordinator leader. The new leader must still have the primary's last
+    // replication status sample, which is stored in the Raft log.
     drop(primary);
     eventually("status reports the stale sample", || {
         let warnings = world.json(&["status", "shop"])["warnings"].to_string();
@@ -137,7 +137,8 @@ fn data_loss_estimate_survives_leader_crash() {
     );
     let run = world.show("shop-1");
     assert_eq!((&run["phase"], &run["accepted_loss"]["typed"]), (&"succeeded".into(), &"shop".into()), "{run}");
-    let stored: DataLossEstimate = serde_json::from_value(run["accepted_loss"]["bill"].clone()).expect("a bill");
+    let stored: DataLossEstimate =
+        serde_json::from_value(run["accepted_loss"]["bill"].clone()).expect("a data-loss estimate");
     assert_eq!(stored.databases[0].old.log.value().map(|lsn| lsn.0), Some(950));
     assert!(run["history"].to_string().contains("accepted the loss of data by typing"), "{run}");
     let table = world.baton(&["show", "shop-1"]).stdout;
@@ -145,7 +146,7 @@ fn data_loss_estimate_survives_leader_crash() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn coordinator_rejects_consent_based_on_outdated_data_loss_estimate() {
+async fn coordinator_rejects_failover_confirmed_with_outdated_data_loss_estimate() {
     let (world, _primary, target) = tokio::task::block_in_place(start);
     let identity = world.cluster.operator("operator", OperatorRole::Admin).expect("an identity");
     let plan_request = pb::PlanRequest {
@@ -177,13 +178,14 @@ async fn coordinator_rejects_consent_based_on_outdated_data_loss_estimate() {
         let refused = refused(typed, estimate).await;
         assert!(refused.starts_with(code), "{refused}");
     }
-    // After the plan was shown, the target fell further behind, and it has a new database.
+    // Make the data-loss estimate outdated: the target replica now reports an earlier LSN and an additional database.
     let mut now = replica_sample("SQL2", "SECONDARY", 799, "44");
     let mut other = now["databases"][0].clone();
     other["name"] = json!("stock");
     now["databases"].as_array_mut().expect("a list").push(other);
     target.set_sample_data(now);
-    // The next sample is requested only after the previous response was processed.
+    // Wait for two more polls. The coordinator polls again only after it has processed the previous response, so it
+    // then has the new sample.
     let polls = target.sample_request_count();
     tokio::task::block_in_place(|| {
         eventually("the new sample has arrived", || {

@@ -1,4 +1,4 @@
-//! Replacing coordinators while the cluster keeps working.
+//! Tests replacing coordinators while the cluster stays available.
 
 use std::fs;
 
@@ -8,8 +8,8 @@ use baton_system_tests::{
 };
 use serde_json::Value;
 
-/// Repeats a command until it is accepted, because a coordinator that was just started takes a
-/// moment to announce itself.
+/// Retries a `baton cluster` command until it succeeds, and returns its stderr. Retries are needed because a newly
+/// started coordinator takes a moment to announce itself.
 fn change_membership(world: &TestInstallation, args: &[&str]) -> String {
     let all = [&["cluster"][..], args, &["--yes", "--reason", "a test"]].concat();
     eventually(&args.join(" "), || {
@@ -26,7 +26,7 @@ fn voters(world: &TestInstallation) -> Vec<String> {
     voters.map(|member| member["name"].as_str().expect("a name").to_owned()).collect()
 }
 
-/// Applies a new group, as a change that stays visible.
+/// Applies a new group named `g<number>`, so that the test can check later that the write was not lost.
 fn apply_numbered_group(world: &TestInstallation, number: usize) {
     let text = format!(
         "group: g{number}\nprimary: a\nmembers:\n  a: {{ hosts: {{ database: db1 }} }}\n  b: {{ hosts: {{ database: db2 }} }}\n\
@@ -40,7 +40,8 @@ fn apply_numbered_group(world: &TestInstallation, number: usize) {
 fn coordinator_with_lost_disk_can_be_replaced() {
     let mut world = TestInstallation::start(&["app1"]);
     apply_numbered_group(&world, 1);
-    // The first coordinator is always started with --bootstrap.
+    // Move leadership to c2 before wiping the disk of c1. The test wipes c1 because c1 is always started with
+    // --bootstrap.
     eventually("c2 is the leader", || {
         world.baton(&["cluster", "transfer", "--to", "c2"]);
         let leader = world.cluster.leader().map_err(|error| format!("{error:#}"))?;
@@ -60,7 +61,7 @@ fn coordinator_with_lost_disk_can_be_replaced() {
     let plan = change_membership(&world, &["replace", "c1"]);
     assert!(plan.contains("c1 is removed.") && plan.contains("c1 becomes a voter."), "{plan}");
     assert_eq!(voters(&world), ["c1", "c2", "c3"]);
-    // The new coordinator votes: without it there would be no majority now.
+    // Kill c3 to prove that the replaced c1 is a voter. The next write needs the vote of c1 for a majority.
     world.cluster.kill_coordinator(2);
     apply_numbered_group(&world, 2);
 }

@@ -1,4 +1,5 @@
-//! Unauthorized callers are refused: those with no certificate, or with a certificate of the wrong kind, role or host.
+//! Tests that the coordinator refuses unauthorized callers: those with no certificate, or with a certificate of the
+//! wrong kind, role or host.
 
 use std::sync::Arc;
 
@@ -38,15 +39,15 @@ fn client_without_valid_certificate_is_rejected() {
     let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
     let error = std::io::Write::write_all(&mut stream, preface)
         .and_then(|()| std::io::Read::read(&mut stream, &mut [0; 64]))
-        .expect_err("nothing is answered");
+        .expect_err("the TLS handshake is rejected");
     assert!(error.to_string().contains("CertificateRequired"), "{error}");
 
     // The CLI reports an incomplete identity directory before it connects to a coordinator.
     let directory = world.root().join("half-an-identity");
-    std::fs::create_dir(&directory).expect("a folder");
+    std::fs::create_dir(&directory).expect("create the directory");
     std::fs::copy(&ca, directory.join("ca.pem")).expect("copied");
     world.baton_with(&directory, &["status"]).assert_error(2, "BTN-", &["cert.pem"]);
-    // A certificate of another installation is not valid here.
+    // A certificate issued by another Baton installation must be rejected.
     let other = TestInstallation::start(&[]);
     let foreign_identity = other.cluster.operator("operator", OperatorRole::Admin).expect("an identity");
     let output = world.baton_with(&foreign_identity, &["--timeout", "3s", "status"]);
@@ -54,7 +55,7 @@ fn client_without_valid_certificate_is_rejected() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn certificate_is_accepted_only_by_matching_grpc_service() {
+async fn grpc_services_reject_certificates_of_the_wrong_kind() {
     let world = TestInstallation::start(&HOSTS);
     define(&world, &[("work", &work())]);
     let agent = world.cluster.agent_identity("app1");
@@ -161,7 +162,7 @@ async fn agent_cannot_report_task_of_another_host() {
     let (up, messages) = tokio::sync::mpsc::channel(4);
     let send = |message| up.try_send(pb::FromAgent { message: Some(message) }).expect("there is room");
     send(Up::Hello(pb::Hello { version: "0".into(), boot: "1".into(), cluster: String::new() }));
-    let mut down = client.session(ReceiverStream::new(messages)).await.expect("let in").into_inner();
+    let mut down = client.session(ReceiverStream::new(messages)).await.expect("the session is accepted").into_inner();
     let welcome = down.next().await.expect("a message").expect("a message");
     assert!(matches!(welcome.message, Some(Down::Welcome(_))), "{welcome:?}");
     let task = pb::TaskId { run: run.clone(), step: "1".into(), host: "app1".into(), attempt: 1 };
@@ -184,7 +185,7 @@ async fn agent_cannot_report_task_of_another_host() {
     world.release("work");
     world.wait_for_end(&run, "succeeded");
     assert_eq!(world.effects("work"), 1);
-    // This makes sure that the refused client above is of the same type as an operator's.
+    // Compile-time check that `operator` returns an `OperatorClient`, the same client type that real operators use.
     let _: OperatorClient<_> =
         operator(&world.cluster, &world.cluster.operator("operator", OperatorRole::Admin).expect("it"));
 }

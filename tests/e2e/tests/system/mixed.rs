@@ -1,6 +1,8 @@
-//! A cluster with coordinators of two versions. It works indefinitely, with any leader, and survives the crash of any
-//! of them. Entries unknown to the older version are written only after the last coordinator is upgraded. After that,
-//! an older binary exits with an explanation.
+//! Tests a cluster whose coordinators run two different versions. The cluster must keep working with any leader, and
+//! survive the crash of any coordinator.
+//!
+//! Log entries that the older version does not know are written only after the last coordinator is upgraded. After
+//! that, an older binary exits with an explanation.
 //!
 //! `BATON_OTHER_PROGRAMS` names a directory with an older version's binaries. `tests/long upgrade` builds them.
 
@@ -8,7 +10,7 @@ use baton_engine::level::FeatureLevel;
 use baton_lab::cluster::BatonBinaries;
 use baton_system_tests::{
     TestInstallation, WAIT_TIMEOUT, eventually,
-    fault_target::TargetProcess,
+    fault_target::ProcessUnderTest,
     procedure::{HOSTS, define, gate},
     world::TestInstallationOptions,
 };
@@ -43,12 +45,12 @@ fn transfer_leadership(world: &TestInstallation, number: usize) {
     });
 }
 
-/// Kills the leader. The cluster must keep working.
+/// Kills the leader, checks that the cluster still works, and then restarts the killed coordinator.
 fn crash_and_restart_leader(world: &mut TestInstallation, turn: &mut u32) {
     let leader = world.cluster.wait_for_leader(WAIT_TIMEOUT).expect("a leader");
-    TargetProcess::Coordinator(leader).kill(world);
+    ProcessUnderTest::Coordinator(leader).kill(world);
     assert_cluster_works(world, turn);
-    TargetProcess::Coordinator(leader).start(world);
+    ProcessUnderTest::Coordinator(leader).start(world);
     wait_for_rejoin(world, leader);
 }
 
@@ -69,7 +71,7 @@ fn wait_for_outdated_members(world: &TestInstallation, older: &[usize]) {
 
 fn assert_no_unknown_entries(world: &TestInstallation) {
     for number in 0..3 {
-        let log = TargetProcess::Coordinator(number).log(world);
+        let log = ProcessUnderTest::Coordinator(number).log(world);
         assert!(!log.contains("BTN-0199"), "c{}: {log}", number + 1);
     }
 }
@@ -88,14 +90,14 @@ fn feature_level_rises_only_after_last_coordinator_upgrade() {
     let turn = &mut 0;
     assert_cluster_works(&world, turn);
 
-    restart_with_binaries(&mut world, TargetProcess::Coordinator(0), &newer);
+    restart_with_binaries(&mut world, ProcessUnderTest::Coordinator(0), &newer);
     wait_for_rejoin(&world, 0);
     transfer_leadership(&world, 0);
     wait_for_outdated_members(&world, &[1, 2]);
     assert_cluster_works(&world, turn);
     crash_and_restart_leader(&mut world, turn);
 
-    restart_with_binaries(&mut world, TargetProcess::Coordinator(1), &newer);
+    restart_with_binaries(&mut world, ProcessUnderTest::Coordinator(1), &newer);
     wait_for_rejoin(&world, 1);
     crash_and_restart_leader(&mut world, turn);
     transfer_leadership(&world, 1);
@@ -110,7 +112,7 @@ fn feature_level_rises_only_after_last_coordinator_upgrade() {
 
     // The feature level must still rise if the leader crashes before it has polled its peers' versions, or before it
     // has logged the new level.
-    restart_with_binaries(&mut world, TargetProcess::Coordinator(2), &newer);
+    restart_with_binaries(&mut world, ProcessUnderTest::Coordinator(2), &newer);
     wait_for_rejoin(&world, 2);
     crash_and_restart_leader(&mut world, turn);
     eventually("the cluster is at the new feature level", || {
@@ -122,12 +124,12 @@ fn feature_level_rises_only_after_last_coordinator_upgrade() {
 
     let leader = world.cluster.wait_for_leader(WAIT_TIMEOUT).expect("a leader");
     let back = (leader + 1) % 3;
-    restart_with_binaries(&mut world, TargetProcess::Coordinator(back), &older);
-    TargetProcess::Coordinator(back).expect_exit_with(&mut world, &["BTN-0199", "Install the version"]);
+    restart_with_binaries(&mut world, ProcessUnderTest::Coordinator(back), &older);
+    ProcessUnderTest::Coordinator(back).expect_exit_with(&mut world, &["BTN-0199", "Install the version"]);
     assert_cluster_works(&world, turn);
-    TargetProcess::Coordinator(back).restart_and_expect_exit_with(&mut world, &["BTN-0199"]);
+    ProcessUnderTest::Coordinator(back).restart_and_expect_exit_with(&mut world, &["BTN-0199"]);
     world.cluster.install_coordinator(back, &newer);
-    TargetProcess::Coordinator(back).start(&mut world);
+    ProcessUnderTest::Coordinator(back).start(&mut world);
     wait_for_rejoin(&world, back);
     assert_cluster_works(&world, turn);
 }

@@ -1,5 +1,5 @@
-//! A run executes exactly the plan that was shown. It is refused if the group is busy, or if the group, runbook or
-//! epoch has changed since.
+//! Tests that a run executes exactly the plan that was shown to the operator. The run is refused if the group is busy,
+//! or if the group, runbook or epoch has changed since the plan was made.
 
 use baton_platform::identity::OperatorRole;
 use baton_proto::v1::{self as pb, operator_client::OperatorClient};
@@ -26,7 +26,7 @@ fn second_run_on_busy_group_is_refused() {
     let expected = ["shop", run.as_str(), remedy.as_str()];
     world.baton(&["run", "shop", "work", "--yes"]).assert_refused("BTN-0101", &expected);
     world.baton(&["switchover", "shop", "--to", "b", "--yes"]).assert_refused("BTN-0101", &expected);
-    // The files of an open run cannot be changed either.
+    // While a run is in progress, the group file and its runbooks cannot be changed either.
     write(&world, "description: other\n", &[("work", &work()), ("switchover", MOVE)]);
     let output = world.baton(&["apply", &world.path("shop.yaml").display().to_string()]);
     assert_ne!(output.code, 0, "a duplicate key must be refused: {output:?}");
@@ -72,7 +72,7 @@ async fn start_after(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn stale_plan_is_refused_with_explanation_of_the_difference() {
+async fn stale_plan_is_refused_and_error_names_what_changed() {
     let world = TestInstallation::start(&HOSTS);
     let runbooks = [("work", work()), ("switchover", MOVE.to_owned())];
     let files: Vec<(&str, &str)> = runbooks.iter().map(|(name, text)| (*name, text.as_str())).collect();

@@ -1,8 +1,8 @@
-//! A coordinator that reads a log entry of a newer version exits with a remedy. It never skips the entry, however often
-//! it is restarted.
+//! Tests that a coordinator exits, and says how to fix the problem, when it reads a Raft log entry written by a newer
+//! version. It never skips the entry, however often it is restarted.
 //!
-//! The test acts as the newer version: a Raft node with one coordinator's identity and disk, which writes an entry that
-//! the current binary does not know.
+//! To simulate the newer version, the test runs a Raft node with one coordinator's identity and disk. That node writes
+//! an entry that the current binary does not know.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,7 +14,7 @@ use baton_platform::{
     listen::TcpConnectionListener,
     tls::{ConnectOptions, IncomingTlsConnections, MtlsConnector, ReloadableTlsIdentity, TlsAcceptOptions},
 };
-use baton_system_tests::{TestInstallation, WAIT_TIMEOUT, eventually, fault_target::TargetProcess};
+use baton_system_tests::{TestInstallation, WAIT_TIMEOUT, eventually, fault_target::ProcessUnderTest};
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
@@ -44,7 +44,8 @@ async fn start_newer_node(world: &TestInstallation, number: usize) -> RaftLog<Ac
     };
     let options = RaftOptions::new(number as u64 + 1, format!("c{}", number + 1));
     let storage = StorageOptions::file(directory.join("data/log.redb"));
-    let log = RaftLog::open(options, storage, AcceptAllStateMachine, peers).await.expect("its disk");
+    let log =
+        RaftLog::open(options, storage, AcceptAllStateMachine, peers).await.expect("open the coordinator's Raft log");
     let listener =
         TcpConnectionListener::bind(world.cluster.coordinator_address(number)).await.expect("its address is free");
     let accept = TlsAcceptOptions::default();
@@ -61,7 +62,7 @@ fn entry(command: &Value) -> Vec<u8> {
     json!({ "version": 1, "body": { "author": author, "command": command } }).to_string().into_bytes()
 }
 
-/// Commits this entry, and checks that both real coordinators exit instead of skipping it.
+/// Commits a log entry containing `command`, and checks that both real coordinators exit instead of skipping it.
 fn assert_coordinators_exit_on_entry(command: &Value, expected: &[&str]) {
     let mut world = TestInstallation::start(&[]);
     let before = world.json(&["status"])["cluster"]["applied"].as_u64().expect("a number");
@@ -83,10 +84,11 @@ fn assert_coordinators_exit_on_entry(command: &Value, expected: &[&str]) {
     let expected =
         [&["BTN-0199", &entry_position, "Install the same version as on the other coordinators"], expected].concat();
     for number in others {
-        let party = TargetProcess::Coordinator(number);
+        let party = ProcessUnderTest::Coordinator(number);
         let directory = world.cluster.coordinator_directory(number).display().to_string();
         party.expect_exit_with(&mut world, &expected);
-        // systemd would restart it repeatedly. It must exit each time.
+        // In production, systemd would restart the coordinator repeatedly. The coordinator must exit again after each
+        // restart.
         party.restart_and_expect_exit_with(&mut world, &[&expected[..], &[&directory]].concat());
     }
     runtime.block_on(log.shutdown());

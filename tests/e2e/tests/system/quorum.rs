@@ -1,4 +1,4 @@
-//! Quorum is permanently lost, and one coordinator continues alone.
+//! Tests `baton cluster force-quorum`: two of three coordinators are permanently lost, and the third continues alone.
 
 use std::fs;
 
@@ -7,8 +7,8 @@ use baton_system_tests::{
     procedure::{HOSTS, define, gate},
 };
 
-/// Repeats a command until it is accepted: the coordinator may have just started, and agents take a
-/// heartbeat to notice which ones are gone.
+/// Retries a `baton` command until it succeeds. The coordinator may have just started, and agents need one heartbeat
+/// interval to notice which coordinators are gone.
 fn retry_until_accepted(world: &TestInstallation, args: &[&str]) {
     let all = [args, &["--reason", "it has burnt"]].concat();
     eventually(&args.join(" "), || {
@@ -25,7 +25,7 @@ fn surviving_coordinator_finishes_run_after_forced_quorum() {
     define(&world, &[("work", &format!("runbook: work\nsteps:\n{steps}"))]);
     let run = world.start_run(&["run", "shop", "work"]);
     world.wait_for_gate("first", 1);
-    eventually("c3 has everything", || {
+    eventually("c3 has replicated the whole log", || {
         let view = world.json(&["cluster", "members"]);
         let has_all = view["members"][2]["matched"].as_u64() >= view["applied"].as_u64();
         if has_all { Ok(()) } else { Err(view.to_string()) }

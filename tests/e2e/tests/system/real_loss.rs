@@ -1,5 +1,5 @@
-//! A failover with data loss, using real agents and SQL Server instances that write and crash. The data-loss estimate
-//! uses the server's own figures.
+//! Tests a forced failover that loses data, using real agents and simulated SQL Server processes that take writes and
+//! crash. The data-loss estimate uses the figures that those servers report.
 
 use std::{
     io::{BufRead as _, BufReader},
@@ -11,16 +11,16 @@ use std::{
 use baton_lab::cluster::TestAgentConfig;
 use baton_model::data_loss::{DataLossEstimate, EstimatedLoss};
 use baton_sqlserver::control::{
-    AvailabilityGroupSpec, AvailabilityReplicaSpec, SimulationBuilder, SqlServerSimulationController,
+    AvailabilityGroupSpec, AvailabilityReplicaSpec, SqlServerSimulationBuilder, SqlServerSimulationController,
 };
 use baton_sqlserver::instance::system_clock;
-use baton_sqlserver::world::group::ClusterType;
+use baton_sqlserver::world::group::AvailabilityGroupClusterType;
 use baton_system_tests::{TestInstallation, eventually};
 use serde_json::Value;
 
 const PASSWORD: &str = "Simulated-1";
 
-/// A SQL Server process, killed on drop.
+/// A simulated SQL Server process, which is killed on drop.
 struct SqlServerProcess(Child);
 
 impl SqlServerProcess {
@@ -31,7 +31,9 @@ impl SqlServerProcess {
         command.arg("--directory").arg(directory).args(["--instance", name]).stdout(Stdio::piped());
         let mut child = command.spawn().unwrap_or_else(|error| panic!("{}: {error}", program.display()));
         let mut line = String::new();
-        BufReader::new(child.stdout.take().expect("piped")).read_line(&mut line).expect("it speaks");
+        BufReader::new(child.stdout.take().expect("piped"))
+            .read_line(&mut line)
+            .expect("the server prints its ready line");
         assert!(line.starts_with("ready "), "{name} printed {line:?}");
         Self(child)
     }
@@ -52,15 +54,18 @@ fn free_address() -> String {
 fn servers(directory: &Path, addresses: &[String; 2]) -> SqlServerSimulationController {
     let group = AvailabilityGroupSpec {
         name: "SHOP_AG".to_owned(),
-        cluster: ClusterType::None,
+        cluster: AvailabilityGroupClusterType::None,
         databases: vec!["orders".to_owned(), "stock".to_owned()],
         replicas: vec![AvailabilityReplicaSpec::asynchronous("SQL1"), AvailabilityReplicaSpec::asynchronous("SQL2")],
         listener: None,
         required_synchronized: 0,
     };
-    let builder =
-        SimulationBuilder::new().instance("SQL1", &addresses[0], PASSWORD).instance("SQL2", &addresses[1], PASSWORD);
-    builder.group(group).create(directory, system_clock()()).expect("a world")
+    let builder = SqlServerSimulationBuilder::new().instance("SQL1", &addresses[0], PASSWORD).instance(
+        "SQL2",
+        &addresses[1],
+        PASSWORD,
+    );
+    builder.group(group).create(directory, system_clock()()).expect("create the simulation")
 }
 
 fn group(addresses: &[String; 2]) -> String {
@@ -120,7 +125,8 @@ fn data_loss_estimate_uses_last_sample_of_crashed_primary() {
     world.apply("shop");
     control.set_load("orders", 20).expect("a load");
 
-    // While both instances run, every figure is known, and the target is not far behind.
+    // While both instances are running, the estimate must include the LSNs of both replicas and the target's last
+    // commit time.
     let alive = eventually("a complete data-loss estimate", || {
         let estimate = data_loss_estimate(&world);
         let known = |database: &baton_model::data_loss::DatabaseLossEstimate| {
@@ -140,7 +146,7 @@ fn data_loss_estimate_uses_last_sample_of_crashed_primary() {
     assert_eq!(orders(&alive).old.display_name().as_deref(), Some("SQL1"));
     assert_eq!(orders(&alive).target.display_name().as_deref(), Some("SQL2"));
 
-    // The link breaks first, and the primary keeps running. Its writes are no longer replicated.
+    // Cut the replication link while the primary keeps running, so that its writes are no longer replicated.
     control.cut_link("SQL1", "SQL2").expect("cut");
     eventually("the target falls behind by seconds", || {
         let estimate = data_loss_estimate(&world);
@@ -161,9 +167,13 @@ fn data_loss_estimate_uses_last_sample_of_crashed_primary() {
 
     let failover = ["failover", "shop", "--to", "b", "--yes"];
     world.baton(&failover).assert_refused("BTN-0170", &["orders: at most "]);
-    assert_eq!(control.primaries("SHOP_AG").expect("the truth"), Vec::<String>::new(), "nothing was forced");
+    assert_eq!(
+        control.primaries("SHOP_AG").expect("the simulation lists its primaries"),
+        Vec::<String>::new(),
+        "nothing was forced"
+    );
     let done = world.baton(&[&failover[..], &["--accept-data-loss=shop"]].concat());
     assert_eq!(done.code, 0, "{done:?}");
-    assert_eq!(control.primaries("SHOP_AG").expect("the truth"), ["SQL2"]);
+    assert_eq!(control.primaries("SHOP_AG").expect("the simulation lists its primaries"), ["SQL2"]);
     assert_eq!(world.show("shop-1")["accepted_loss"]["typed"], "shop");
 }

@@ -1,4 +1,4 @@
-//! The procedures in `docs/disaster.md`, alone and in sequence.
+//! Tests the disaster recovery procedures in `docs/disaster.md`, both individually and one after another.
 
 use std::{fs, net::Ipv4Addr, process::Command};
 
@@ -11,14 +11,15 @@ mod site;
 const ALL: [&str; 3] = ["c1", "c2", "c3"];
 
 #[test]
-fn switchover_is_preserved_when_last_surviving_coordinator_is_replaced() {
+fn switchover_survives_replacement_of_last_original_coordinator() {
     let mut site = RecoveryTestCluster::start();
     site.switch_over();
     site.lose_disks(&["c1", "c2"]);
     site.follow_manual_section("The majority is gone");
     site.assert_healthy_on_b();
 
-    // The snapshot that new members receive names c3 as the only voter.
+    // The Raft snapshot that the new coordinators received lists c3 as the only voter. Check that c3 can still be
+    // replaced.
     site.operator("baton switchover shop --reason test");
     site.switch_over();
     site.lose_disks(&["c3"]);
@@ -31,7 +32,7 @@ fn switchover_is_preserved_when_last_surviving_coordinator_is_replaced() {
 }
 
 #[test]
-fn restored_cluster_advances_counters_past_values_known_to_agents() {
+fn restored_cluster_uses_higher_generation_than_agents_have_seen() {
     let mut site = RecoveryTestCluster::start();
     site.operator("baton cluster backup last.baton");
     site.switch_over();
@@ -83,12 +84,14 @@ fn coordinators_reverted_to_old_snapshot_refuse_runs_until_recovery() {
 }
 
 #[test]
-fn confirm_primary_command_rejects_member_that_agents_contradict() {
+fn confirm_primary_fails_when_agents_report_a_different_primary() {
     let mut site = RecoveryTestCluster::start();
     site.operator("baton cluster backup last.baton");
     site.switch_over();
     site.lose_disks(&ALL);
-    eventually("the lease ends", || if site.serving().is_empty() { Ok(()) } else { Err("it serves".to_owned()) });
+    eventually("the lease ends", || {
+        if site.serving().is_empty() { Ok(()) } else { Err("the service is still running".to_owned()) }
+    });
     site.on_coordinator("c1", "sudo -u baton baton-coordinator --restore last.baton");
     site.start_coordinators(&["c1"]);
     site.wait_for_status("the service is seen as stopped", |status| {
@@ -107,7 +110,7 @@ fn confirm_primary_command_rejects_member_that_agents_contradict() {
 }
 
 #[test]
-fn restored_coordinator_requires_manual_recovery_after_seeing_another_cluster() {
+fn restored_coordinator_requires_manual_recovery_if_original_cluster_was_running() {
     let mut site = RecoveryTestCluster::start();
     site.operator("baton cluster backup last.baton");
     site.switch_over();
@@ -122,8 +125,8 @@ fn restored_coordinator_requires_manual_recovery_after_seeing_another_cluster() 
     });
 
     site.kill(&["c2", "c3"]);
-    // The reachability check passes once the other coordinators are considered gone. The deliberately wrong name then
-    // stops the recovery.
+    // Wait until `cluster recover` considers c2 and c3 unreachable. Pass a wrong cluster name, so that the command
+    // fails right after that check and changes nothing.
     eventually("the other coordinators are unreachable", || {
         let output = site.try_operator(&format!("{restored} cluster recover --reason test --cluster wrong"));
         if output.stderr.contains("BTN-0299") { Ok(()) } else { Err(output.stderr) }
@@ -139,7 +142,8 @@ fn restored_coordinator_does_not_take_over_from_healthy_quorum() {
     let mut site = RecoveryTestCluster::start();
     site.operator("baton cluster backup last.baton");
     site.switch_over();
-    // The configuration of c1 names only c2 and c3, which are replaced.
+    // Replace c2 and c3 with c4 and c5. The configuration file of c1 lists only c2 and c3, so the restored c1 does not
+    // know the running coordinators.
     for (old, new) in [("c2", "c4"), ("c3", "c5")] {
         site.world.cluster.add_coordinator(&site.world.registry).expect("one more");
         site.operator(&format!("baton cluster replace {old} {new} --reason test"));
@@ -164,8 +168,8 @@ fn restored_coordinator_does_not_take_over_from_healthy_quorum() {
     assert_eq!(site.serving(), ["db2"]);
 }
 
-/// c1 and c2 commit a switchover. Then c2's disk is reverted, and c2 and c3 elect a leader in the same term. Raft
-/// cannot detect that the two logs have diverged.
+/// Coordinators c1 and c2 commit a switchover. Then the disk of c2 is reverted, and c2 and c3 elect a leader in the
+/// same Raft term. Raft itself cannot detect that their log now differs from the log of c1.
 #[test]
 fn coordinator_with_diverged_raft_log_raises_alert() {
     let mut site = RecoveryTestCluster::start();
@@ -197,7 +201,7 @@ fn coordinator_with_diverged_raft_log_raises_alert() {
 }
 
 #[test]
-fn lost_primary_site_fails_over_and_rejoins() {
+fn group_fails_over_after_site_loss_and_old_primary_rejoins() {
     let mut site = RecoveryTestCluster::start();
     site.kill(&["c1"]);
     site.world.cluster.kill_agent("db1");

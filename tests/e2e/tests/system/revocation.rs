@@ -1,4 +1,5 @@
-//! `baton revoke` rejects certificates issued earlier and accepts later ones, regardless of clock skew.
+//! Tests that after `baton revoke`, certificates issued before the revocation are rejected and later ones are accepted,
+//! regardless of clock skew.
 
 use std::{
     fs,
@@ -29,7 +30,7 @@ fn ca_command(world: &TestInstallation, arguments: &[&str]) -> Command {
 
 #[track_caller]
 fn assert_succeeds(command: &mut Command) -> CommandOutput {
-    let output = CommandOutput::of(command.output().expect("it runs"));
+    let output = CommandOutput::of(command.output().expect("the command runs"));
     assert_eq!(output.code, 0, "{output:?}");
     output
 }
@@ -72,7 +73,8 @@ fn certificate_revocation_works_when_leader_clock_is_behind() {
     let mut world = TestInstallation::start(&[]);
     let _leftovers = restart_with_clock(&mut world, 1, "-10m");
     make_leader(&world, 1);
-    // The Raft log's time never goes back, so the certificate must be clearly newer than the last entry.
+    // Timestamps in the Raft log never decrease, even if the leader's clock is behind. Date the certificate one minute
+    // ahead, so that it is clearly newer than the last log entry.
     let stolen = issue(&world, "stolen", "+1m");
     expect_accepted(&world, &stolen);
     revoke(&world, "operator/eva");
@@ -82,7 +84,7 @@ fn certificate_revocation_works_when_leader_clock_is_behind() {
 #[test]
 fn certificate_revocation_is_independent_of_ca_clock() {
     let (world, _leftovers) = (TestInstallation::start(&[]), FaketimeCleanupGuard);
-    // Issue the certificate as released versions do, without contacting a coordinator.
+    // Issue the certificate without contacting a coordinator, as released versions of Baton do.
     let authority = CertificateAuthority::open(&world.cluster.directory().join("ca")).expect("an authority");
     let ahead = ManualClock::at_unix_ms(SystemClock::new().now_unix_ms() + 20 * 60_000);
     let issued = authority.issue_operator(
@@ -108,7 +110,7 @@ fn certificate_revocation_is_independent_of_ca_clock() {
 fn certificate_issued_right_after_revocation_is_accepted() {
     let (world, _leftovers) = (TestInstallation::start(&[]), FaketimeCleanupGuard);
     revoke(&world, "operator/eva");
-    // The CA's clock is frozen at the second of the revocation.
+    // Issue the new certificate with the CA's clock frozen at the same second as the revocation.
     let revoked = world.json(&["cluster", "members"])["revoked"]["operator/eva"].as_u64().expect("a time");
     let second = Moment(revoked).rfc3339()[..19].replace('T', " ");
     expect_accepted(&world, &issue(&world, "new", &second));
@@ -143,19 +145,19 @@ fn revoked_host_and_coordinator_rejoin_with_new_certificates() {
     let address = world.cluster.coordinator_address(2).ip().to_string();
     let reissue = ["ca", "coordinator", "c3", "--address", &address, "--out", "c3/identity", "--replace"];
     assert_succeeds(ca_command(&world, &reissue).envs(faketime_environment("-20m")));
-    world.cluster.start_coordinator(&world.registry, 2).expect("it starts");
+    world.cluster.start_coordinator(&world.registry, 2).expect("the coordinator starts");
 
     let line = assert_succeeds(&mut ca_command(&world, &["ca", "invite", "agent", "db1"])).stdout;
     world.cluster.kill_agent("db1");
     let mut join = Command::new(BatonBinaries::locate().expect("the programs are built").agent);
     join.arg("--config").arg(world.cluster.agent_directory("db1").join("agent.toml")).args(["join", line.trim()]);
     let mut joining = in_background(join, &world.path("join"));
-    eventually("its request is signed", || {
+    eventually("the agent's certificate request is signed", || {
         let output = assert_succeeds(&mut ca_command(&world, &["ca", "sign"]));
         if output.stdout == "signed baton://agent/db1\n" { Ok(()) } else { Err(world.read("join")) }
     });
-    assert!(joining.wait().expect("it ends").success(), "{}", world.read("join"));
-    world.cluster.start_agent(&world.registry, "db1").expect("it starts");
+    assert!(joining.wait().expect("the join command exits").success(), "{}", world.read("join"));
+    world.cluster.start_agent(&world.registry, "db1").expect("the agent starts");
     make_leader(&world, 2);
     world.wait_for_agents(&["db1"]);
 }
@@ -178,14 +180,14 @@ fn running_agent_reconnects_with_replacement_certificate() {
 }
 
 #[test]
-fn repeating_superseded_certificate_revocation_is_rejected() {
+fn revoking_with_an_outdated_revocation_id_is_rejected() {
     let world = TestInstallation::start(&["db1"]);
     let [first, _] = [(); 2].map(|()| revoke(&world, "operator/eva"));
     world.baton(&["revoke", "operator/eva", "--id", &first, "--reason", "again"]).assert_refused("BTN-0345", &[&first]);
 }
 
 #[test]
-fn replacement_certificate_stays_valid_when_revocation_repeats_after_restore() {
+fn repeating_revocation_after_restore_keeps_replacement_certificate_valid() {
     let mut world = TestInstallation::start(&["db1"]);
     let backup = world.path("backup.baton").display().to_string();
     assert_succeeds(&mut world.cluster.command(&["cluster", "backup", &backup]));
@@ -201,17 +203,18 @@ fn replacement_certificate_stays_valid_when_revocation_repeats_after_restore() {
     fs::remove_dir_all(directory.join("data")).expect("removed");
     let mut restore = Command::new(BatonBinaries::locate().expect("the programs are built").coordinator);
     assert_succeeds(restore.arg("--config").arg(directory.join("coordinator.toml")).args(["--restore", &backup]));
-    world.cluster.start_coordinator(&world.registry, 1).expect("it starts");
-    world.cluster.start_agent(&world.registry, "db1").expect("it starts");
+    world.cluster.start_coordinator(&world.registry, 1).expect("the coordinator starts");
+    world.cluster.start_agent(&world.registry, "db1").expect("the agent starts");
     world.wait_for_agents(&["db1"]);
 
     revoke_again(&world, "agent/db1", &[]).assert_refused("BTN-0343", &[&format!("--id {host_id}")]);
     assert_eq!(revoke_again(&world, "agent/db1", &["--id", &host_id]).code, 0);
     world.cluster.kill_agent("db1");
-    world.cluster.start_agent(&world.registry, "db1").expect("it starts");
+    world.cluster.start_agent(&world.registry, "db1").expect("the agent starts");
     world.wait_for_agents(&["db1"]);
 
-    // The restored coordinator has not seen eva's new certificate, so it can only warn.
+    // The restored coordinator has never seen the replacement certificate of operator eva. It therefore accepts a
+    // revocation without `--id`, and only prints a warning.
     let warned = revoke_again(&world, "operator/eva", &[]);
     assert!(warned.code == 0 && warned.stderr.contains("--id"), "{warned:?}");
     let shown = assert_succeeds(&mut ca_command(&world, &["ca", "show", "operator-eva"])).stdout;
@@ -220,7 +223,7 @@ fn replacement_certificate_stays_valid_when_revocation_repeats_after_restore() {
     expect_accepted(&world, &replacement);
     expect_revoked(&world, &stolen);
 
-    // Bob's replacement is stolen too.
+    // Simulate the theft of a replacement certificate, here of operator bob. Revoking it requires `--anyway`.
     assert_succeeds(&mut ca_command(
         &world,
         &["ca", "operator", "bob", "--role", "admin", "--after-revocation", "0000000a"],

@@ -1,5 +1,6 @@
-//! A rolling upgrade while a run is open. Each process in turn is stopped gracefully and restarted with this version's
-//! binaries. While one coordinator is still older, another can be downgraded, and so can an agent.
+//! Tests a rolling upgrade while a run is in progress. Each process in turn is stopped gracefully and restarted with
+//! the current binaries. Coordinators and agents can still be downgraded as long as one coordinator runs the older
+//! version.
 //!
 //! `BATON_OTHER_PROGRAMS` names a directory with an older version's `baton-coordinator`, `baton-agent` and `baton`.
 //! Without it, the same binaries are used and the test reports that it covered only restarts.
@@ -9,7 +10,7 @@ use std::path::Path;
 use baton_lab::cluster::BatonBinaries;
 use baton_system_tests::{
     TestInstallation, WAIT_TIMEOUT, eventually,
-    fault_target::TargetProcess,
+    fault_target::ProcessUnderTest,
     procedure::{HOSTS, define, gate},
     world::TestInstallationOptions,
 };
@@ -42,12 +43,12 @@ pub fn older_binaries() -> Option<BatonBinaries> {
 }
 
 /// Stops a process gracefully, and restarts it with these binaries.
-pub fn restart_with_binaries(world: &mut TestInstallation, party: TargetProcess<'_>, binaries: &BatonBinaries) {
+pub fn restart_with_binaries(world: &mut TestInstallation, party: ProcessUnderTest<'_>, binaries: &BatonBinaries) {
     let status = party.stop(world);
     assert!(status.success(), "{party:?} must stop gracefully: {status:?}; {}", party.log(world));
     match party {
-        TargetProcess::Coordinator(number) => world.cluster.install_coordinator(number, binaries),
-        TargetProcess::Agent(host) => world.cluster.install_agent(host, binaries),
+        ProcessUnderTest::Coordinator(number) => world.cluster.install_coordinator(number, binaries),
+        ProcessUnderTest::Agent(host) => world.cluster.install_agent(host, binaries),
     }
     party.start(world);
 }
@@ -81,39 +82,40 @@ fn run_continues_through_rolling_upgrade() {
     let run = world.start_run(&["switchover", "shop", "--to", "b"]);
     world.wait_for_gate("1", 1);
 
-    // The followers come first and the leader last, as docs/upgrade.md says.
+    // Upgrade the followers first and the leader last, as docs/upgrade.md instructs.
     let leader = world.cluster.wait_for_leader(WAIT_TIMEOUT).expect("a leader");
     let order = [(leader + 1) % 3, (leader + 2) % 3, leader];
-    restart_with_binaries(&mut world, TargetProcess::Coordinator(order[0]), &newer);
+    restart_with_binaries(&mut world, ProcessUnderTest::Coordinator(order[0]), &newer);
     wait_for_rejoin(&world, order[0]);
     world.release("1");
-    world.until(&run, "waits for confirmation", |view| step(view, 1)["state"] == "waiting");
-    restart_with_binaries(&mut world, TargetProcess::Coordinator(order[1]), &newer);
+    world.wait_for_run(&run, "waits for confirmation", |view| step(view, 1)["state"] == "waiting");
+    restart_with_binaries(&mut world, ProcessUnderTest::Coordinator(order[1]), &newer);
     wait_for_rejoin(&world, order[1]);
-    // One coordinator is still older, so no newer entries were written. Another can be downgraded and upgraded again.
+    // The leader still runs the older version, so the Raft log has no entries in the newer format. An upgraded follower
+    // can therefore be downgraded and upgraded again.
     for binaries in [&older, &newer] {
-        restart_with_binaries(&mut world, TargetProcess::Coordinator(order[0]), binaries);
+        restart_with_binaries(&mut world, ProcessUnderTest::Coordinator(order[0]), binaries);
         wait_for_rejoin(&world, order[0]);
     }
     assert_eq!(world.baton(&["confirm", &run]).code, 0);
     world.wait_for_gate("3a", 1);
     world.wait_for_gate("3n", 1);
-    restart_with_binaries(&mut world, TargetProcess::Coordinator(leader), &newer);
+    restart_with_binaries(&mut world, ProcessUnderTest::Coordinator(leader), &newer);
     wait_for_rejoin(&world, leader);
 
-    // The agent's command is running. The upgraded agent restarts it from the beginning, and it takes effect once.
-    restart_with_binaries(&mut world, TargetProcess::Agent("app1"), &newer);
+    // Upgrade the agent while a step's command is running. The upgraded agent reruns the command from the beginning,
+    // and the command must take effect only once.
+    restart_with_binaries(&mut world, ProcessUnderTest::Agent("app1"), &newer);
     world.wait_for_gate("3a", 2);
     world.release("3a");
     world.release("3n");
     world.wait_for_gate("5", 1);
-    restart_with_binaries(&mut world, TargetProcess::Agent("db1"), &newer);
-    restart_with_binaries(&mut world, TargetProcess::Agent("db2"), &newer);
+    restart_with_binaries(&mut world, ProcessUnderTest::Agent("db1"), &newer);
+    restart_with_binaries(&mut world, ProcessUnderTest::Agent("db2"), &newer);
     world.wait_for_gate("5", 2);
     world.wait_for_agents(&HOSTS);
 
-    // Downgrade the agent.
-    restart_with_binaries(&mut world, TargetProcess::Agent("app1"), &older);
+    restart_with_binaries(&mut world, ProcessUnderTest::Agent("app1"), &older);
     world.release("5");
     world.wait_for_gate("6", 1);
     world.release("6");

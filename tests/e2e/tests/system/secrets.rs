@@ -48,7 +48,7 @@ steps:
     exec.run: { argv: [/bin/sh, -c, 'exit 1'] }
 "#;
 
-/// A runbook that is running when everything is killed, so that its task is still in the journal.
+/// A runbook that is still running when all processes are killed, so that its task stays in the agent's journal.
 const HELD: &str = r#"runbook: held
 steps:
   - on: app
@@ -57,7 +57,8 @@ steps:
       environment: { PASSWORD: "${secret('fdb')}" }
 "#;
 
-/// A runbook that prints the value in pieces. Redaction must buffer text that could be the start of the value.
+/// A runbook that prints the secret in two pieces. To redact it, the agent must buffer output that could be the start
+/// of the secret.
 const PIECES: &str = r#"runbook: pieces
 steps:
   - on: app
@@ -92,7 +93,7 @@ fn secret_never_appears_in_logs_state_files_or_cli_output() {
     assert_eq!(started.code, 3, "{started:?}");
     run_cli(&world, &["watch", "shop-1"], 3);
     run_cli(&world, &["show", "shop-1"], 3 - 3);
-    // The secret was used, so there is something to hide.
+    // Confirm that the steps really used the secret. Otherwise the leak check would prove nothing.
     assert_eq!(world.read("target.environment"), VALUE);
     assert!(world.read("target.properties").contains("marker-that"), "{}", world.read("target.properties"));
     assert_eq!(world.read("target.template"), format!("password {VALUE}\n"));
@@ -118,13 +119,13 @@ fn secret_never_appears_in_logs_state_files_or_cli_output() {
     let pieces = world.baton(&["run", "shop", "pieces", "--yes"]);
     assert_eq!(pieces.code, 3, "{pieces:?}");
     let output = world.show("shop-2")["steps"][0]["tasks"][0]["output"].clone();
-    assert_eq!(output["head"], "[secret fdb]\n", "both halves are one value: {output}");
+    assert_eq!(output["head"], "[secret fdb]\n", "both halves must be redacted as one secret: {output}");
     run_cli(&world, &["show", "shop-2"], 0);
     run_cli(&world, &["output", "shop-2", "1", "app1"], 0);
     outputs.extend([started, retried, aborted, pieces]);
 
     assert_eq!(world.baton(&["abort", "shop-2", "--reason", "a test"]).code, 0);
-    // No coordinator is running to receive the report, so it stays in the journal.
+    // Kill all coordinators before the task ends, so that the task's report stays in the agent's journal.
     world.start_run(&["run", "shop", "held"]);
     world.wait_for_gate("held", 1);
     (0..3).for_each(|number| world.cluster.kill_coordinator(number));
@@ -143,7 +144,7 @@ fn assert_secret_not_leaked(world: &TestInstallation, outputs: &[CommandOutput])
         let text = format!("{}\n{}", result.stdout, result.stderr);
         assert_eq!(find_encoding(text.as_bytes(), VALUE), None, "{text}");
     }
-    let root = world.root().canonicalize().expect("real");
+    let root = world.root().canonicalize().expect("canonicalize the test directory");
     let mut allowed: Vec<_> = HOSTS.iter().map(|host| root.join("baton").join(host).join("secrets/fdb")).collect();
     allowed.extend(["target.environment", "target.template"].map(|name| world.path(name)));
     let found = files_with(&root, VALUE);

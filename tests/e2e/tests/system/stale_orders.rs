@@ -1,4 +1,5 @@
-//! A leader is paused and replaced. When it resumes, it neither repeats a task nor starts one late.
+//! Tests a coordinator leader that is paused while another leader is elected. When the old leader resumes, it must not
+//! repeat a task or start one late.
 
 use baton_system_tests::{
     TestInstallation, WAIT_TIMEOUT, eventually,
@@ -26,8 +27,8 @@ fn resumed_stale_leader_does_not_repeat_tasks() {
         Ok(leader) if leader != paused => Ok(()),
         other => Err(format!("{other:?}")),
     });
-    // The report goes to the new leader, which dispatches the second step while the old leader still waits for the
-    // first.
+    // Finish the first step while the old leader is paused. The new leader receives the report and dispatches the
+    // second step.
     world.release("first");
     world.wait_for_gate("second", 1);
     assert!(world.cluster.signal_coordinator(paused, Signal::CONT));
@@ -56,14 +57,14 @@ fn abort_command_cancels_task_of_frozen_agent() {
     let output = world.baton(&["abort", &run, "--reason", "a test"]);
     assert_eq!(output.code, 0, "{output:?}");
     let view = world.show(&run);
-    assert_eq!(view["steps"][0]["tasks"][0]["state"], "fencing", "it may run still: {view}");
+    assert_eq!(view["steps"][0]["tasks"][0]["state"], "fencing", "the task may still be running: {view}");
     assert_eq!(view["over"], false, "an abort must wait for the host's report: {view}");
     assert!(world.cluster.signal_agent("app1", Signal::CONT));
     let view = world.wait_for_end(&run, "aborted");
     // Release the command that was interrupted midway. It must never take effect, because the run was aborted.
     world.release("first");
     let next = world.start_run(&["run", "shop", "work"]);
-    assert_eq!(world.wait_for_gate("second", 1), ());
+    world.wait_for_gate("second", 1);
     world.release("second");
     world.wait_for_end(&next, "succeeded");
     assert_eq!((world.lines("begun.first"), world.effects("first")), (2, 1), "{view}");

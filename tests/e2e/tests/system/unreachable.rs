@@ -1,4 +1,5 @@
-//! The coordinators verify over real sockets that a service is unreachable, including while one coordinator is down.
+//! Tests the `coordinators.unreachable` precheck, in which the coordinators confirm over real sockets that a service is
+//! down. The check must also work while one coordinator is down.
 
 use std::net::TcpListener;
 
@@ -35,7 +36,7 @@ fn unreachability_precheck_passes_only_when_enough_coordinators_agree() {
     );
     assert_eq!(view["steps"][0]["state"], "failed", "{}", format_run(&view));
 
-    // The service stops, and so does a coordinator. The responses of the remaining two are enough.
+    // Stop the service and one coordinator. The precheck must pass with the results of the remaining two coordinators.
     drop(listener);
     let leader = world.cluster.leader().expect("a leader");
     world.cluster.kill_coordinator(leader);
@@ -52,8 +53,8 @@ fn unreachability_precheck_passes_only_when_enough_coordinators_agree() {
     let lines: Vec<&str> = lines.filter(|what| what.starts_with("step p1: ")).collect();
     assert_eq!(lines.len(), 2, "both results must be in the history: {lines:?}");
 
-    // Test two failing cases: three coordinators must agree while only two are running, and more must agree than exist.
-    // Overriding the check needs no responses.
+    // The precheck must fail if it requires three coordinators while only two are running, or requires more
+    // coordinators than the cluster has. An operator can still override it.
     define(&world, port, 3);
     let output = world.baton(&["run", "shop", "work", "--yes"]);
     assert_eq!(output.code, 3, "{output:?}");

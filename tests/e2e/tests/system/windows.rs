@@ -1,5 +1,6 @@
-//! A step waits for its maintenance window. The wait shows in status and survives a crash of all coordinators. It ends
-//! when an operator overrides the window, or when the coordinators' clocks show it open.
+//! Tests steps that wait for a maintenance window. The wait appears in `baton status` and survives a crash of all
+//! coordinators. It ends when an operator overrides the window, or when the window is open according to the
+//! coordinators' clocks.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -16,7 +17,8 @@ fn hours_from_now(hours: i64) -> String {
     format!("{:02}:{:02}", minutes / 60 % 24, minutes % 60)
 }
 
-/// Applies the group. Its window `later` opens in three hours, and `present` opened an hour ago.
+/// Applies a group with two maintenance windows: `later` opens in three hours, and `present` is already open. The
+/// runbook waits for the one named by `window`.
 fn define(world: &TestInstallation, window: &str) {
     let runbook = format!(
         "runbook: work\nsteps:\n  - name: Before\n    {}  - together:\n      - name: At night\n        window: {window}\n        {}      - name: Beside it\n        {}",
@@ -28,7 +30,7 @@ fn define(world: &TestInstallation, window: &str) {
         "windows:\n  later: {{ from: \"{}\", to: \"{}\", time_zone: Etc/UTC }}\n  present: {{ from: \"{}\", to: \"{}\", time_zone: Europe/Berlin }}\n",
         hours_from_now(3),
         hours_from_now(4),
-        // In Berlin it is one or two hours later than in UTC.
+        // Berlin time is one or two hours ahead of UTC, so this start time is already in the past.
         hours_from_now(0),
         hours_from_now(4),
     );
@@ -40,7 +42,7 @@ fn define(world: &TestInstallation, window: &str) {
 }
 
 fn assert_waits_for_window(world: &TestInstallation, run: &str) {
-    let view = world.until(run, "waits for its window", |view| {
+    let view = world.wait_for_run(run, "waits for its window", |view| {
         view["why"].as_str().is_some_and(|reason| reason.starts_with("step 2.1 waits for window later, which opens 20"))
     });
     assert_eq!((&view["phase"], &view["waiting"]), (&"running".into(), &false.into()), "{}", format_run(&view));
@@ -48,7 +50,7 @@ fn assert_waits_for_window(world: &TestInstallation, run: &str) {
 }
 
 #[test]
-fn maintenance_window_wait_survives_restarts_until_overridden() {
+fn step_keeps_waiting_for_maintenance_window_after_coordinator_restarts() {
     let mut world = TestInstallation::start(&HOSTS);
     define(&world, "later");
     let plan = world.json(&["plan", "shop", "work"]);
@@ -60,7 +62,8 @@ fn maintenance_window_wait_survives_restarts_until_overridden() {
         let output = world.baton(args);
         assert!(output.stdout.contains("waits for window later, which opens 20"), "{output:?}");
     }
-    // Kill the leader, then all coordinators. The next leader must reach the same result.
+    // Kill the leader, and then all coordinators. Each new leader must keep the step waiting for its maintenance
+    // window.
     let leader = world.cluster.leader().expect("a leader");
     world.cluster.kill_coordinator(leader);
     assert_waits_for_window(&world, &run);
@@ -86,10 +89,10 @@ fn maintenance_window_wait_survives_restarts_until_overridden() {
 }
 
 #[test]
-fn maintenance_window_opens_by_majority_of_coordinator_clocks() {
+fn maintenance_window_opens_when_majority_of_coordinator_clocks_agree() {
     let mut world = TestInstallation::start(&HOSTS);
     define(&world, "present");
-    // One coordinator is unreachable, and two of three are a majority.
+    // Kill one follower. The remaining two coordinators are still a majority.
     let leader = world.cluster.leader().expect("a leader");
     let other = (leader + 1) % world.cluster.coordinator_count();
     world.cluster.kill_coordinator(other);

@@ -1,12 +1,12 @@
-//! Simulated Persistent Chat cmdlets.
+//! Simulates the Persistent Chat cmdlets of Lync Server and Skype for Business Server.
 //!
-//! Documented in office-docs-powershell: the names, parameters and values; that the active servers are one collection
-//! with its own identity; the databases for which Lync Server 2013 shows the mirror; that omitting the instance name
-//! selects the default instance; that all cmdlets query the Central Management store. There is no
+//! These behaviours are documented in office-docs-powershell: the cmdlet names, parameters and values; the active
+//! servers are one collection with its own identity; Lync Server 2013 shows the mirror only for some databases;
+//! omitting the instance name selects the default instance; all cmdlets query the Central Management store. There is no
 //! `Get-CsPersistentChatActiveServer`.
 //!
-//! Undocumented assumptions: `Get-CsService` shows the active servers (`hides_active_servers` turns this off); a pool's
-//! mirror is that of its current database; the wording of most errors.
+//! These behaviours are assumptions: `Get-CsService` shows the active servers (`hides_active_servers` turns this off);
+//! a pool's mirror is the mirror of its current database; the wording of most errors.
 
 use serde_json::{Value, json};
 
@@ -18,7 +18,7 @@ use crate::{
 
 mod mirror;
 
-/// The error message and its FullyQualifiedErrorId.
+/// A cmdlet failure, as a pair of the error message and the PowerShell FullyQualifiedErrorId.
 pub type CmdletError = (String, String);
 
 const STATES: CmdletParameterType = CmdletParameterType::OneOf(&["Normal", "FailedOver"]);
@@ -151,7 +151,8 @@ pub fn invoke(call: &CmdletCall, state: &mut LyncTopologyState) -> Result<Value,
             ),
         ),
         "get-csdatabasemirrorstate" => {
-            // The Skype for Business Server module accepts the same types as its Install-CsMirrorDatabase.
+            // In Skype for Business Server, this cmdlet accepts the same database types as Install-CsMirrorDatabase.
+            // Lync Server accepts a different list.
             let is_lync = call.modules.iter().any(|module| module.eq_ignore_ascii_case("Lync"));
             let types = if is_lync { TYPES_OF_LYNC } else { TYPES };
             let own = [
@@ -253,7 +254,8 @@ fn current_sql_instance(pool: &ChatPool) -> String {
     if pool.state == "FailedOver" { pool.backup_sql.clone() } else { pool.primary_sql.clone() }
 }
 
-/// A mutating cmdlet prompts for confirmation unless suppressed; with -NonInteractive the prompt is an error.
+/// Fails unless the call suppresses the confirmation prompt. Cmdlets that change state prompt by default, and a prompt
+/// is an error under -NonInteractive.
 fn check_confirmation(bound: &BoundCmdletParameters<'_>, call: &CmdletCall) -> Result<(), CmdletError> {
     if bound.given("Confirm") == Some(&Value::Bool(false)) || bound.switch("Force") || bound.switch("WhatIf") {
         return Ok(());
@@ -273,8 +275,8 @@ fn find_pool<'a>(state: &'a LyncTopologyState, identity: &str, call: &CmdletCall
     })
 }
 
-/// Returns the collection of active servers, of which the whole deployment has only one. The `Identity` parameter is
-/// optional, and a pool's identity is rejected.
+/// Returns the pool that holds the deployment's only list of active servers. The `Identity` parameter is optional; if
+/// given, it must name that list and not a pool.
 fn collection<'a>(
     state: &'a mut LyncTopologyState,
     identity: Option<&str>,

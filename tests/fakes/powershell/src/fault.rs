@@ -1,4 +1,5 @@
-//! Injected faults: `lync-faults.json`, a list of `{ "cmdlet": "Set-…", "fault": { … } }`. Each fires once.
+//! Fault injection for the fake PowerShell. Tests list faults in `lync-faults.json`, each as `{ "cmdlet": "Set-…",
+//! "fault": { … } }`. Each fault is triggered once.
 
 use std::{fs, io::ErrorKind, path::Path};
 
@@ -22,9 +23,9 @@ pub enum CmdletFault {
     DieBefore,
     /// The process crashes after the cmdlet takes effect, without any output.
     DieAfter,
-    /// A warning is printed before the response.
+    /// The shell prints a warning line before the cmdlet's result.
     Chatty,
-    /// Exit code 0, no output and no effect, like some powershell.exe stubs.
+    /// The shell exits with code 0 without printing or doing anything, as some powershell.exe stubs do.
     Silent,
 }
 
@@ -34,7 +35,7 @@ struct PendingCmdletFault {
     fault: CmdletFault,
 }
 
-/// Removes and returns the first fault for this cmdlet from the file.
+/// Removes the first pending fault for `cmdlet` from `lync-faults.json`, and returns it.
 pub fn take(directory: &Path, cmdlet: &str) -> Result<Option<CmdletFault>, String> {
     let path = directory.join("lync-faults.json");
     let text = match fs::read_to_string(&path) {

@@ -86,7 +86,7 @@ fn reply(outcome: Result<Value, Vec<cmdlet::CmdletError>>, partial_result: Value
         Err(errors) => (false, partial_result, errors),
     };
     let errors: Vec<Value> = errors.iter().map(|(message, id)| json!({ "message": message, "id": id })).collect();
-    // Formatted by hand to keep the script's key order.
+    // Format the JSON by hand, so that the keys are in the same order as in the output of Baton's real script.
     let text = format!(
         "{{\"baton\":1,\"ok\":{ok},\"result\":{result},\"errors\":{}}}",
         serde_json::to_string(&errors).expect("text")

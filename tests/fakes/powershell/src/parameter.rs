@@ -11,7 +11,7 @@ use crate::{cmdlet::CmdletError, script::CmdletCall};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CmdletParameterType {
     Switch,
-    /// A boolean that may be given as a switch: Confirm, WhatIf.
+    /// A string value.
     Text,
     /// One of these values, case-insensitive.
     OneOf(&'static [&'static str]),
@@ -49,7 +49,7 @@ impl<'a> BoundCmdletParameters<'a> {
         Ok(Self { values })
     }
 
-    /// Returns `None` if the parameter is missing or null.
+    /// Returns the string value of the parameter `name`, or `None` if it is missing or null.
     pub fn text(&self, name: &str) -> Option<&'a str> {
         self.values.get(name).and_then(|value| value.as_str())
     }
@@ -59,7 +59,8 @@ impl<'a> BoundCmdletParameters<'a> {
     pub fn switch(&self, name: &str) -> bool {
         self.values.get(name).is_some_and(|value| **value == Value::Bool(true))
     }
-    /// A missing mandatory parameter is an error, because a non-interactive shell cannot prompt for it.
+    /// Returns the value of a mandatory parameter. A missing parameter is an error, because a non-interactive shell
+    /// cannot prompt for it.
     pub fn required(&self, name: &str, call: &CmdletCall) -> Result<&'a str, CmdletError> {
         self.text(name).ok_or_else(|| {
             let message =

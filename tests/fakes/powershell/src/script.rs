@@ -1,4 +1,5 @@
-//! Parses the only supported script: an exact match of the template, with one data literal.
+//! Parses the PowerShell script that Baton sends. The script must match the template `expected.ps1` exactly, except for
+//! one base64 data literal.
 //!
 //! Accepting any script would verify nothing about the one Baton sends. `expected.ps1` is a deliberate copy, so that a
 //! change to the product's script must be reviewed here too.

@@ -20,19 +20,20 @@ pub struct LyncTopologyState {
     /// Modules that can be imported.
     pub modules: Vec<String>,
     pub pools: Vec<ChatPool>,
-    /// Mirrors that were set up.
+    /// The database mirrors that are currently installed.
     #[serde(default)]
     pub mirrors: Vec<DatabaseMirror>,
     /// Reachable SQL Server instances, by FQDN plus the instance name if any: `sql-a\RTC`.
     pub sql_servers: Vec<String>,
-    /// The Central Management store is unavailable because its site is down.
+    /// If true, the Central Management store is unavailable, as if its site were down, and every cmdlet fails.
     #[serde(default)]
     pub store_is_down: bool,
-    /// `Get-CsService` omits the active servers, since its documentation lists no such property.
+    /// If true, `Get-CsService` omits the active servers. Microsoft's documentation lists no such property, so a real
+    /// server may omit it too.
     #[serde(default)]
     pub hides_active_servers: bool,
-    /// How many times each mutating cmdlet took effect. The count is written atomically with the change, so it is exact
-    /// after a crash. The call log is not exact, because a call is logged before it takes effect.
+    /// How many times each state-changing cmdlet took effect. The count is saved atomically with the change, so it is
+    /// exact even after a crash. In contrast, `lync-calls.jsonl` also lists calls that never took effect.
     #[serde(default)]
     pub performed: BTreeMap<String, u64>,
 }
@@ -47,7 +48,8 @@ pub struct ChatPool {
     pub active: Vec<String>,
     /// `Normal` or `FailedOver`.
     pub state: String,
-    /// The instance that hosts `mgc` in state Normal; `backup_sql` hosts it in state FailedOver.
+    /// The SQL Server instance that hosts the chat database `mgc` while the pool's state is Normal. In state
+    /// FailedOver, `backup_sql` hosts it.
     pub primary_sql: String,
     pub backup_sql: String,
     /// The mirror instances of `primary_sql` and `backup_sql`.

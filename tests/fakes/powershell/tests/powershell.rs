@@ -111,11 +111,11 @@ fn message(failure: &ActionFailure) -> String {
 }
 
 #[tokio::test]
-async fn cmdlet_effect_is_observed_after_execution() {
+async fn dry_run_reports_desired_state_after_cmdlet_has_run() {
     let fixture = FakePowerShellFixture::new();
     let action = fixture.action(fail_over());
     let DryRunObservation::Differs { change } = fixture.observe(&*action).await.expect("observed") else {
-        panic!("Normal")
+        panic!("the dry run must report that the pool is still Normal")
     };
     assert!(change.contains("\"PoolState\":\"Normal\""), "{change}");
     assert!(change.contains("-PoolState \"FailedOver\""), "{change}");
@@ -216,12 +216,12 @@ async fn invalid_cmdlet_calls_fail_with_powershell_error_text() {
     ];
     for (cmdlet, parameters, expected) in cases {
         let action = fixture.action(run(cmdlet, parameters));
-        let failure = fixture.act(&*action).await.expect_err("it is refused");
+        let failure = fixture.act(&*action).await.expect_err("the cmdlet call fails");
         assert!(matches!(&failure, ActionFailure::Failed(fault) if fault.code == "BTN-0552"), "{failure:?}");
         assert!(message(&failure).contains(expected), "{failure}");
     }
     let mirrors = run("Get-CsDatabaseMirrorState", json!({ "PoolFqdn": POOL }));
-    let effect = fixture.act(&*fixture.action(mirrors)).await.expect("of all databases, whatever the version");
+    let effect = fixture.act(&*fixture.action(mirrors)).await.expect("listing all mirrors works on every version");
     assert_eq!(effect.data[0]["DatabaseName"], "mgc");
     let mut absent = run("Get-CsService", json!({ "PersistentChatServer": true }));
     absent["modules"] = json!(["SkypeForBusiness"]);
@@ -247,7 +247,7 @@ async fn non_terminating_error_fails_task_that_has_no_verification_cmdlet() {
 }
 
 #[tokio::test]
-async fn task_outcome_is_unknown_after_cmdlet_error_until_verified() {
+async fn cmdlet_error_makes_task_outcome_unknown_until_state_is_checked() {
     let fixture = FakePowerShellFixture::new();
     fixture.faults(json!([{ "cmdlet": "Set-CsPersistentChatState", "fault": { "is": "non_terminating", "message": "a store is late" } }]));
     let action = fixture.action(fail_over());
@@ -262,7 +262,7 @@ async fn task_outcome_is_unknown_after_cmdlet_error_until_verified() {
 }
 
 #[tokio::test]
-async fn crashed_or_silent_shell_gives_unknown_outcome() {
+async fn task_outcome_is_unknown_when_shell_crashes_or_prints_nothing() {
     for (fault, happened) in [("die_before", false), ("die_after", true), ("silent", false)] {
         let fixture = FakePowerShellFixture::new();
         fixture.faults(json!([{ "cmdlet": "Set-CsPersistentChatState", "fault": { "is": fault } }]));
@@ -286,7 +286,7 @@ async fn shell_warnings_do_not_corrupt_cmdlet_result() {
 }
 
 #[tokio::test]
-async fn timed_out_cmdlet_is_killed_with_unknown_outcome() {
+async fn cmdlet_timeout_kills_shell_and_leaves_outcome_unknown() {
     let fixture = FakePowerShellFixture::new();
     fixture
         .faults(json!([{ "cmdlet": "Set-CsPersistentChatState", "fault": { "is": "slow", "milliseconds": 60_000 } }]));
@@ -330,7 +330,7 @@ async fn idempotent_cmdlet_runs_when_current_state_cannot_be_read() {
         run("Set-CsPersistentChatActiveServer", json!({ "ActiveServers": ["b1", "b2"], "Confirm": false }));
     parameters["get"] = json!({ "cmdlet": "Get-CsService", "parameters": { "PersistentChatServer": true } });
     parameters["expect"] = json!("'b1' in result.ActiveServers");
-    let fault = fixture.observe(&*fixture.action(parameters.clone())).await.expect_err("it is not shown");
+    let fault = fixture.observe(&*fixture.action(parameters.clone())).await.expect_err("the active servers are hidden");
     assert_eq!(fault.code, "BTN-0554");
     parameters["repeatable"] = json!(true);
     let action = fixture.action(parameters);
@@ -340,7 +340,7 @@ async fn idempotent_cmdlet_runs_when_current_state_cannot_be_read() {
 }
 
 #[tokio::test]
-async fn read_only_cmdlet_step_acts_as_check() {
+async fn read_only_cmdlet_step_fails_when_result_is_unexpected() {
     let fixture = FakePowerShellFixture::new();
     let check = |state: &str| {
         let mut parameters = run("Get-CsPersistentChatState", json!({ "Identity": format!("service:{POOL}") }));
@@ -353,7 +353,7 @@ async fn read_only_cmdlet_step_acts_as_check() {
     let effect = fixture.act(&*action).await.expect("as expected");
     assert_eq!((effect.changed, &effect.data["PoolState"]), (Some(false), &json!("Normal")));
     assert_eq!(fixture.calls().len(), 1, "the cmdlet is called once");
-    let failure = fixture.act(&*check("FailedOver")).await.expect_err("it is not");
+    let failure = fixture.act(&*check("FailedOver")).await.expect_err("the pool is not failed over");
     assert!(matches!(&failure, ActionFailure::Failed(fault) if fault.code == "BTN-0570"), "{failure:?}");
     assert!(message(&failure).contains("\"PoolState\":\"Normal\"}; expected "), "{failure}");
 }
@@ -392,11 +392,12 @@ fn agent_policy_must_allow_powershell_and_every_cmdlet_used() {
 }
 
 #[tokio::test]
-async fn simulated_powershell_rejects_other_scripts() {
+async fn simulated_powershell_rejects_unsupported_command_lines() {
     let fixture = FakePowerShellFixture::new();
     for arguments in [vec!["-Command", "Get-CsService"], vec![], vec!["-NoProfile", "-EncodedCommand", "ZQBjAGgAbwA="]]
     {
-        let output = std::process::Command::new(fixture.path("pwsh")).args(&arguments).output().expect("it ran");
+        let output =
+            std::process::Command::new(fixture.path("pwsh")).args(&arguments).output().expect("the fake shell runs");
         assert_eq!(output.status.code(), Some(64), "{arguments:?}");
     }
     assert!(fixture.calls().is_empty());

@@ -1,19 +1,22 @@
-//! Control interface for tests and labs: creates simulations, injects faults, and reads the internal state.
+//! Lets tests create a SQL Server simulation, inject faults into it, and read its internal state.
 //!
-//! Clients see only what SQL Server would show them. The internal state is available only here, and no instance process
-//! uses this module.
+//! SQL clients see only what SQL Server would show them. The internal state is available only through this module,
+//! which the simulated server processes do not use.
 
-use crate::directory::{SimulationStateDirectory, StateDirectoryError};
+use crate::directory::{SimulationStateDirectory, SimulationStateError};
 use crate::interface::SqlValue;
 use crate::world::cluster::WsfcCluster;
-use crate::world::database::{HadrMembership, ReplicationTimestamps, SynchronizationState};
+use crate::world::database::{AvailabilityGroupMembership, DatabaseSynchronizationState, ReplicationTimestamps};
 use crate::world::fault::{ClientConnectionMode, InjectedStatementFault};
 use crate::world::group::{
-    AvailabilityGroup, AvailabilityGroupConfig, AvailabilityGroupListener, AvailabilityMode, AvailabilityReplica,
-    ClusterType, FailoverMode, ReplicaConfig, ReplicaOperationalState, ReplicaRole,
+    AvailabilityGroup, AvailabilityGroupClusterType, AvailabilityGroupConfig, AvailabilityGroupListener,
+    AvailabilityReplica, AvailabilityReplicaConfig, ReplicaAvailabilityMode, ReplicaFailoverMode,
+    ReplicaOperationalState, ReplicaRole,
 };
-use crate::world::server::{ServerInstance, SqlLoginAccount};
-use crate::world::{ProcessState, ProcessStates, SimulationState, SimulationTimings, UnconfirmedSqlServerBehavior};
+use crate::world::server::{SqlLoginAccount, SqlServerInstance};
+use crate::world::{
+    InstanceProcessState, ProcessStates, SimulationState, SimulationTimings, UnconfirmedSqlServerBehavior,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -23,12 +26,12 @@ pub mod in_process;
 
 pub use crate::world::fault::{InjectedStatementFault as StatementFault, StatementFaultKind};
 pub use crate::world::server::ServerPermission;
-pub use shipping::{LogShippingJobSelector, LogShippingSpec, run_job};
+pub use shipping::{LogShippingJobType, LogShippingSpec, run_job};
 
-/// The initial state of a simulation. Also the format of the file that `--create` reads.
+/// Describes the initial state of a SQL Server simulation. This is also the format of the file that `--create` reads.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(default)]
-pub struct SimulationBuilder {
+pub struct SqlServerSimulationBuilder {
     pub seed: u64,
     pub options: SimulationTimings,
     pub doubts: UnconfirmedSqlServerBehavior,
@@ -37,9 +40,9 @@ pub struct SimulationBuilder {
     pub shipping: Vec<LogShippingSpec>,
 }
 
-impl Default for SimulationBuilder {
-    fn default() -> SimulationBuilder {
-        SimulationBuilder {
+impl Default for SqlServerSimulationBuilder {
+    fn default() -> SqlServerSimulationBuilder {
+        SqlServerSimulationBuilder {
             seed: 1,
             options: SimulationTimings::default(),
             doubts: UnconfirmedSqlServerBehavior::default(),
@@ -82,7 +85,7 @@ impl Default for SqlServerInstanceSpec {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct AvailabilityGroupSpec {
     pub name: String,
-    pub cluster: ClusterType,
+    pub cluster: AvailabilityGroupClusterType,
     pub databases: Vec<String>,
     pub replicas: Vec<AvailabilityReplicaSpec>,
     #[serde(default)]
@@ -94,8 +97,8 @@ pub struct AvailabilityGroupSpec {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct AvailabilityReplicaSpec {
     pub instance: String,
-    pub availability: AvailabilityMode,
-    pub failover: FailoverMode,
+    pub availability: ReplicaAvailabilityMode,
+    pub failover: ReplicaFailoverMode,
     /// Connections allowed as a secondary: 0 none, 1 read-intent only, 2 all.
     pub secondary_allow: u8,
     pub session_timeout_seconds: i32,
@@ -103,7 +106,11 @@ pub struct AvailabilityReplicaSpec {
 }
 
 impl AvailabilityReplicaSpec {
-    pub fn new(instance: &str, availability: AvailabilityMode, failover: FailoverMode) -> AvailabilityReplicaSpec {
+    pub fn new(
+        instance: &str,
+        availability: ReplicaAvailabilityMode,
+        failover: ReplicaFailoverMode,
+    ) -> AvailabilityReplicaSpec {
         AvailabilityReplicaSpec {
             instance: instance.to_owned(),
             availability,
@@ -115,44 +122,44 @@ impl AvailabilityReplicaSpec {
     }
 
     pub fn synchronous(instance: &str) -> AvailabilityReplicaSpec {
-        AvailabilityReplicaSpec::new(instance, AvailabilityMode::Synchronous, FailoverMode::Manual)
+        AvailabilityReplicaSpec::new(instance, ReplicaAvailabilityMode::Synchronous, ReplicaFailoverMode::Manual)
     }
 
     pub fn automatic(instance: &str) -> AvailabilityReplicaSpec {
-        AvailabilityReplicaSpec::new(instance, AvailabilityMode::Synchronous, FailoverMode::Automatic)
+        AvailabilityReplicaSpec::new(instance, ReplicaAvailabilityMode::Synchronous, ReplicaFailoverMode::Automatic)
     }
 
     pub fn asynchronous(instance: &str) -> AvailabilityReplicaSpec {
-        AvailabilityReplicaSpec::new(instance, AvailabilityMode::Asynchronous, FailoverMode::Manual)
+        AvailabilityReplicaSpec::new(instance, ReplicaAvailabilityMode::Asynchronous, ReplicaFailoverMode::Manual)
     }
 }
 
-impl SimulationBuilder {
-    pub fn new() -> SimulationBuilder {
-        SimulationBuilder::default()
+impl SqlServerSimulationBuilder {
+    pub fn new() -> SqlServerSimulationBuilder {
+        SqlServerSimulationBuilder::default()
     }
 
     #[must_use]
-    pub fn seed(mut self, seed: u64) -> SimulationBuilder {
+    pub fn seed(mut self, seed: u64) -> SqlServerSimulationBuilder {
         self.seed = seed;
         self
     }
 
     #[must_use]
-    pub fn options(mut self, options: SimulationTimings) -> SimulationBuilder {
+    pub fn options(mut self, options: SimulationTimings) -> SqlServerSimulationBuilder {
         self.options = options;
         self
     }
 
     #[must_use]
-    pub fn doubts(mut self, doubts: UnconfirmedSqlServerBehavior) -> SimulationBuilder {
+    pub fn doubts(mut self, doubts: UnconfirmedSqlServerBehavior) -> SqlServerSimulationBuilder {
         self.doubts = doubts;
         self
     }
 
-    /// An instance with the login `sa`.
+    /// Adds a SQL Server instance whose administrator login `sa` has the given password.
     #[must_use]
-    pub fn instance(self, name: &str, address: &str, password: &str) -> SimulationBuilder {
+    pub fn instance(self, name: &str, address: &str, password: &str) -> SqlServerSimulationBuilder {
         self.instance_with(SqlServerInstanceSpec {
             name: name.to_owned(),
             address: address.to_owned(),
@@ -162,14 +169,14 @@ impl SimulationBuilder {
     }
 
     #[must_use]
-    pub fn instance_with(mut self, instance: SqlServerInstanceSpec) -> SimulationBuilder {
+    pub fn instance_with(mut self, instance: SqlServerInstanceSpec) -> SqlServerSimulationBuilder {
         self.instances.push(instance);
         self
     }
 
     /// Adds a login to every instance defined so far.
     #[must_use]
-    pub fn login(mut self, account: &SqlLoginAccount) -> SimulationBuilder {
+    pub fn login(mut self, account: &SqlLoginAccount) -> SqlServerSimulationBuilder {
         for instance in &mut self.instances {
             instance.logins.push(account.clone());
         }
@@ -177,13 +184,13 @@ impl SimulationBuilder {
     }
 
     #[must_use]
-    pub fn group(mut self, group: AvailabilityGroupSpec) -> SimulationBuilder {
+    pub fn group(mut self, group: AvailabilityGroupSpec) -> SqlServerSimulationBuilder {
         self.groups.push(group);
         self
     }
 
     #[must_use]
-    pub fn shipping(mut self, shipping: LogShippingSpec) -> SimulationBuilder {
+    pub fn shipping(mut self, shipping: LogShippingSpec) -> SqlServerSimulationBuilder {
         self.shipping.push(shipping);
         self
     }
@@ -195,7 +202,7 @@ impl SimulationBuilder {
         world.options = self.options.clone();
         world.doubts = self.doubts.clone();
         for plan in &self.instances {
-            let mut server = ServerInstance::new(&plan.name, &plan.address, begin);
+            let mut server = SqlServerInstance::new(&plan.name, &plan.address, begin);
             server.version = plan.version;
             server.force_encryption = plan.force_encryption;
             server.agent_running = plan.agent_running;
@@ -207,7 +214,7 @@ impl SimulationBuilder {
                 world.create_database(&plan.name, database);
             }
         }
-        if self.groups.iter().any(|group| group.cluster == ClusterType::Wsfc) {
+        if self.groups.iter().any(|group| group.cluster == AvailabilityGroupClusterType::Wsfc) {
             let mut nodes: Vec<&str> = world.servers.values().map(|server| server.node.as_str()).collect();
             nodes.dedup();
             world.cluster = Some(WsfcCluster::of_nodes("cluster", nodes.into_iter()));
@@ -215,7 +222,8 @@ impl SimulationBuilder {
         for group in &self.groups {
             add_group(&mut world, group);
         }
-        let alive: ProcessStates = world.servers.keys().map(|name| (name.clone(), ProcessState::Running)).collect();
+        let alive: ProcessStates =
+            world.servers.keys().map(|name| (name.clone(), InstanceProcessState::Running)).collect();
         let mut at = begin;
         while at < now {
             at = (at + 1000).min(now);
@@ -228,7 +236,7 @@ impl SimulationBuilder {
     }
 
     /// Writes the simulation state to a directory, from which the instance processes can then start.
-    pub fn create(&self, directory: &Path, now: i64) -> Result<SqlServerSimulationController, StateDirectoryError> {
+    pub fn create(&self, directory: &Path, now: i64) -> Result<SqlServerSimulationController, SimulationStateError> {
         let control = SqlServerSimulationController { directory: SimulationStateDirectory::new(directory) };
         control.directory.create(&self.build(now))?;
         Ok(control)
@@ -250,7 +258,7 @@ fn add_group(world: &mut SimulationState, plan: &AvailabilityGroupSpec) {
         let server = &world.servers[&replica.instance];
         let host = server.address.split(':').next().unwrap_or("127.0.0.1").to_owned();
         let routing_url = Some(format!("TCP://{}", server.address));
-        let member = ReplicaConfig {
+        let member = AvailabilityReplicaConfig {
             id: world.guid(),
             metadata_id: 65_535 + number,
             endpoint: format!("TCP://{host}:5022"),
@@ -278,10 +286,10 @@ fn add_group(world: &mut SimulationState, plan: &AvailabilityGroupSpec) {
         let database = world.database_mut(&primary, name).expect("the database was just created");
         database.last_full_backup = Some(database.end);
         database.log_backed_up_to = Some(database.end);
-        database.hadr = Some(HadrMembership {
+        database.hadr = Some(AvailabilityGroupMembership {
             group: plan.name.clone(),
             database: database_id,
-            movement: SynchronizationState::NotSynchronizing,
+            movement: DatabaseSynchronizationState::NotSynchronizing,
             suspended: None,
             recovery: database.end,
             times: ReplicationTimestamps::default(),
@@ -309,7 +317,7 @@ fn add_group(world: &mut SimulationState, plan: &AvailabilityGroupSpec) {
         name: plan.name.clone(),
         cluster: plan.cluster,
         replicas,
-        owner: (plan.cluster == ClusterType::Wsfc).then_some(primary),
+        owner: (plan.cluster == AvailabilityGroupClusterType::Wsfc).then_some(primary),
         store: config,
         leaderless_since: None,
         listener: plan.listener.clone(),
@@ -317,13 +325,13 @@ fn add_group(world: &mut SimulationState, plan: &AvailabilityGroupSpec) {
     world.groups.insert(plan.name.clone(), group);
 }
 
-/// External access to an existing simulation.
+/// A handle that tests use to inspect and modify a SQL Server simulation through its state directory.
 #[derive(Debug, Clone)]
 pub struct SqlServerSimulationController {
     directory: SimulationStateDirectory,
 }
 
-/// A request that an instance received.
+/// A SQL request that a simulated instance received, as recorded in its statement log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReceivedSqlRequest {
     pub at: i64,
@@ -341,13 +349,13 @@ impl SqlServerSimulationController {
     }
 
     /// The last saved simulation state.
-    pub fn world(&self) -> Result<SimulationState, StateDirectoryError> {
+    pub fn world(&self) -> Result<SimulationState, SimulationStateError> {
         let _lock = self.directory.lock()?;
         Ok(self.directory.load()?.1)
     }
 
     /// Modifies the simulation state without advancing time.
-    pub fn change<T>(&self, change: impl FnOnce(&mut SimulationState) -> T) -> Result<T, StateDirectoryError> {
+    pub fn change<T>(&self, change: impl FnOnce(&mut SimulationState) -> T) -> Result<T, SimulationStateError> {
         let _lock = self.directory.lock()?;
         let (_, mut world) = self.directory.load()?;
         let result = change(&mut world);
@@ -355,13 +363,13 @@ impl SqlServerSimulationController {
         Ok(result)
     }
 
-    pub fn add_fault(&self, fault: InjectedStatementFault) -> Result<(), StateDirectoryError> {
+    pub fn add_fault(&self, fault: InjectedStatementFault) -> Result<(), SimulationStateError> {
         self.change(|world| world.faults.push(fault))
     }
 
     /// Clears all injected faults: statement faults, cut links, client faults, quorum loss, rate limits and start
     /// failures.
-    pub fn heal(&self) -> Result<(), StateDirectoryError> {
+    pub fn heal(&self) -> Result<(), SimulationStateError> {
         self.change(|world| {
             world.faults.clear();
             world.cut.clear();
@@ -378,21 +386,21 @@ impl SqlServerSimulationController {
         })
     }
 
-    pub fn cut_link(&self, one: &str, other: &str) -> Result<(), StateDirectoryError> {
+    pub fn cut_link(&self, one: &str, other: &str) -> Result<(), SimulationStateError> {
         self.change(|world| world.cut_link(one, other))
     }
 
-    pub fn restore_link(&self, one: &str, other: &str) -> Result<(), StateDirectoryError> {
+    pub fn restore_link(&self, one: &str, other: &str) -> Result<(), SimulationStateError> {
         self.change(|world| world.restore_link(one, other))
     }
 
-    pub fn set_clients(&self, instance: &str, clients: ClientConnectionMode) -> Result<(), StateDirectoryError> {
+    pub fn set_clients(&self, instance: &str, clients: ClientConnectionMode) -> Result<(), SimulationStateError> {
         self.change(|world| {
             world.clients.insert(instance.to_owned(), clients);
         })
     }
 
-    pub fn set_quorum_lost(&self, lost: bool) -> Result<(), StateDirectoryError> {
+    pub fn set_quorum_lost(&self, lost: bool) -> Result<(), SimulationStateError> {
         self.change(|world| {
             if let Some(cluster) = &mut world.cluster {
                 cluster.lost = lost;
@@ -401,7 +409,7 @@ impl SqlServerSimulationController {
     }
 
     /// Limits log transfer from the primary to this instance, in KB per second. `None` means unlimited.
-    pub fn set_send_limit(&self, instance: &str, limit: Option<u32>) -> Result<(), StateDirectoryError> {
+    pub fn set_send_limit(&self, instance: &str, limit: Option<u32>) -> Result<(), SimulationStateError> {
         self.change(|world| match limit {
             Some(limit) => world.send_limit.insert(instance.to_owned(), limit),
             None => world.send_limit.remove(instance),
@@ -409,7 +417,7 @@ impl SqlServerSimulationController {
         .map(|_| ())
     }
 
-    pub fn set_redo_limit(&self, instance: &str, limit: Option<u32>) -> Result<(), StateDirectoryError> {
+    pub fn set_redo_limit(&self, instance: &str, limit: Option<u32>) -> Result<(), SimulationStateError> {
         self.change(|world| match limit {
             Some(limit) => world.redo_limit.insert(instance.to_owned(), limit),
             None => world.redo_limit.remove(instance),
@@ -418,14 +426,14 @@ impl SqlServerSimulationController {
     }
 
     /// Sets the rate of log records written to a database on every instance where it is writable.
-    pub fn set_load(&self, database: &str, records_per_second: u32) -> Result<(), StateDirectoryError> {
+    pub fn set_load(&self, database: &str, records_per_second: u32) -> Result<(), SimulationStateError> {
         self.change(|world| {
             world.options.load.insert(database.to_owned(), records_per_second);
         })
     }
 
     /// Makes the instance fail to start with this reason. `None` clears the fault.
-    pub fn set_no_start(&self, instance: &str, reason: Option<&str>) -> Result<(), StateDirectoryError> {
+    pub fn set_no_start(&self, instance: &str, reason: Option<&str>) -> Result<(), SimulationStateError> {
         self.change(|world| match reason {
             Some(reason) => world.no_start.insert(instance.to_owned(), reason.to_owned()),
             None => world.no_start.remove(instance),
@@ -433,8 +441,8 @@ impl SqlServerSimulationController {
         .map(|_| ())
     }
 
-    /// All running instances that consider themselves primary.
-    pub fn primaries(&self, group: &str) -> Result<Vec<String>, StateDirectoryError> {
+    /// Returns the names of all running instances that consider themselves the primary of availability group `group`.
+    pub fn primaries(&self, group: &str) -> Result<Vec<String>, SimulationStateError> {
         let world = self.world()?;
         let alive = self.directory.alive(&world, None);
         let found = world.groups.get(group).map(|group| &group.replicas);
@@ -446,8 +454,14 @@ impl SqlServerSimulationController {
             .collect())
     }
 
-    /// The hardened rows in an instance's copy of a table, whether or not they have been redone.
-    pub fn rows(&self, instance: &str, database: &str, table: &str) -> Result<Vec<Vec<SqlValue>>, StateDirectoryError> {
+    /// Returns the rows of a table on one instance. Rows count once their transaction log is on disk, even if the
+    /// instance has not replayed that log yet.
+    pub fn rows(
+        &self,
+        instance: &str,
+        database: &str,
+        table: &str,
+    ) -> Result<Vec<Vec<SqlValue>>, SimulationStateError> {
         let world = self.world()?;
         let Some(copy) = world.database(instance, database) else { return Ok(Vec::new()) };
         let tables = world.log_of(copy).tables(copy.fork, copy.end);
@@ -461,7 +475,7 @@ impl SqlServerSimulationController {
     }
 
     /// The whole simulation state as human-readable text.
-    pub fn dump(&self) -> Result<String, StateDirectoryError> {
+    pub fn dump(&self) -> Result<String, SimulationStateError> {
         Ok(format!("{:#?}", self.world()?))
     }
 }

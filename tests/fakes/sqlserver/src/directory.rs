@@ -5,7 +5,7 @@
 //! Every change requires the lock. A process that takes the lock always reads the file, but decodes it only if the
 //! bytes differ from its cached copy.
 
-use crate::world::{ProcessState, ProcessStates, SimulationState};
+use crate::world::{InstanceProcessState, ProcessStates, SimulationState};
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -14,8 +14,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 #[derive(Debug, thiserror::Error)]
-pub enum StateDirectoryError {
-    #[error("{operation} {}: {source}", path.display())]
+pub enum SimulationStateError {
+    #[error("cannot {operation} {}: {source}", path.display())]
     File { operation: &'static str, path: PathBuf, source: io::Error },
     #[error("{} does not contain valid simulator state: {source}", path.display())]
     Unreadable { path: PathBuf, source: postcard::Error },
@@ -29,7 +29,7 @@ pub enum StateDirectoryError {
     Running { name: String, path: PathBuf },
 }
 
-/// Changes whenever the state format changes.
+/// The first bytes of the simulator's state file. Change them whenever the file format changes.
 const MAGIC: [u8; 8] = *b"BSQLW\x00\x00\x02";
 /// File offset of the eight-byte simulation clock. The rest of the state follows it.
 const CLOCK_OFFSET: u64 = 8;
@@ -40,16 +40,16 @@ pub struct SimulationStateDirectory {
 }
 
 /// Exclusive lock on the simulation state, released on drop.
-pub struct StateLockGuard {
+pub struct SimulationLockGuard {
     _lock: File,
 }
 
 /// A locked file that shows that an instance process is alive. The lock is released when the process exits.
-pub struct LivenessFile {
+pub struct ProcessLivenessFile {
     file: File,
 }
 
-impl LivenessFile {
+impl ProcessLivenessFile {
     /// Updates the file's modification time to show that the process is not hung.
     pub fn heartbeat(&self) {
         let _ = self.file.set_modified(SystemTime::now());
@@ -69,25 +69,26 @@ impl SimulationStateDirectory {
         self.path.join(name)
     }
 
-    fn io_error(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StateDirectoryError {
+    fn io_error(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> SimulationStateError {
         let path = path.to_owned();
-        move |source| StateDirectoryError::File { operation, path, source }
+        move |source| SimulationStateError::File { operation, path, source }
     }
 
     /// Creates the directory with the initial simulation state.
-    pub fn create(&self, world: &SimulationState) -> Result<(), StateDirectoryError> {
+    pub fn create(&self, world: &SimulationState) -> Result<(), SimulationStateError> {
         for directory in [self.path.clone(), self.file("alive"), self.file("statements")] {
             std::fs::create_dir_all(&directory).map_err(Self::io_error("create", &directory))?;
         }
         let _lock = self.lock()?;
         if self.file("world").exists() {
-            return Err(StateDirectoryError::Exists { path: self.path.clone() });
+            return Err(SimulationStateError::Exists { path: self.path.clone() });
         }
         self.save(world)
     }
 
-    /// Blocks until the lock is acquired. It is only ever held briefly.
-    pub fn lock(&self) -> Result<StateLockGuard, StateDirectoryError> {
+    /// Acquires the exclusive lock on the simulation state, blocking if necessary. Other processes hold it only
+    /// briefly.
+    pub fn lock(&self) -> Result<SimulationLockGuard, SimulationStateError> {
         let path = self.file("world.lock");
         let lock = OpenOptions::new()
             .create(true)
@@ -96,11 +97,11 @@ impl SimulationStateDirectory {
             .open(&path)
             .map_err(Self::io_error("open", &path))?;
         lock.lock().map_err(Self::io_error("lock", &path))?;
-        Ok(StateLockGuard { _lock: lock })
+        Ok(SimulationLockGuard { _lock: lock })
     }
 
-    /// Returns the encoded state, excluding the clock, and the decoded state.
-    pub fn load(&self) -> Result<(Vec<u8>, SimulationState), StateDirectoryError> {
+    /// Reads the state file. Returns its raw bytes, without the header and clock, together with the decoded state.
+    pub fn load(&self) -> Result<(Vec<u8>, SimulationState), SimulationStateError> {
         self.reload(None)
     }
 
@@ -108,7 +109,7 @@ impl SimulationStateDirectory {
     pub fn reload(
         &self,
         cached: Option<(Vec<u8>, SimulationState)>,
-    ) -> Result<(Vec<u8>, SimulationState), StateDirectoryError> {
+    ) -> Result<(Vec<u8>, SimulationState), SimulationStateError> {
         let path = self.file("world");
         let (mut magic, mut clock, mut bytes) = ([0; 8], [0; 8], Vec::new());
         File::open(&path)
@@ -119,13 +120,13 @@ impl SimulationStateDirectory {
             })
             .map_err(Self::io_error("read", &path))?;
         if magic != MAGIC {
-            return Err(StateDirectoryError::Version { path });
+            return Err(SimulationStateError::Version { path });
         }
         let mut world = match cached {
             Some((before, world)) if before == bytes => world,
             cached => {
                 let mut world: SimulationState =
-                    postcard::from_bytes(&bytes).map_err(|source| StateDirectoryError::Unreadable { path, source })?;
+                    postcard::from_bytes(&bytes).map_err(|source| SimulationStateError::Unreadable { path, source })?;
                 if let Some((_, cached)) = cached {
                     world.share_logs(&cached);
                 }
@@ -136,7 +137,7 @@ impl SimulationStateDirectory {
         Ok((bytes, world))
     }
 
-    pub fn save(&self, world: &SimulationState) -> Result<(), StateDirectoryError> {
+    pub fn save(&self, world: &SimulationState) -> Result<(), SimulationStateError> {
         self.update(&[], world).map(drop)
     }
 
@@ -144,11 +145,11 @@ impl SimulationStateDirectory {
     /// only the clock changed, only the clock is written.
     ///
     /// There is no fsync, because the state has to survive only process crashes.
-    pub fn update(&self, before: &[u8], world: &SimulationState) -> Result<Vec<u8>, StateDirectoryError> {
+    pub fn update(&self, before: &[u8], world: &SimulationState) -> Result<Vec<u8>, SimulationStateError> {
         let path = self.file("world");
         let bytes = match postcard::to_stdvec(world) {
             Ok(bytes) => bytes,
-            Err(source) => return Err(StateDirectoryError::Unwritable { path, source }),
+            Err(source) => return Err(SimulationStateError::Unwritable { path, source }),
         };
         let clock = world.clock.to_le_bytes();
         if bytes == before {
@@ -175,7 +176,7 @@ impl SimulationStateDirectory {
     }
 
     /// Registers this process as the running instance by locking its liveness file.
-    pub fn register_instance(&self, instance: &str) -> Result<LivenessFile, StateDirectoryError> {
+    pub fn register_instance(&self, instance: &str) -> Result<ProcessLivenessFile, SimulationStateError> {
         let path = self.liveness_path(instance);
         let file = OpenOptions::new()
             .create(true)
@@ -186,13 +187,13 @@ impl SimulationStateDirectory {
         // Another process briefly holds the lock while it checks liveness, so retry.
         for _ in 0..200 {
             if file.try_lock().is_ok() {
-                let liveness = LivenessFile { file };
+                let liveness = ProcessLivenessFile { file };
                 liveness.heartbeat();
                 return Ok(liveness);
             }
             std::thread::sleep(Duration::from_millis(5));
         }
-        Err(StateDirectoryError::Running { name: instance.to_owned(), path: self.path.clone() })
+        Err(SimulationStateError::Running { name: instance.to_owned(), path: self.path.clone() })
     }
 
     /// Returns the process state of each instance. `own` is the calling instance.
@@ -201,26 +202,30 @@ impl SimulationStateDirectory {
         let mut alive = BTreeMap::new();
         for (name, server) in &world.servers {
             let life = if Some(name.as_str()) == own || !server.begun {
-                ProcessState::Running
+                InstanceProcessState::Running
             } else {
-                self.life(name, hung_after)
+                self.process_state(name, hung_after)
             };
             alive.insert(name.clone(), life);
         }
         alive
     }
 
-    fn life(&self, instance: &str, hung_after: Duration) -> ProcessState {
-        let Ok(file) = File::open(self.liveness_path(instance)) else { return ProcessState::Dead };
+    fn process_state(&self, instance: &str, hung_after: Duration) -> InstanceProcessState {
+        let Ok(file) = File::open(self.liveness_path(instance)) else { return InstanceProcessState::Dead };
         if file.try_lock_shared().is_ok() {
-            return ProcessState::Dead;
+            return InstanceProcessState::Dead;
         }
         let idle = file.metadata().and_then(|metadata| metadata.modified()).ok().and_then(|at| at.elapsed().ok());
-        if idle.is_some_and(|idle| idle > hung_after) { ProcessState::Hung } else { ProcessState::Running }
+        if idle.is_some_and(|idle| idle > hung_after) {
+            InstanceProcessState::Hung
+        } else {
+            InstanceProcessState::Running
+        }
     }
 
     /// Appends a line to an instance's statement log.
-    pub fn record_statement(&self, instance: &str, line: &str) -> Result<(), StateDirectoryError> {
+    pub fn record_statement(&self, instance: &str, line: &str) -> Result<(), SimulationStateError> {
         let path = self.statement_log(instance);
         let mut file =
             OpenOptions::new().create(true).append(true).open(&path).map_err(Self::io_error("open", &path))?;

@@ -1,15 +1,15 @@
-//! The process of one simulated instance: its sessions, its clock, and its access to the shared state.
+//! The process of one simulated SQL Server instance: its sessions, its clock, and its access to the shared state.
 //!
-//! Each step locks the state directory, advances the simulation, steps a batch, saves and unlocks. No lock is held
-//! across an await. Every loop exits on the shutdown token.
+//! To make progress, the process locks the state directory, advances the simulation, executes part of a SQL batch,
+//! saves and unlocks. No lock is held across an await. Every loop exits on the shutdown token.
 
-use crate::directory::{LivenessFile, SimulationStateDirectory, StateDirectoryError};
+use crate::directory::{ProcessLivenessFile, SimulationStateDirectory, SimulationStateError};
 use crate::interface::{
-    LoginRequest, LoginResult, Spid, SqlBackend, SqlResponsePart, SqlServerMessage, SqlSessionRequest,
+    SqlBackend, SqlLoginRequest, SqlLoginResult, SqlResponsePart, SqlServerMessage, SqlSessionId, SqlSessionRequest,
 };
 use crate::sql::batch::{SqlBatchExecutor, SqlBatchProgress, SqlExecutionContext};
 use crate::sql::run::check_database_access;
-use crate::sql::session::SessionTable;
+use crate::sql::session::SqlSessionTable;
 use crate::world::fault::ClientConnectionMode;
 use crate::world::{ProcessStates, SimulationState, SqlError};
 use std::collections::BTreeMap;
@@ -40,9 +40,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const STEPS_MAX: usize = 64;
 
 #[derive(Debug, thiserror::Error)]
-pub enum InstanceStartError {
+pub enum SqlServerStartError {
     #[error(transparent)]
-    Directory(#[from] StateDirectoryError),
+    Directory(#[from] SimulationStateError),
     #[error("instance {0} is not defined in the simulation")]
     Unknown(String),
     #[error("{0}")]
@@ -53,23 +53,23 @@ pub struct SimulatedSqlServerProcess {
     name: String,
     directory: SimulationStateDirectory,
     clock: UnixClock,
-    liveness: LivenessFile,
-    inner: Mutex<InstanceProcessState>,
+    liveness: ProcessLivenessFile,
+    inner: Mutex<SqlServerProcessState>,
     stopping: CancellationToken,
 }
 
 #[derive(Default)]
-struct InstanceProcessState {
-    sessions: SessionTable,
-    disconnect_tokens: BTreeMap<Spid, CancellationToken>,
+struct SqlServerProcessState {
+    sessions: SqlSessionTable,
+    disconnect_tokens: BTreeMap<SqlSessionId, CancellationToken>,
     /// The simulation state as last read or written, with its encoding. `None` after a failed change, which forces a
     /// reload.
     last: Option<(Vec<u8>, SimulationState)>,
 }
 
-/// The state that is accessible while the lock is held.
-struct LockedInstanceState<'a> {
-    inner: &'a mut InstanceProcessState,
+/// The process's sessions and the shared simulation state, which may be used only while the state directory is locked.
+struct LockedSimulationState<'a> {
+    inner: &'a mut SqlServerProcessState,
     world: SimulationState,
     alive: ProcessStates,
 }
@@ -81,13 +81,13 @@ impl SimulatedSqlServerProcess {
         name: &str,
         clock: UnixClock,
         stopping: CancellationToken,
-    ) -> Result<Arc<SimulatedSqlServerProcess>, InstanceStartError> {
+    ) -> Result<Arc<SimulatedSqlServerProcess>, SqlServerStartError> {
         let directory = SimulationStateDirectory::new(directory);
         let (_, world) = directory.load()?;
-        let known = world.server(name).ok_or_else(|| InstanceStartError::Unknown(name.to_owned()))?;
+        let known = world.server(name).ok_or_else(|| SqlServerStartError::Unknown(name.to_owned()))?;
         let name = known.name.clone();
         if let Some(reason) = world.no_start.get(&name) {
-            return Err(InstanceStartError::Refused(reason.clone()));
+            return Err(SqlServerStartError::Refused(reason.clone()));
         }
         let liveness = directory.register_instance(&name)?;
         let instance = Arc::new(SimulatedSqlServerProcess {
@@ -95,7 +95,7 @@ impl SimulatedSqlServerProcess {
             directory,
             clock,
             liveness,
-            inner: Mutex::new(InstanceProcessState::default()),
+            inner: Mutex::new(SqlServerProcessState::default()),
             stopping,
         });
         let own = instance.name.clone();
@@ -126,7 +126,7 @@ impl SimulatedSqlServerProcess {
     }
 
     /// The address at which the instance should listen.
-    pub fn address(&self) -> Result<String, InstanceStartError> {
+    pub fn address(&self) -> Result<String, SqlServerStartError> {
         let (_, world) = self.directory.load()?;
         Ok(world.servers[&self.name].address.clone())
     }
@@ -147,19 +147,20 @@ impl SimulatedSqlServerProcess {
     }
 
     /// Whether connections must be encrypted.
-    pub fn forces_encryption(&self) -> Result<bool, InstanceStartError> {
+    pub fn forces_encryption(&self) -> Result<bool, SqlServerStartError> {
         let (_, world) = self.directory.load()?;
         Ok(world.servers[&self.name].force_encryption)
     }
 
-    /// How client connections are handled, as of the last tick.
+    /// Returns whether the instance accepts, refuses or ignores client connections, according to its cached simulation
+    /// state.
     pub fn clients(&self) -> ClientConnectionMode {
         let inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
         inner.last.as_ref().and_then(|(_, world)| world.clients.get(&self.name).copied()).unwrap_or_default()
     }
 
     /// Advances the simulation, unless another instance has just done so.
-    fn advance_clock(&self) -> Result<(), StateDirectoryError> {
+    fn advance_clock(&self) -> Result<(), SimulationStateError> {
         let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
         let locked = self.directory.lock()?;
         let (mut bytes, mut world) = self.directory.reload(inner.last.take())?;
@@ -178,16 +179,16 @@ impl SimulatedSqlServerProcess {
     /// sessions whose database is no longer available.
     fn with_locked_state<T>(
         &self,
-        action: impl FnOnce(&mut LockedInstanceState<'_>) -> T,
-    ) -> Result<T, StateDirectoryError> {
+        action: impl FnOnce(&mut LockedSimulationState<'_>) -> T,
+    ) -> Result<T, SimulationStateError> {
         let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
         let locked = self.directory.lock()?;
         let (before, mut world) = self.directory.reload(inner.last.take())?;
         let alive = self.directory.alive(&world, Some(&self.name));
         world.advance((self.clock)(), &alive);
-        let mut state = LockedInstanceState { inner: &mut inner, world, alive };
+        let mut state = LockedSimulationState { inner: &mut inner, world, alive };
         let result = action(&mut state);
-        let LockedInstanceState { world, alive, .. } = state;
+        let LockedSimulationState { world, alive, .. } = state;
         let mut world = world;
         world.advance(world.clock, &alive);
         let after = self.directory.update(&before, &world)?;
@@ -198,7 +199,7 @@ impl SimulatedSqlServerProcess {
 
     fn close_all_sessions(&self) {
         let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
-        let all: Vec<Spid> = inner.disconnect_tokens.keys().copied().collect();
+        let all: Vec<SqlSessionId> = inner.disconnect_tokens.keys().copied().collect();
         for spid in all {
             inner.close(spid);
         }
@@ -215,7 +216,7 @@ impl SimulatedSqlServerProcess {
     }
 
     /// Writes a request into the statement log, as a line of JSON, before the request has any effect.
-    fn record(&self, spid: Spid, request: &SqlSessionRequest) {
+    fn record(&self, spid: SqlSessionId, request: &SqlSessionRequest) {
         let (user, application) = {
             let inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
             let session = inner.sessions.all.get(&spid);
@@ -241,7 +242,7 @@ impl SimulatedSqlServerProcess {
     }
 }
 
-impl InstanceProcessState {
+impl SqlServerProcessState {
     /// Caches the saved state, and closes sessions whose database is no longer available.
     fn cache_state(&mut self, instance: &str, bytes: Vec<u8>, world: SimulationState) {
         for spid in self.sessions.stale(&world, instance) {
@@ -250,7 +251,7 @@ impl InstanceProcessState {
         self.last = Some((bytes, world));
     }
 
-    fn close(&mut self, spid: Spid) {
+    fn close(&mut self, spid: SqlSessionId) {
         if let Some(cut) = self.disconnect_tokens.get(&spid) {
             cut.cancel();
         }
@@ -259,8 +260,8 @@ impl InstanceProcessState {
 }
 
 /// Checks a login before a session is opened. Returns the database name, or the rejection or redirect for the client.
-fn check_login(world: &SimulationState, instance: &str, login: &LoginRequest) -> Result<String, LoginResult> {
-    let failed = |error: SqlError| Err(LoginResult::Refused(error.messages(1)));
+fn check_login(world: &SimulationState, instance: &str, login: &SqlLoginRequest) -> Result<String, SqlLoginResult> {
+    let failed = |error: SqlError| Err(SqlLoginResult::Refused(error.messages(1)));
     let server = &world.servers[instance];
     let account = server.logins.get(&login.user.to_lowercase()).filter(|account| account.password == login.password);
     let Some(account) = account else {
@@ -274,7 +275,7 @@ fn check_login(world: &SimulationState, instance: &str, login: &LoginRequest) ->
     }
     let requested = if login.database.is_empty() { account.default_database.as_str() } else { login.database.as_str() };
     if let Some((host, port)) = read_only_route(world, instance, requested, login.read_only_intent) {
-        return Err(LoginResult::Routed { host, port });
+        return Err(SqlLoginResult::Routed { host, port });
     }
     Ok(requested.to_owned())
 }
@@ -302,7 +303,7 @@ fn read_only_route(
     Some((host.to_owned(), port.parse().ok()?))
 }
 
-fn state_error_message(error: &StateDirectoryError) -> SqlServerMessage {
+fn state_error_message(error: &SimulationStateError) -> SqlServerMessage {
     SqlServerMessage {
         class: 20,
         ..SqlError::unsupported(format_args!("its own state: {error}")).messages(1).remove(0)
@@ -315,14 +316,14 @@ impl SqlBackend for SimulatedSqlServerProcess {
         &self.name
     }
 
-    async fn log_in(&self, login: LoginRequest) -> LoginResult {
+    async fn log_in(&self, login: SqlLoginRequest) -> SqlLoginResult {
         self.wait_while_unresponsive().await;
         let entered = self.with_locked_state(|state| {
-            let LockedInstanceState { inner, world, .. } = state;
+            let LockedSimulationState { inner, world, .. } = state;
             let database = check_login(world, &self.name, &login)?;
             let now = world.clock;
             let account = world.servers[&self.name].logins[&login.user.to_lowercase()].name.clone();
-            let spid = inner.sessions.open(&LoginRequest { user: account, ..login.clone() }, "master", now);
+            let spid = inner.sessions.open(&SqlLoginRequest { user: account, ..login.clone() }, "master", now);
             let alive = state.alive.clone();
             let host = SqlExecutionContext {
                 world,
@@ -344,23 +345,23 @@ impl SqlBackend for SimulatedSqlServerProcess {
                 Err(_) => {
                     inner.sessions.all.remove(&spid);
                     let refused = SqlError::new(4060, &[&database]).then(SqlError::new(18456, &[&login.user]));
-                    Err(LoginResult::Refused(refused.messages(1)))
+                    Err(SqlLoginResult::Refused(refused.messages(1)))
                 }
             }
         });
         match entered {
-            Err(error) => LoginResult::Refused(vec![state_error_message(&error)]),
+            Err(error) => SqlLoginResult::Refused(vec![state_error_message(&error)]),
             Ok(Err(other)) => other,
             Ok(Ok((spid, database, cut))) => {
                 let messages = SqlError::new(5701, &[&database]).then(SqlError::new(5703, &[])).messages(1);
-                LoginResult::Accepted { spid, database, messages, disconnect: cut }
+                SqlLoginResult::Accepted { spid, database, messages, disconnect: cut }
             }
         }
     }
 
     async fn execute(
         &self,
-        spid: Spid,
+        spid: SqlSessionId,
         request: SqlSessionRequest,
         answers: mpsc::Sender<SqlResponsePart>,
         cancelled: CancellationToken,
@@ -370,7 +371,7 @@ impl SqlBackend for SimulatedSqlServerProcess {
         let mut batch = SqlBatchExecutor::new(&request);
         loop {
             let taken = self.with_locked_state(|state| {
-                let LockedInstanceState { inner, world, alive } = state;
+                let LockedSimulationState { inner, world, alive } = state;
                 if !inner.sessions.all.contains_key(&spid) {
                     return (vec![SqlResponsePart::Disconnect], SqlBatchProgress::Finished);
                 }
@@ -392,7 +393,8 @@ impl SqlBackend for SimulatedSqlServerProcess {
                         break;
                     }
                     step = batch.step(&mut host);
-                    // Step the batch again without waiting, because a commit may be acknowledged immediately.
+                    // Advance the simulation before the batch's next step, so that a commit can be acknowledged without
+                    // waiting for the next tick.
                     if matches!(step, SqlBatchProgress::Again) {
                         host.world.advance(host.world.clock, host.alive);
                     }
@@ -440,7 +442,7 @@ impl SqlBackend for SimulatedSqlServerProcess {
         }
     }
 
-    async fn reset(&self, spid: Spid) {
+    async fn reset(&self, spid: SqlSessionId) {
         let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(session) = inner.sessions.all.get_mut(&spid) {
             session.transaction = None;
@@ -451,7 +453,7 @@ impl SqlBackend for SimulatedSqlServerProcess {
         }
     }
 
-    async fn log_out(&self, spid: Spid) {
+    async fn log_out(&self, spid: SqlSessionId) {
         let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
         inner.sessions.all.remove(&spid);
         inner.disconnect_tokens.remove(&spid);
@@ -459,9 +461,9 @@ impl SqlBackend for SimulatedSqlServerProcess {
 }
 
 impl SimulatedSqlServerProcess {
-    fn abandon(&self, spid: Spid, batch: &mut SqlBatchExecutor) {
+    fn abandon(&self, spid: SqlSessionId, batch: &mut SqlBatchExecutor) {
         let result = self.with_locked_state(|state| {
-            let LockedInstanceState { inner, world, alive } = state;
+            let LockedSimulationState { inner, world, alive } = state;
             if inner.sessions.all.contains_key(&spid) {
                 let mut host = SqlExecutionContext {
                     world,

@@ -6,14 +6,14 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 /// A session id, as returned by `@@SPID`. User sessions start at 51.
-pub type Spid = u16;
+pub type SqlSessionId = u16;
 
-/// The contents of a LOGIN7 message.
+/// The contents of a client's TDS login message (LOGIN7).
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LoginRequest {
+pub struct SqlLoginRequest {
     pub user: String,
     pub password: String,
-    /// If empty, the login's default database, `master`.
+    /// The database to connect to. If empty, the login's default database is used, usually `master`.
     pub database: String,
     pub application: String,
     pub client_host: String,
@@ -23,13 +23,13 @@ pub struct LoginRequest {
     pub encrypted: bool,
 }
 
-/// The result of a login.
+/// The simulated server's response to a login attempt.
 #[derive(Debug, Clone, PartialEq)]
-pub enum LoginResult {
+pub enum SqlLoginResult {
     Accepted {
-        spid: Spid,
+        spid: SqlSessionId,
         database: String,
-        /// INFO messages such as 5701 and 5703.
+        /// Informational messages sent at login, such as 5701 (database changed) and 5703 (language changed).
         messages: Vec<SqlServerMessage>,
         /// Cancelled when the session must be closed: it was killed, a role change disconnected it, or the instance is
         /// stopping.
@@ -37,7 +37,7 @@ pub enum LoginResult {
     },
     /// Redirects the client to another server (read-only routing).
     Routed { host: String, port: u16 },
-    /// The error messages, in order. The connection closes after them.
+    /// The login was refused. The server sends these error messages and then closes the connection.
     Refused(Vec<SqlServerMessage>),
 }
 
@@ -48,13 +48,13 @@ pub enum SqlSessionRequest {
     /// A stored procedure call by name. `sp_executesql` arrives this way, with `@stmt`, `@params` and the values.
     Procedure {
         name: String,
-        parameters: Vec<RpcParameter>,
+        parameters: Vec<SqlRpcParameter>,
     },
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub struct RpcParameter {
-    /// Includes the `@`. Empty for a positional parameter.
+pub struct SqlRpcParameter {
+    /// The parameter's name, including the leading `@`. Empty for a positional parameter.
     pub name: String,
     pub value: SqlValue,
     pub output: bool,
@@ -70,7 +70,7 @@ pub enum SqlValue {
     Int(i32),
     BigInt(i64),
     Float(f64),
-    /// `numeric(precision, 0)`.
+    /// A value of the SQL type `numeric(precision, 0)`, which has no fractional digits.
     Numeric(i128),
     /// Milliseconds since 1970-01-01 UTC, for `datetime`.
     DateTime(i64),
@@ -109,13 +109,13 @@ pub enum SqlType {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ResultColumn {
+pub struct ResultSetColumn {
     pub name: String,
     pub kind: SqlType,
     pub nullable: bool,
 }
 
-/// An error (class above 10) or an informational message.
+/// An error or informational message from SQL Server. It is an error if its severity (`class`) is above 10.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SqlServerMessage {
     pub number: i32,
@@ -127,10 +127,10 @@ pub struct SqlServerMessage {
     pub line: i32,
 }
 
-/// One part of a streamed response.
+/// One part of the streamed response to a SQL request.
 #[derive(Debug, Clone, PartialEq)]
 pub enum SqlResponsePart {
-    Columns(Vec<ResultColumn>),
+    Columns(Vec<ResultSetColumn>),
     Row(Vec<SqlValue>),
     /// An error or informational message. An error alone does not end the batch.
     Message(SqlServerMessage),
@@ -143,28 +143,28 @@ pub enum SqlResponsePart {
     },
     /// A procedure's return status.
     ReturnStatus(i32),
-    /// An output parameter.
-    Output(RpcParameter),
+    /// The value of a stored procedure's output parameter.
+    Output(SqlRpcParameter),
     /// Closes the connection in the middle of the response, without a message.
     Disconnect,
 }
 
-/// The engine interface that the protocol layer calls.
+/// The interface through which the TDS protocol layer calls the simulated SQL engine.
 #[async_trait::async_trait]
 pub trait SqlBackend: Send + Sync + 'static {
     /// The instance name, as returned by `@@SERVERNAME`.
     fn name(&self) -> &str;
-    async fn log_in(&self, login: LoginRequest) -> LoginResult;
+    async fn log_in(&self, login: SqlLoginRequest) -> SqlLoginResult;
     /// Streams the response and returns when the request has finished. `cancelled` is the client's attention signal. If
     /// `answers` is closed, the client has disconnected, and the statement ends as it would on a real server.
     async fn execute(
         &self,
-        spid: Spid,
+        spid: SqlSessionId,
         request: SqlSessionRequest,
         answers: mpsc::Sender<SqlResponsePart>,
         cancelled: CancellationToken,
     );
-    /// RESETCONNECTION: resets the session state to that of a fresh login.
-    async fn reset(&self, spid: Spid);
-    async fn log_out(&self, spid: Spid);
+    /// Resets the session's state to that of a new login. The client requests this with the TDS flag RESETCONNECTION.
+    async fn reset(&self, spid: SqlSessionId);
+    async fn log_out(&self, spid: SqlSessionId);
 }

@@ -24,12 +24,12 @@ use crate::world::fault::ClientConnectionMode;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The server task for one listening address.
-struct ListenerTask {
+struct TdsListenerTask {
     stop: CancellationToken,
     task: JoinHandle<Result<(), CertificateError>>,
 }
 
-impl ListenerTask {
+impl TdsListenerTask {
     fn spawn(
         instance: &Arc<SimulatedSqlServerProcess>,
         listener: TcpListener,
@@ -51,13 +51,14 @@ pub async fn serve(
 ) -> Result<(), CertificateError> {
     let (admission, admitted) = watch::channel(admission_for(instance.clients()));
     let options = TdsServerOptions { admission: admitted, ..options };
-    let mut own = ListenerTask::spawn(&instance, own, options.clone(), &shutdown).task;
-    let mut listeners: BTreeMap<String, ListenerTask> = BTreeMap::new();
+    let mut own = TdsListenerTask::spawn(&instance, own, options.clone(), &shutdown).task;
+    let mut listeners: BTreeMap<String, TdsListenerTask> = BTreeMap::new();
     let mut stopping = Vec::new();
     loop {
         tokio::select! {
             biased;
-            // Before shutdown, this task exits only on an error.
+            // Unless shutdown was requested, the listener on the instance's own address exits only on an error. Return
+            // that error.
             result = &mut own, if !shutdown.is_cancelled() => return flatten_join_result(result),
             () = shutdown.cancelled() => break,
             () = tokio::time::sleep(POLL_INTERVAL) => {}
@@ -76,7 +77,7 @@ pub async fn serve(
             // The old primary may not have released the address yet.
             let Ok(listener) = TcpListener::bind(&address).await else { continue };
             info!(address, "listening on availability group listener address");
-            listeners.insert(address, ListenerTask::spawn(&instance, listener, options.clone(), &shutdown));
+            listeners.insert(address, TdsListenerTask::spawn(&instance, listener, options.clone(), &shutdown));
         }
         stopping.retain(|task| !task.is_finished());
     }

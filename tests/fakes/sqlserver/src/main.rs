@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use baton_sqlserver::control::SimulationBuilder;
+use baton_sqlserver::control::SqlServerSimulationBuilder;
 use baton_sqlserver::instance::{SimulatedSqlServerProcess, system_clock};
 use baton_sqlserver::listening;
 use baton_sqlserver::tds::{ServerCertificate, ServerEncryptionMode, TdsServerOptions};
@@ -119,7 +119,8 @@ async fn run(arguments: SimulatorArguments) -> anyhow::Result<()> {
 
 fn create_world(directory: &Path, file: &Path) -> anyhow::Result<()> {
     let text = std::fs::read_to_string(file).with_context(|| format!("read {}", file.display()))?;
-    let world: SimulationBuilder = serde_json::from_str(&text).with_context(|| format!("parse {}", file.display()))?;
+    let world: SqlServerSimulationBuilder =
+        serde_json::from_str(&text).with_context(|| format!("parse {}", file.display()))?;
     world.create(directory, system_clock()())?;
     Ok(())
 }

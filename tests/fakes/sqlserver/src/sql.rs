@@ -1,5 +1,5 @@
-//! The T-SQL layer: turns statement text into state changes and result rows. The simulation model contains no SQL text,
-//! and the protocol layer does not interpret statements.
+//! The T-SQL layer of the simulator: turns statement text into state changes and result rows. It is the only layer that
+//! interprets SQL text.
 
 pub mod token;
 pub mod syntax;

@@ -50,7 +50,6 @@ pub enum ConnectionAdmissionPolicy {
     Unresponsive,
 }
 
-/// Settings of the TDS server.
 #[derive(Debug, Clone)]
 pub struct TdsServerOptions {
     pub encryption: ServerEncryptionMode,
@@ -80,8 +79,8 @@ impl Default for TdsServerOptions {
     }
 }
 
-/// Maximum number of connections that are still logging in, in addition to the sessions. Further connections are closed
-/// immediately.
+/// The number of connections allowed on top of `sessions_max`, to leave room for clients that are still logging in. The
+/// server closes any further connection immediately.
 const PENDING_LOGINS_MAX: usize = 200;
 /// Time allowed for sessions to close when the instance stops.
 const STOP_DEADLINE: Duration = Duration::from_secs(10);

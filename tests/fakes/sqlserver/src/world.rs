@@ -34,7 +34,7 @@ use fault::{ClientConnectionMode, InjectedStatementFault};
 use group::{AvailabilityGroup, AvailabilityReplica};
 use log::{Guid, TransactionLog};
 use serde::{Deserialize, Serialize};
-use server::ServerInstance;
+use server::SqlServerInstance;
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -43,14 +43,14 @@ pub struct SimulationState {
     /// file, because it is often the only change.
     #[serde(skip)]
     pub clock: i64,
-    /// The only source of randomness.
+    /// The state of the random number generator, which is the simulation's only source of randomness.
     pub seed: u64,
     /// The next row id, shared by all tables.
     pub next_row: u64,
     pub options: SimulationTimings,
     pub doubts: UnconfirmedSqlServerBehavior,
     /// The instances, keyed by `@@SERVERNAME`.
-    pub servers: BTreeMap<String, ServerInstance>,
+    pub servers: BTreeMap<String, SqlServerInstance>,
     /// The availability groups, keyed by name.
     pub groups: BTreeMap<String, AvailabilityGroup>,
     /// The transaction logs, keyed by database family GUID.
@@ -70,7 +70,7 @@ pub struct SimulationState {
 
 /// The state of an instance's process, as other instances see it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ProcessState {
+pub enum InstanceProcessState {
     Running,
     /// The process is alive but does not respond.
     Hung,
@@ -78,11 +78,11 @@ pub enum ProcessState {
 }
 
 /// The process state of every instance, supplied by the caller.
-pub type ProcessStates = BTreeMap<String, ProcessState>;
+pub type ProcessStates = BTreeMap<String, InstanceProcessState>;
 
 /// The network connectivity from one instance to another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LinkState {
+pub enum NetworkLinkState {
     Open,
     /// Messages are dropped without a response.
     Unresponsive,
@@ -137,11 +137,12 @@ impl SimulationState {
     }
 
     /// Looks up a server by name, ignoring case.
-    pub fn server(&self, name: &str) -> Option<&ServerInstance> {
+    pub fn server(&self, name: &str) -> Option<&SqlServerInstance> {
         self.servers.get(name).or_else(|| self.servers.values().find(|server| server.name.eq_ignore_ascii_case(name)))
     }
 
-    /// The group of that name, if `instance` has a replica of it.
+    /// Looks up an availability group by name, ignoring case. Returns `None` unless `instance` hosts a replica of the
+    /// group.
     pub fn group_on(&self, instance: &str, group: &str) -> Option<&AvailabilityGroup> {
         self.groups
             .values()

@@ -1,12 +1,13 @@
-//! Structure-preserving JSON mutations: a node is removed, duplicated, moved or given another type. Invalid JSON would
-//! never reach the code that reads the values.
+//! Mutates JSON fuzz inputs while keeping them valid JSON: a node is removed, duplicated, moved or given another type.
+//! Invalid JSON would be rejected before it reached the code that interprets the values.
 
 use serde_json::{Map, Number, Value};
 
 use super::token;
 use crate::rng::FuzzRng;
 
-/// Mutates the JSON document in `bytes` in a few places, keeping any prefix. Returns `None` if there is no document.
+/// Mutates the JSON document in `bytes` in a few places. Any bytes before the document are kept. Returns `None` if
+/// `bytes` contains no JSON document.
 pub(super) fn mutate(bytes: &[u8], dictionary: &[Vec<u8>], rng: &mut FuzzRng) -> Option<Vec<u8>> {
     let begins = bytes.iter().position(|byte| matches!(byte, b'{' | b'['))?;
     let mut document: Value = serde_json::from_slice(&bytes[begins..]).ok()?;

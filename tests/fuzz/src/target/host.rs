@@ -102,7 +102,8 @@ fn reply(case: &[u8]) -> u64 {
     ])
 }
 
-/// Every action in the shipped runbooks: its name, then its parameters on the next line.
+/// Returns one seed input for each action in the shipped runbooks. The input has the action's name on the first line
+/// and its JSON parameters on the second.
 fn actions() -> Vec<Vec<u8>> {
     let mut found = Vec::new();
     for text in texts("deploy/runbooks", ".yaml") {

@@ -42,20 +42,20 @@ pub(super) const ALL: &[FuzzTarget] = &[
     },
 ];
 
-fn beginning_with(word: &str) -> Vec<Vec<u8>> {
+fn yaml_files_with_line_prefix(word: &str) -> Vec<Vec<u8>> {
     let all = corpus::yaml_files().into_iter();
     all.filter(|text| String::from_utf8_lossy(text).lines().any(|line| line.starts_with(word))).collect()
 }
 
 fn groups() -> Vec<Vec<u8>> {
-    beginning_with("group:")
+    yaml_files_with_line_prefix("group:")
 }
 
 fn runbooks() -> Vec<Vec<u8>> {
-    beginning_with("runbook:")
+    yaml_files_with_line_prefix("runbook:")
 }
 
-/// All runbook values that contain a template.
+/// Returns every value in the repository's YAML files that contains a `${…}` template.
 fn templates() -> Vec<Vec<u8>> {
     let mut found = Vec::new();
     for text in corpus::yaml_files() {
@@ -93,12 +93,12 @@ fn group(case: &[u8]) -> u64 {
 }
 
 fn assert_round_trip<T: serde::Serialize + serde::de::DeserializeOwned + PartialEq + std::fmt::Debug>(value: &T) {
-    let written = serde_json::to_vec(value).expect("it can be written");
-    let read: T = serde_json::from_slice(&written).expect("what was written can be read");
+    let written = serde_json::to_vec(value).expect("the value serializes");
+    let read: T = serde_json::from_slice(&written).expect("the serialized value deserializes");
     assert_eq!(&read, value, "the value round-trips");
 }
 
-/// A group with the roles that the runbooks refer to.
+/// Returns the shipped example group, which has the host roles that the fuzzed runbooks refer to.
 fn sample_group() -> &'static Group {
     static GROUP: LazyLock<Group> = LazyLock::new(|| {
         let text = std::fs::read_to_string(corpus::root().join("deploy/runbooks/avaya-pom/group.yaml"));
@@ -112,7 +112,7 @@ fn runbook(case: &[u8]) -> u64 {
     let Ok(runbook) = &parsed else { return shape_of(parsed.map_err(|faults| join_messages(&faults))) };
     assert_round_trip::<Runbook>(runbook);
     let group = sample_group();
-    let situation = GroupPlanningState {
+    let planning_state = GroupPlanningState {
         primary: group.primary.clone(),
         epoch: Epoch(1),
         revision: 1,
@@ -128,7 +128,7 @@ fn runbook(case: &[u8]) -> u64 {
         accepted_data_loss: false,
         now: Moment(1_790_000_000_000),
     };
-    let planned = baton_planner::plan(group, runbook, &situation, &request);
+    let planned = baton_planner::plan(group, runbook, &planning_state, &request);
     if let Ok(plan) = &planned {
         assert_round_trip(plan);
         assert_eq!(plan.digest(), plan.clone().digest());

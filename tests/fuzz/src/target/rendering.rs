@@ -12,8 +12,18 @@ use super::{FuzzTarget, combine_shapes, shape, shape_of, text};
 use crate::corpus;
 
 pub(super) const ALL: &[FuzzTarget] = &[
-    FuzzTarget { name: "lost-rows", description: "rendering of lost rows (CSV)", corpus: rows, feed: render_rows },
-    FuzzTarget { name: "picture", description: "rendering of plans and runs", corpus: views, feed: render_views },
+    FuzzTarget {
+        name: "lost-rows",
+        description: "rendering of lost rows (CSV)",
+        corpus: lost_rows_corpus,
+        feed: render_rows,
+    },
+    FuzzTarget {
+        name: "picture",
+        description: "rendering of plans and runs",
+        corpus: plan_view_corpus,
+        feed: render_views,
+    },
 ];
 
 pub(super) fn terminal_style(width: usize) -> OutputStyle {
@@ -26,7 +36,7 @@ fn assert_no_control_characters(output: &str) {
     assert_eq!(control, None, "the output contains a control character");
 }
 
-fn rows() -> Vec<Vec<u8>> {
+fn lost_rows_corpus() -> Vec<Vec<u8>> {
     [
         "sequence,transaction,schema,table,change,key,values\n1,2,public,t,I,,\"{\"\"a\"\": 1}\"\n",
         "a,b\r\n\"x\r\ny\",\"\"\"\"\r\n",
@@ -49,7 +59,7 @@ fn render_rows(case: &[u8]) -> u64 {
     ])
 }
 
-fn views() -> Vec<Vec<u8>> {
+fn plan_view_corpus() -> Vec<Vec<u8>> {
     let golden = corpus::texts("coordinator/engine/tests/golden", ".json");
     let mut found: Vec<Vec<u8>> = Vec::new();
     for text in golden {

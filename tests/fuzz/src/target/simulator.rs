@@ -4,11 +4,12 @@ use std::sync::LazyLock;
 
 use baton_sqlserver::{
     control::{
-        AvailabilityGroupSpec, AvailabilityReplicaSpec, SimulationBuilder, in_process::InProcessSqlServerSimulator,
+        AvailabilityGroupSpec, AvailabilityReplicaSpec, SqlServerSimulationBuilder,
+        in_process::InProcessSqlServerSimulator,
     },
     sql::{parse, value},
     tds::{login::Login7Message, packet, prelogin::PreloginRequest, request},
-    world::{SimulationState, group::ClusterType},
+    world::{SimulationState, group::AvailabilityGroupClusterType},
 };
 use bytes::BytesMut;
 
@@ -22,11 +23,12 @@ pub(super) const ALL: &[FuzzTarget] = &[
         name: "tds",
         description: "the simulator's packets, logins and requests",
         corpus: messages,
-        feed: received,
+        feed: decode_client_message,
     },
 ];
 
-/// Returns the seed T-SQL statements: those sent by the agent, the test labs and the simulator's own tests.
+/// Returns the seed T-SQL statements for fuzzing. They are the SQL string literals in the source code of the agent and
+/// of the SQL Server simulator, including its tests.
 fn statements() -> Vec<Vec<u8>> {
     const WORDS: &[&str] = &[
         "SELECT ", "ALTER ", "BACKUP ", "RESTORE ", "EXEC ", "CREATE ", "INSERT ", "DROP ", "DECLARE ", "KILL ",
@@ -39,7 +41,7 @@ fn statements() -> Vec<Vec<u8>> {
         "tests/fakes/sqlserver/src",
     ]
     .iter()
-    .flat_map(|place| literals(place, WORDS))
+    .flat_map(|directory| literals(directory, WORDS))
     .collect()
 }
 
@@ -50,13 +52,16 @@ fn read(case: &[u8]) -> u64 {
 }
 
 /// Builds a simulation of two SQL Server instances with one database in an availability group.
-fn world() -> SimulationState {
+fn initial_simulation() -> SimulationState {
     static WORLD: LazyLock<SimulationState> = LazyLock::new(|| {
-        let built =
-            SimulationBuilder::new().seed(1).instance("S1", "127.0.0.1:1", "p").instance("S2", "127.0.0.1:2", "p");
+        let built = SqlServerSimulationBuilder::new().seed(1).instance("S1", "127.0.0.1:1", "p").instance(
+            "S2",
+            "127.0.0.1:2",
+            "p",
+        );
         let group = AvailabilityGroupSpec {
             name: "AG".to_owned(),
-            cluster: ClusterType::Wsfc,
+            cluster: AvailabilityGroupClusterType::Wsfc,
             databases: vec!["db1".to_owned()],
             replicas: vec![AvailabilityReplicaSpec::synchronous("S1"), AvailabilityReplicaSpec::synchronous("S2")],
             listener: None,
@@ -75,9 +80,9 @@ fn run(case: &[u8]) -> u64 {
     if touches_files || parse::batch(&text).is_err() {
         return 0;
     }
-    let mut stage = InProcessSqlServerSimulator::new(world());
-    let outcome = stage.execute("S1", &text);
-    // Results are distinguished by their error numbers.
+    let mut simulator = InProcessSqlServerSimulator::new(initial_simulation());
+    let outcome = simulator.execute("S1", &text);
+    // The fuzzer tells results apart by their SQL Server error numbers.
     let errors = outcome.errors().into_iter().map(|number| u64::try_from(number).unwrap_or(0));
     combine_shapes(errors.chain([u64::from(outcome.succeeded()), outcome.rows().len().min(5) as u64]))
 }
@@ -85,7 +90,7 @@ fn run(case: &[u8]) -> u64 {
 fn messages() -> Vec<Vec<u8>> {
     let utf16 = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>();
     let batch = [&[4, 0, 0, 0][..], &utf16("SELECT @@SERVERNAME")].concat();
-    // A call to `sp_executesql` by procedure id, with one string argument.
+    // Build a TDS request that calls `sp_executesql` by its procedure id, with one string argument.
     let statement = utf16("SELECT 1");
     let length = u16::try_from(statement.len()).unwrap_or(0).to_le_bytes();
     let call = [
@@ -104,7 +109,7 @@ fn messages() -> Vec<Vec<u8>> {
     [batch, call, prelogin, vec![0; 94]].into_iter().chain(packets).collect()
 }
 
-fn received(case: &[u8]) -> u64 {
+fn decode_client_message(case: &[u8]) -> u64 {
     let mut stream = BytesMut::from(case);
     let mut packets = Vec::new();
     while let Ok(Some(packet)) = packet::split(&mut stream) {

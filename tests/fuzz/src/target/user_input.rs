@@ -4,7 +4,7 @@
 use std::{fmt::Display, path::Path, str::FromStr};
 
 use baton_agent::{action::wait::http, policy::Policy};
-use baton_cli::values::{AddressList, KeyValueArg};
+use baton_cli::values::{HostPortList, KeyValueArg};
 use baton_model::{
     group::MaintenanceWindow,
     ids::{GroupName, HostName, RunId, RunbookName},
@@ -21,7 +21,7 @@ pub(super) const ALL: &[FuzzTarget] = &[
         name: "typed",
         description: "names, addresses, times, inputs and URLs",
         corpus: sample_values,
-        feed: typed,
+        feed: parse_user_input,
     },
     FuzzTarget {
         name: "window",
@@ -33,7 +33,7 @@ pub(super) const ALL: &[FuzzTarget] = &[
         name: "configuration",
         description: "configuration and policy files",
         corpus: files,
-        feed: configured,
+        feed: parse_config_files,
     },
     FuzzTarget {
         name: "certificate",
@@ -95,7 +95,7 @@ fn check_round_trip<T: FromStr<Err: Display> + Display + PartialEq>(text: &str) 
     shape_of(read.map(|_| ()))
 }
 
-fn typed(case: &[u8]) -> u64 {
+fn parse_user_input(case: &[u8]) -> u64 {
     let text = text(case);
     let kinds = [
         RunbookInputType::String,
@@ -121,9 +121,9 @@ fn typed(case: &[u8]) -> u64 {
         check_round_trip::<HostPort>(&text),
         check_round_trip::<identity::Identity>(&text),
         shape_of(text.parse::<identity::OperatorRole>()),
-        shape_of(text.parse::<AddressList>()),
+        shape_of(text.parse::<HostPortList>()),
         shape_of(text.parse::<KeyValueArg>()),
-        shape_of(http::HttpTarget::parse(&text)),
+        shape_of(http::ParsedHttpUrl::parse(&text)),
         combine_shapes(inputs),
     ])
 }
@@ -143,7 +143,7 @@ fn windows() -> Vec<Vec<u8>> {
 fn window(case: &[u8]) -> u64 {
     let read: Result<MaintenanceWindow, _> = serde_json::from_slice(case);
     let Ok(window) = &read else { return shape_of(read.map(drop)) };
-    // Derive timestamps from the case, from 1970 to beyond the year 10000.
+    // Test timestamps from 1970 to beyond the year 10000. Some are derived from the fuzz input.
     let seed = case.iter().fold(7_u64, |sum, byte| sum.wrapping_mul(31).wrapping_add(u64::from(*byte)));
     for at in [0, seed % 253_402_300_800_000, u64::MAX, 1_774_746_000_000 + seed % 86_400_000] {
         let at = Moment(at);
@@ -163,7 +163,7 @@ fn files() -> Vec<Vec<u8>> {
     texts("deploy/samples", ".toml")
 }
 
-fn configured(case: &[u8]) -> u64 {
+fn parse_config_files(case: &[u8]) -> u64 {
     let decoded = baton_encoding::decode(case.to_vec());
     let (text, path) = (decoded.unwrap_or_else(|_| text(case)), Path::new("/case.toml"));
     let agent = config::parse::<baton_agent::config::AgentConfig>(&text, path);

@@ -110,7 +110,7 @@ fn agents(case: &[u8]) -> u64 {
         Ok(Some(Down::Execute(message))) => {
             let read = agent::parse_execute(message);
             if let Ok(order) = &read {
-                let back = agent::parse_execute(agent::execute(order)).expect("an order comes back");
+                let back = agent::parse_execute(agent::execute(order)).expect("an encoded task order decodes");
                 assert_eq!(&back, order);
             }
             shape_of(read)
@@ -124,7 +124,8 @@ fn agents(case: &[u8]) -> u64 {
         Ok(Some(Up::Finished(message))) => {
             let read = agent::parse_finished(message);
             if let Ok((task, fence, report)) = &read {
-                let back = agent::parse_finished(agent::finished(task, *fence, report)).expect("a report comes back");
+                let back = agent::parse_finished(agent::finished(task, *fence, report))
+                    .expect("an encoded task report decodes");
                 assert_eq!((&back.0, &back.1, &back.2), (task, fence, report));
             }
             shape_of(read)
@@ -211,7 +212,7 @@ fn faults(case: &[u8]) -> u64 {
         status.metadata_mut().insert(fault::LEADER_KEY, value);
     }
     let ours = Fault::new("BTN-0102", text.clone(), text.clone());
-    let back = fault::from_status(&fault::to_status(&ours)).expect("a fault comes back");
+    let back = fault::from_status(&fault::to_status(&ours)).expect("an encoded fault decodes");
     assert!(text.len() > 4096 || back == ours, "{back:?}");
     let not_leader = fault::not_leader(Some(&text));
     combine_shapes([
@@ -229,13 +230,13 @@ fn log(case: &[u8]) -> u64 {
     let proposal = codec::decode_proposal(case);
     if let Ok(proposal) = &proposal {
         let written = codec::encode_proposal(proposal);
-        let back = codec::decode_proposal(&written).expect("an entry comes back");
+        let back = codec::decode_proposal(&written).expect("an encoded log entry decodes");
         assert_eq!(codec::encode_proposal(&back), written, "a log entry round-trips");
     }
     let state = codec::decode_state(case);
     if let Ok(state) = &state {
         let written = codec::encode_state(state);
-        let back = codec::decode_state(&written).expect("a state comes back");
+        let back = codec::decode_state(&written).expect("an encoded state decodes");
         assert_eq!(codec::encode_state(&back), written, "a state round-trips");
     }
     combine_shapes([
@@ -269,8 +270,8 @@ fn collect(value: &Value, found: &mut Vec<Vec<u8>>) {
 fn plan(case: &[u8]) -> u64 {
     let read = serde_json::from_slice::<ExecutionPlan>(case);
     if let Ok(plan) = &read {
-        let back: ExecutionPlan =
-            serde_json::from_slice(&serde_json::to_vec(plan).expect("written")).expect("a plan comes back");
+        let back: ExecutionPlan = serde_json::from_slice(&serde_json::to_vec(plan).expect("written"))
+            .expect("a serialized plan deserializes");
         assert_eq!(back.digest(), plan.digest(), "a plan keeps its digest after a round trip");
         drop((plan.losing_hosts(), plan.transfer_stage()));
     }

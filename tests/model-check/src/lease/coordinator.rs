@@ -9,7 +9,7 @@ use baton_model::ids::Epoch;
 
 use super::{
     DisabledLeaseSafeguard,
-    host::{ModelHeartbeatLeaseInfo, SentRoleAssignment, ms},
+    host::{ModelLeaseReport, SentRoleAssignment, ms},
     record::{LeaseModelCommittedState, ModelHostRole},
 };
 use crate::orders::message::LeaderIdentity;
@@ -19,12 +19,13 @@ pub struct LeaseModelCoordinator {
     pub id: LeaderIdentity,
     /// The interned id of the committed state that this coordinator has applied.
     pub view: u32,
-    /// The time until which a host may rely on a lease renewal from an earlier leader. Zero once that time has passed.
+    /// The time until which a host may rely on a lease renewal from an earlier leader. It is reset to zero once that
+    /// time has passed.
     inherited_until_ms: u64,
     pub connections: [LeaseModelHostConnection; 2],
 }
 
-/// The connection to one host.
+/// A modelled coordinator's view of its connection to one host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct LeaseModelHostConnection {
     /// The host is connected.
@@ -34,8 +35,9 @@ pub struct LeaseModelHostConnection {
     /// The last role assignment sent to the host: its role, its epoch, and whether the component is exclusive.
     last_assignment: Option<(ModelHostRole, Epoch, bool)>,
     /// The lease report from the host's last heartbeat in this session.
-    pub lease_report: Option<ModelHeartbeatLeaseInfo>,
-    /// Until when the host may rely on this coordinator's renewals. Zero once that time has passed.
+    pub lease_report: Option<ModelLeaseReport>,
+    /// The time until which the host may rely on this coordinator's lease renewals. It is reset to zero once that time
+    /// has passed.
     promised_until_ms: u64,
     /// Set if the host reported that a component is still running although it should have stopped. Holds the epoch of
     /// that report, and the log index at which the role transfer began to wait.
@@ -49,7 +51,7 @@ pub enum HeartbeatState {
     None,
     Sent {
         at: u8,
-        lease_report: ModelHeartbeatLeaseInfo,
+        lease_report: ModelLeaseReport,
     },
     /// The heartbeat arrived, a quorum has since confirmed the coordinator's leadership, and the response is in flight.
     Answered {
@@ -78,12 +80,14 @@ impl LeaseModelCoordinator {
         now: u8,
         switch: DisabledLeaseSafeguard,
     ) -> Self {
-        let waits = if switch == DisabledLeaseSafeguard::NewLeaderTrustsAtOnce { 0 } else { record.surely_over().0 };
+        let waits =
+            if switch == DisabledLeaseSafeguard::NewLeaderTrustsAtOnce { 0 } else { record.max_lease_validity().0 };
         Self { id, view, inherited_until_ms: ms(now) + waits, connections: [LeaseModelHostConnection::NEW; 2] }
     }
 
-    /// Returns the host's role assignment if it has changed and the host has acknowledged the leader term. For a
-    /// primary, the leader starts the lease timer before sending the assignment.
+    /// Returns the next role assignment to send to the host. Returns `None` if the assignment is unchanged, or if the
+    /// host has not acknowledged this leader. For a primary, the leader starts the lease timer before sending the
+    /// assignment.
     pub fn next_assignment(
         &mut self,
         record: &LeaseModelCommittedState,
@@ -105,10 +109,11 @@ impl LeaseModelCoordinator {
 
     fn extend_lease(&mut self, record: &LeaseModelCommittedState, host: usize, now: u8) {
         let promised = &mut self.connections[host].promised_until_ms;
-        *promised = (*promised).max(ms(now) + record.surely_over().0);
+        *promised = (*promised).max(ms(now) + record.max_lease_validity().0);
     }
 
-    /// Renews the lease of a host whose heartbeat was confirmed.
+    /// Renews a host's lease in response to its heartbeat, after a quorum has confirmed that this coordinator is still
+    /// the leader.
     pub fn renew(&mut self, record: &LeaseModelCommittedState, host: usize, now: u8) -> Option<(Epoch, u64)> {
         let epoch = record.renews(host)?;
         let lease_report = self.connections[host].lease_report.filter(|lease_report| lease_report.epoch == epoch)?;
@@ -116,12 +121,7 @@ impl LeaseModelCoordinator {
         Some((epoch, lease_report.index))
     }
 
-    pub fn on_heartbeat(
-        &mut self,
-        record: &LeaseModelCommittedState,
-        host: usize,
-        lease_report: ModelHeartbeatLeaseInfo,
-    ) {
+    pub fn on_heartbeat(&mut self, record: &LeaseModelCommittedState, host: usize, lease_report: ModelLeaseReport) {
         let connection = &mut self.connections[host];
         connection.session = true;
         connection.lease_report = Some(lease_report);

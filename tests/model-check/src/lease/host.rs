@@ -1,8 +1,10 @@
-//! Models a host in a group with a lease: an agent, its persisted state, and one exclusive component.
+//! Models a host in a group that uses a lease. The host has an agent, the agent's persisted state, and one exclusive
+//! component (a primary-only service).
 //!
 //! Baton's real code decides which leader terms and role assignments are accepted, and how they and lease renewals
-//! affect the host. Only two things are modelled. One is `guard/*`, which stops the component after a delay and
-//! observes that it has stopped. The other is a run that starts the component whenever the agent allows it.
+//! affect the host. Only two things are simulated. One is the supervisor code in `guard/*`, which stops the component
+//! after a delay and observes that it has stopped. The other is a run that starts the component whenever the agent
+//! allows it.
 
 use std::sync::Arc;
 
@@ -10,7 +12,7 @@ use baton_agent_engine::{
     assignments, decide,
     host_state::{ComponentKey, HostState, SupervisorAction},
     lease,
-    ledger::{JournalChange, JournalLedger},
+    ledger::{JournalChange, JournalContents},
 };
 use baton_model::{
     assignment::{
@@ -51,14 +53,14 @@ pub fn ms(tick: u8) -> u64 {
 pub struct LeaseModelHost {
     number: usize,
     /// The agent's persisted journal state, which survives a crash.
-    ledger: JournalLedger,
-    /// In-memory state, lost in a crash.
+    ledger: JournalContents,
+    /// The agent's in-memory state, which is lost when the agent crashes.
     state: HostState,
-    /// Whether the component is running, regardless of the agent.
+    /// Whether the component is actually running, regardless of what the agent believes.
     pub serves: bool,
-    /// The time since which the component has been running although it must be stopped.
+    /// The time at which the still running component became due to be stopped.
     overdue_ms: Option<u64>,
-    /// Whether stopping the component hangs without the component being killed.
+    /// Whether an attempt to stop the component is hanging, so that the component keeps running.
     pub hangs: bool,
 }
 
@@ -79,15 +81,15 @@ pub enum LeaseModelHostAction {
     /// A coordinator announces its leadership.
     AnnounceLeader(LeaderIdentity),
     ReceiveAssignment(SentRoleAssignment),
-    /// The response to a heartbeat sent at tick `sent`, with its renewal.
+    /// The host receives the response to the heartbeat that it sent at tick `sent`. The response may renew its lease.
     Renew {
-        voice: LeaderIdentity,
+        leader: LeaderIdentity,
         sent: u8,
         renews: Option<(Epoch, u64)>,
     },
     /// The supervisor stops the component and observes it stopped.
     Stop,
-    /// The stop hangs.
+    /// The supervisor's attempt to stop the component hangs.
     Hang,
     /// A run starts the component.
     Start,
@@ -99,7 +101,7 @@ pub enum LeaseModelHostAction {
 
 /// The lease information in a heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct ModelHeartbeatLeaseInfo {
+pub struct ModelLeaseReport {
     pub epoch: Epoch,
     pub index: u64,
     pub holds: bool,
@@ -110,7 +112,7 @@ impl LeaseModelHost {
     /// Creates a host that has received its first role assignment from the first leader. Host `h1` is running the
     /// component and waits for its first lease renewal.
     pub fn new(number: usize, sent_assignment: SentRoleAssignment) -> Self {
-        let mut ledger = JournalLedger::default();
+        let mut ledger = JournalContents::default();
         let changes = decide::accept_leader(
             &ledger,
             sent_assignment.leader.coordinator,
@@ -179,7 +181,7 @@ impl LeaseModelHost {
                 next.state.accept_leader(next.ledger.leader.clone());
             }
             LeaseModelHostAction::ReceiveAssignment(sent_assignment) => next.receive_assignment(sent_assignment, now),
-            LeaseModelHostAction::Renew { voice: leader_id, sent, renews } => {
+            LeaseModelHostAction::Renew { leader: leader_id, sent, renews } => {
                 let sent = if switch == DisabledLeaseSafeguard::CountedFromReceipt { now } else { sent };
                 let renewal =
                     |(epoch, index)| LeaseRenewalMessage { group: group_name(), epoch, index, lasts: LEASE.lasts };
@@ -203,7 +205,8 @@ impl LeaseModelHost {
                 next.hangs = true;
             }
             LeaseModelHostAction::Start => {
-                // A run starts the component only on the primary's host, even while the group file allows it elsewhere.
+                // A run starts the component only on the primary host, even if the group file would let it run on other
+                // hosts.
                 let starts = !self.serves && self.must_stop(now).is_none() && self.believes_to_be_primary();
                 if !starts || self.state.may_begin(&group_name(), Some(ms(now)), ms(now)).is_err() {
                     return None;
@@ -294,15 +297,15 @@ impl LeaseModelHost {
         watched.into_iter().any(|watched| watched.component == component && watched.exclusive)
     }
 
-    pub fn lease_report(&self, now: u8) -> Option<ModelHeartbeatLeaseInfo> {
+    pub fn lease_report(&self, now: u8) -> Option<ModelLeaseReport> {
         let lease_report = self.state.lease_reports(ms(now)).into_iter().next()?;
         let (epoch, index, quiet) = (lease_report.epoch, lease_report.index, lease_report.quiet);
-        Some(ModelHeartbeatLeaseInfo { epoch, index, holds: lease_report.lease_left.0 > 0, quiet })
+        Some(ModelLeaseReport { epoch, index, holds: lease_report.lease_left.0 > 0, quiet })
     }
 
-    /// Whether this host's reports can affect a coordinator. That is the case if it runs the component, or if its
-    /// persisted role is primary or it is giving up that role.
-    pub fn reports_matter(&self) -> bool {
+    /// Whether this host's lease reports can affect a coordinator. They can if the host runs the component, is the
+    /// primary, or is giving up the primary role.
+    pub fn reports_affect_coordinator(&self) -> bool {
         self.serves || self.ledger.assigned.list.iter().any(|assignment| assignment.part != HostRole::Standby)
     }
 
@@ -327,8 +330,8 @@ fn assignment(host: usize, sent_assignment: SentRoleAssignment) -> RoleAssignmen
         lease: Some(LEASE),
         components: match sent_assignment.strict {
             true => vec![watched("worker", true)],
-            // If the group file does not make this component exclusive, another component is exclusive instead, so that
-            // the group still has a lease.
+            // The group file does not make `worker` primary-only. Make `engine` primary-only instead, so that the group
+            // still has a lease.
             false => vec![watched("engine", true), watched("worker", false)],
         },
         forced: false,
@@ -338,7 +341,7 @@ fn assignment(host: usize, sent_assignment: SentRoleAssignment) -> RoleAssignmen
 fn watched(component: &str, exclusive: bool) -> AssignedComponent {
     AssignedComponent {
         component: name(component),
-        probe: Err(Fault::new("BTN-0174", "not asked here", "")),
+        probe: Err(Fault::new("BTN-0174", "the model does not probe components", "")),
         every: TimeSpan(TICK_MS),
         timeout: TimeSpan(TICK_MS),
         checks: 1,

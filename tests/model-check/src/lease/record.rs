@@ -25,8 +25,8 @@ use crate::procedure::{self, NOW, group_name, host_name, member, step};
 
 /// The shortest possible lease, so that a few ticks cover it.
 pub const LEASE: Lease = Lease { lasts: TimeSpan::from_secs(4), stop_within: TimeSpan::from_secs(1) };
-/// The text that identifies the group file in which the component may run on several hosts. In any other group file,
-/// the component is exclusive.
+/// The text of the model's group file that lets the component run on several hosts. With any other text, the component
+/// may run only on the primary.
 const LENIENT: &str = "group: g # lenient";
 
 /// The committed engine state in the lease model.
@@ -46,19 +46,19 @@ pub enum LeaseModelLogEntry {
     /// Starts a run that transfers the primary role. If `overridden` is set, the operator declares that unreachable
     /// hosts have stopped serving.
     Start { overridden: bool },
-    /// The lease that a transfer is waiting for has expired on this host.
+    /// Records that this host's lease has expired. A transfer of the primary role is waiting for that expiry.
     End(usize),
     /// A host reported that it holds the lease. The fields are the host, the lease's epoch and the log index of its
     /// role assignment.
     Hold(usize, Epoch, u64),
-    /// This host reported a component running that should have stopped.
+    /// Records this host's report that a component is still running although it should have stopped.
     StillRunning(usize),
     /// The role transfer timed out while waiting for the lease.
     GiveUp,
     /// An operator retries the transfer.
     Retry,
-    /// Applies a group file that makes the component exclusive. If `as_before` is set, the proposer claims that the
-    /// file adds no requirements for any host.
+    /// Applies a group file that lets the component run only on the primary. If `as_before` is set, the log entry
+    /// states that the file does not change the lease terms of any host.
     Define { as_before: bool },
 }
 
@@ -74,7 +74,7 @@ impl LeaseModelCommittedState {
         }
         record.apply(LogCommand::DefineGroup { group: group_name(), definition, as_before: None });
         let index = record.0.index;
-        record.after(&LeaseModelLogEntry::Hold(0, Epoch(1), index)).expect("it holds the role")
+        record.after(&LeaseModelLogEntry::Hold(0, Epoch(1), index)).expect("the initial primary can hold the lease")
     }
 
     /// Returns the state after this entry, or `None` if the entry changes nothing.
@@ -127,7 +127,8 @@ impl LeaseModelCommittedState {
         answer
     }
 
-    /// A plan that only transfers the role, with the engine's default wait for the lease.
+    /// Builds a plan whose only step transfers the primary role. The step uses the engine's default timeout to wait for
+    /// lease expiry.
     fn plan(&self, overridden: bool) -> ExecutionPlan {
         let moves = step("move", StepOperation::Transfer { detach_old: false, because: None });
         let moves = PlanStep { timeout: TimeSpan(0), ..moves };
@@ -153,7 +154,7 @@ impl LeaseModelCommittedState {
         self.0.runs.values().any(|run| run.phase.is_halted())
     }
 
-    /// Whether the group file declares the component exclusive.
+    /// Whether the group file declares that the component may run only on the primary.
     pub fn is_strict(&self) -> bool {
         self.0.groups[&group_name()].definition.source.text != LENIENT
     }
@@ -184,7 +185,7 @@ impl LeaseModelCommittedState {
     }
 
     /// Returns how long after a lease renewal a host may still rely on that renewal.
-    pub fn surely_over(&self) -> TimeSpan {
+    pub fn max_lease_validity(&self) -> TimeSpan {
         assign::max_lease_validity(&self.0.groups[&group_name()]).expect("the group has a lease")
     }
 }

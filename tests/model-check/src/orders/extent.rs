@@ -1,23 +1,22 @@
-//! The bounds of one exploration: how often each event may occur, and which safeguard is disabled.
+//! Defines the bounds of the task dispatch model: how often each event may occur, and which safeguard is disabled.
 
-/// Selects a safeguard to disable.
+/// Selects one safeguard of task dispatch to disable in the model.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DisabledDispatchSafeguard {
     /// All safeguards are enabled, as in the product.
     Unmodified,
-    /// The agent runs task orders without checking them against its fencing state (marks, raised fences and floors).
+    /// The agent runs tasks without checking their fencing tokens.
     NoFenceCheck,
     /// The leader sends task orders to agents before the log entry that authorizes them is committed.
     DispatchBeforeCommit,
-    /// An agent crash loses the agent's fencing state (marks, raised fences and floors) and the leader that it had
-    /// accepted.
+    /// When the agent crashes, it forgets the fencing tokens that it has seen and the leader that it had accepted.
     MarksNotPersisted,
     /// An agent crash loses the task journal.
     TasksNotPersisted,
     /// The leader sends task orders without first announcing its term, and the agent obeys any leader whose term is not
     /// stale.
     TermNotAnnounced,
-    /// The agent acknowledges a raised fence while the fenced tasks are still running.
+    /// The agent acknowledges a new fencing token while tasks with older tokens are still running.
     FenceAcknowledgedEarly,
     /// The leader dispatches tasks that may later be skipped without first recording the dispatch in the Raft log.
     OrderedUnrecorded,
@@ -29,7 +28,7 @@ pub enum ActionObservability {
     /// The agent can observe the effect. It does not repeat an effect that is already in place, and checks for the
     /// effect before it resumes an interrupted task.
     Observed,
-    /// The effect cannot be observed, so only the journal prevents a second execution.
+    /// The agent cannot observe whether the action has taken effect, so only its journal prevents a second execution.
     Blind,
 }
 
@@ -47,7 +46,7 @@ pub struct DispatchModelBounds {
     pub budget: DispatchEventBudget,
 }
 
-/// The remaining number of each kind of event.
+/// Limits how many more events of each kind (crashes, timeouts and so on) may occur, to keep the state space finite.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct DispatchEventBudget {
     /// The number of agent crashes and failed actions that may still occur.

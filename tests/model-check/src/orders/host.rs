@@ -1,15 +1,15 @@
-//! A host: an agent, its journal, and the service that its tasks stop and start.
+//! Models a host: an agent, its journal, and the service that its tasks stop and start.
 //!
-//! The ledger and all decisions on it are the product's own (`baton_agent_engine::decide`). `executor.rs`,
-//! `executor/attempt.rs` and `executor/raises.rs` are modelled: the order of their calls, what is persisted at each
-//! point, and what a crash loses. An observation and the check whether the effect may start are one atomic step here.
-//! An effect is also atomic: it either happens or does not.
+//! The journal state and all decisions based on it use Baton's real code (`baton_agent_engine::decide`). `executor.rs`,
+//! `executor/attempt.rs` and `executor/raises.rs` are modelled: the sequence of their calls, what is persisted at each
+//! point, and what a crash loses. In the model, observing the host and checking whether an action may start are one
+//! atomic step. An action's effect is also atomic: it either happens or does not.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use baton_agent_engine::{
     decide::{self, TaskExecutionState, TaskOrderDecision},
-    ledger::{AcceptedLeader, JournalChange, JournalLedger, JournaledTaskState},
+    ledger::{AcceptedLeader, JournalChange, JournalContents, JournaledTaskState},
 };
 use baton_model::{
     fence::{FencingToken, LeaderTerm},
@@ -31,10 +31,10 @@ mod execution;
 pub struct DispatchModelHost {
     pub name: HostName,
     /// The agent's persisted journal state, which survives a crash.
-    pub ledger: JournalLedger,
+    pub ledger: JournalContents,
     /// The tasks in progress. This field and the next three are kept only in memory, so an agent crash loses them.
     active: BTreeMap<TaskId, ActiveTaskState>,
-    /// Raised fences that are not acknowledged yet.
+    /// Requests to advance the fencing token that the agent has not acknowledged yet.
     raises: BTreeSet<(LeaderIdentity, RunId, u64)>,
     grace_period: bool,
     recovered: bool,
@@ -54,11 +54,11 @@ enum ActiveTaskState {
         superseded: bool,
         cancelled: bool,
     },
-    /// The task's start is persisted, and its effect may occur.
+    /// The agent has written the task's start to its journal, so the task's action may now take effect.
     Begun {
         cancelled: bool,
     },
-    /// The effect has occurred but is not persisted yet.
+    /// The task's action has taken effect, but the agent has not written that to its journal yet.
     Acted,
 }
 
@@ -66,10 +66,10 @@ enum ActiveTaskState {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DispatchModelHostAction {
     Receive(ModelNetworkMessage),
-    /// A task observes the host and checks whether its effect may start.
+    /// The agent observes the host and decides whether to start the task's action.
     Start(TaskId),
     Act(TaskId),
-    /// A started task ends without an effect.
+    /// A started task fails before its action takes effect.
     Fail(TaskId),
     End(TaskId),
     EndGracePeriod,
@@ -80,9 +80,9 @@ pub enum DispatchModelHostAction {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ModelHostOutput {
     Up(ModelNetworkMessage),
-    /// The host acknowledged the leader term in the session with this number.
+    /// The host acknowledged a leader's term. `request` is the number of the session in which it did so.
     Acknowledged {
-        voice: LeaderIdentity,
+        leader: LeaderIdentity,
         request: u8,
     },
     Began(TaskId, u64),
@@ -100,7 +100,7 @@ impl DispatchModelHost {
     pub fn new(name: HostName, serves: bool) -> Self {
         Self {
             name,
-            ledger: JournalLedger::default(),
+            ledger: JournalContents::default(),
             active: BTreeMap::new(),
             raises: BTreeSet::new(),
             grace_period: false,
@@ -196,7 +196,7 @@ impl DispatchModelHost {
                 self.commit(changes);
                 self.obey(leader_id);
                 self.grace_period = true;
-                outputs.push(ModelHostOutput::Acknowledged { voice: leader_id, request: *request });
+                outputs.push(ModelHostOutput::Acknowledged { leader: leader_id, request: *request });
                 if !std::mem::replace(&mut self.recovered, true) {
                     let open: Vec<TaskId> = self.open_tasks().filter(|task| !self.active.contains_key(task)).collect();
                     self.active.extend(open.into_iter().map(|task| (task, ActiveTaskState::Queued)));
@@ -273,8 +273,9 @@ impl DispatchModelHost {
         }
     }
 
-    /// The ledger as the fence checks see it.
-    fn effective_ledger(&self, rules: HostModelSettings) -> JournalLedger {
+    /// Returns the journal state that the fencing checks use. If those checks are disabled, the fencing data is removed
+    /// from it.
+    fn effective_ledger(&self, rules: HostModelSettings) -> JournalContents {
         let mut ledger = self.ledger.clone();
         if rules.switch == DisabledDispatchSafeguard::NoFenceCheck {
             ledger.marks.clear();
@@ -331,9 +332,9 @@ fn fence(leader_id: LeaderIdentity, index: u64) -> FencingToken {
     FencingToken { generation: 1, term: leader_id.term, index }
 }
 
-/// Filters out journal changes that would lower a fencing mark, because the journal asserts that marks never decrease.
-/// Such changes occur only when the fence check is disabled.
-fn increasing_changes(ledger: &JournalLedger, changes: Vec<JournalChange>) -> Vec<JournalChange> {
+/// Filters out journal changes that would lower a recorded fencing token, because the journal asserts that these never
+/// decrease. Such changes occur only when the model disables the fencing check.
+fn increasing_changes(ledger: &JournalContents, changes: Vec<JournalChange>) -> Vec<JournalChange> {
     let rises = |change: &JournalChange| match change {
         JournalChange::Mark(run, index) => *index > ledger.high_water_mark(run),
         JournalChange::Floor(group, number) => *number > ledger.low_water_mark(group),

@@ -1,6 +1,7 @@
-//! Checks each effect against the committed state, both when it starts and when it occurs, and records violations.
+//! Detects fencing violations. Each action on a host is checked against the committed state, both when the action
+//! starts and when it takes effect.
 //!
-//! No agent or leader uses this, because it has global knowledge that they lack.
+//! No modelled agent or leader uses this check, because it relies on global knowledge that they lack.
 
 use baton_model::ids::TaskId;
 
@@ -12,7 +13,7 @@ pub struct FencingViolations {
     pub without_authority: bool,
     /// Whether an action started or took effect on a host that had already acknowledged a newer fence.
     pub below_a_fence: bool,
-    /// An effect started or occurred for an attempt that was known to be finished or superseded.
+    /// Whether an action started or took effect for a task attempt that was already known to be finished or superseded.
     pub after_finish: bool,
 }
 

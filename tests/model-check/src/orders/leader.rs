@@ -24,7 +24,7 @@ pub struct DispatchModelLeader {
     pub connections: [DispatchModelHostConnection; 2],
 }
 
-/// The connection to one host.
+/// A modelled leader's view of its connection to one host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct DispatchModelHostConnection {
     /// The session number, taken from the leader announcement that opened the session.

@@ -26,7 +26,7 @@ pub enum ModelNetworkMessage {
     /// An agent's report to the leader that a task finished with this outcome.
     Finished(TaskId, TaskOutcome),
     Declined(TaskId),
-    /// A fence acknowledgement, sent to the coordinator that raised the fence.
+    /// An agent acknowledges a new fencing token to the coordinator that sent the token.
     Fenced {
         leader: LeaderIdentity,
         run: RunId,

@@ -1,4 +1,4 @@
-//! The entries that the leader may propose: agent reports, operator commands and timeouts.
+//! Lists the Raft log entries that the modelled leader may propose: agent reports, operator commands and timeouts.
 
 use baton_engine::state::TaskStatus;
 use baton_model::{ids::TaskId, plan::UnreachableHostPolicy};

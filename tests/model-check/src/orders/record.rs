@@ -1,4 +1,5 @@
-//! The committed state: the real engine's state, plus the history that the invariant checks need.
+//! The committed state of the task dispatch model: the real engine's state, plus the history that the invariant checks
+//! need.
 //!
 //! The audit trail, run history and cached responses are cleared. They affect no decision, and would make equivalent
 //! states differ.
@@ -149,8 +150,8 @@ impl DispatchModelCommittedState {
         self.state.runs.get(&id.run)?.task(id)
     }
 
-    /// Whether this task attempt is known to have finished. An attempt with an unknown outcome may still take effect
-    /// unless it has been fenced.
+    /// Whether this task attempt is known to have finished. An attempt with an unknown outcome does not count, because
+    /// it may still take effect until it is fenced.
     pub fn is_known_finished(&self, id: &TaskId) -> bool {
         let Some(task) = self.task(id) else { return false };
         let in_doubt = task.report.as_ref().is_some_and(|report| report.outcome == TaskOutcome::Unknown);
@@ -162,8 +163,8 @@ impl DispatchModelCommittedState {
             }
     }
 
-    /// Whether the stop of the old primary was skipped without confirmation. The operator is then responsible for the
-    /// consequences.
+    /// Whether the task that stops the old primary was skipped without confirmation that it had stopped. In that case
+    /// the operator is responsible if two hosts serve at once.
     pub fn stop_was_skipped(&self) -> bool {
         let stops = self.state.runs.values().flat_map(|run| run.steps.get(&StepId("stop".to_owned())));
         stops.flat_map(|step| &step.tasks).any(|task| matches!(task.status, TaskStatus::Skipped { .. }))

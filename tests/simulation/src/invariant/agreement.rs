@@ -1,4 +1,5 @@
-//! All coordinators apply the same entries: the same audit trail head at each index, and the same final state.
+//! Invariant: all coordinators apply the same Raft log entries. They must have the same audit trail digest at each log
+//! index, and the same final state.
 
 use std::collections::BTreeMap;
 

@@ -1,13 +1,13 @@
-//! Invariant: the status never shows a group as confirmed with an epoch or run number older than one that its hosts
-//! have already acted on.
+//! Invariant: the status command never presents outdated group state as confirmed. State is outdated if the group's
+//! hosts have already acted on a newer epoch or run number.
 
 use baton_engine::state::ReplicatedState;
 use baton_model::view::GroupView;
 
 use super::InvariantViolation;
 
-/// Checks that the group status `shown` to an operator is not older than `acted_on`, an earlier state whose runs have
-/// all finished on the hosts. `stored` is the coordinators' state when the status was shown.
+/// Checks that the group status shown to an operator is not outdated. `shown` is that status, and `stored` is the
+/// coordinators' state at the time. `acted_on` is an earlier state whose runs have all finished on the hosts.
 pub fn check(acted_on: &ReplicatedState, shown: &[GroupView], stored: &ReplicatedState) -> Option<InvariantViolation> {
     shown.iter().filter(|view| view.unsettled.is_none()).find_map(|view| {
         let (seen, last_run) = (acted_on.groups.get(&view.name)?, stored.groups.get(&view.name)?.last_run);

@@ -1,10 +1,10 @@
-//! In a group with a lease, an exclusive service never runs on the hosts of two members at once. Hosts in [`InvariantExemptions`] are
-//! exempt, because no guarantee applies to them.
+//! Invariant: in a group with a lease, a primary-only service never runs on the hosts of two members at once. Hosts
+//! that lack a safeguard are temporarily exempt, because Baton makes no guarantee for them.
 
-use super::{InvariantViolation, leave::InvariantExemptions};
-use crate::{ground::SimulatedHosts, product::EXCLUSIVE};
+use super::{InvariantViolation, leave::HostsExemptFromSafetyChecks};
+use crate::{product::EXCLUSIVE, simulated_hosts::SimulatedHosts};
 
-pub fn check(simulated_hosts: &SimulatedHosts, exemptions: &InvariantExemptions) -> Option<InvariantViolation> {
+pub fn check(simulated_hosts: &SimulatedHosts, exemptions: &HostsExemptFromSafetyChecks) -> Option<InvariantViolation> {
     let serves = |host: &str, service: &str| simulated_hosts.runs(host, service) && !exemptions.is_exempt(host);
     for (group, service, members) in EXCLUSIVE {
         let serving = members.iter().filter(|hosts| hosts.iter().any(|host| serves(host, service))).count();

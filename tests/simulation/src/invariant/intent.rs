@@ -1,22 +1,22 @@
-//! Invariant: every change on a host is authorized by a committed task order that has not ended yet. An order has ended
-//! once its outcome is committed, or once the host has acknowledged a fence that revokes it.
+//! Invariant: every change on a host belongs to a task that was committed to the Raft log and has not ended. A task has
+//! ended once its outcome is committed, or once the host has acknowledged a fencing token that revokes the task.
 //!
-//! There are two exceptions. An agent may stop services without an order. A machine that was paused along with its
-//! clock may still execute old orders.
+//! There are two exceptions. An agent may stop services without a task. A machine that was paused along with its clock
+//! may still execute old tasks.
 
 use super::{
     InvariantViolation,
-    leave::{InvariantExemptions, MissingHostSafeguard},
+    leave::{HostsExemptFromSafetyChecks, MissingHostSafeguard},
 };
 use crate::{
-    ground::{HostOperation, RecordedHostChange},
     record::OrdersByTask,
+    simulated_hosts::{HostOperation, RecordedHostChange},
 };
 
 pub fn check(
     effect: &RecordedHostChange,
     tasks: &OrdersByTask,
-    exemptions: &InvariantExemptions,
+    exemptions: &HostsExemptFromSafetyChecks,
 ) -> Option<InvariantViolation> {
     let Some(task) = &effect.task else {
         return match &effect.work {
@@ -49,9 +49,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_service_stops_are_allowed_without_task_order() {
+    fn only_service_stops_are_allowed_outside_tasks() {
         let effect = |work| RecordedHostChange { tick: 1, host: "e1".to_owned(), work, task: None };
-        let check_operation = |work| check(&effect(work), &OrdersByTask::new(), &InvariantExemptions::default());
+        let check_operation =
+            |work| check(&effect(work), &OrdersByTask::new(), &HostsExemptFromSafetyChecks::default());
         assert_eq!(check_operation(HostOperation::Stop("solo".to_owned())), None);
         for work in [
             HostOperation::Start("solo".to_owned()),

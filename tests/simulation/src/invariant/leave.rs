@@ -1,20 +1,22 @@
-//! Exemptions from the invariants for hosts that lack a safeguard (see docs/reliability.md), and how long each lasts. A
-//! host with all safeguards has none.
+//! Temporarily exempts hosts that lack a safeguard from the safety invariants (see docs/reliability.md). A host with
+//! all safeguards is never exempt.
 //!
-//! Only ticks in which the host's agent is running count. The count restarts after the agent was down, because the host
-//! is unmonitored meanwhile.
+//! An exemption counts down only while the host's agent is running. It restarts after the agent was down, because
+//! nothing monitored the host during that time.
 
 use std::collections::BTreeMap;
 
 /// The number of ticks that an agent needs to detect and stop a service that must not run. The agent checks every
 /// second, gives the service two seconds to stop, and kills it at the next check.
 const DETECT_AND_STOP_TICKS: u64 = 600;
-/// The number of ticks for the longest usual lease to expire and for its service to be stopped afterwards.
+/// The number of ticks that it takes for the longest usual lease to expire and for the agent to stop the primary-only
+/// service.
 const LEASE_REMAINDER_TICKS: u64 = 2_000;
-/// The downtime score above which an agent counts as hung. The limit allows one crash followed by a restart a second
-/// later, which every lease tolerates.
+/// An agent counts as hung when its downtime score exceeds this limit. The score rises while the agent is down and
+/// falls while it runs. The limit allows one crash followed by a restart a second later, which every lease tolerates.
 const MAX_DOWNTIME_SCORE: u64 = 440;
-/// One tick of agent downtime is offset by this many ticks of uptime.
+/// How much the downtime score rises for each tick in which an agent is down. The score falls by one for each tick in
+/// which the agent runs.
 const DOWNTIME_WEIGHT: u64 = 4;
 
 /// A safeguard that a host lacks.
@@ -38,14 +40,14 @@ impl MissingHostSafeguard {
 }
 
 #[derive(Debug, Default)]
-pub struct InvariantExemptions {
+pub struct HostsExemptFromSafetyChecks {
     /// The remaining ticks of each exemption.
     remaining: BTreeMap<(String, MissingHostSafeguard), u64>,
     /// A score for each host that rises while its agent is down and falls while it runs.
     downtime: BTreeMap<String, u64>,
 }
 
-impl InvariantExemptions {
+impl HostsExemptFromSafetyChecks {
     /// Starts an exemption, because the host has just shown that it lacks this safeguard.
     pub fn grant(&mut self, host: &str, safeguard: MissingHostSafeguard) {
         self.remaining.insert((host.to_owned(), safeguard), safeguard.ticks());
@@ -55,7 +57,7 @@ impl InvariantExemptions {
         self.remaining.contains_key(&(host.to_owned(), safeguard))
     }
 
-    /// Whether exclusive services may run on this host while they also run on another.
+    /// Whether this host is currently exempt from the rule that a primary-only service runs on only one member.
     pub fn is_exempt(&self, host: &str) -> bool {
         self.remaining.keys().any(|(of, _)| of == host)
     }
@@ -87,10 +89,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn invariant_exemption_lasts_until_agent_can_stop_rogue_service() {
-        let mut exemptions = InvariantExemptions::default();
+    fn host_exemption_from_safety_checks_counts_down_while_agent_runs() {
+        let mut exemptions = HostsExemptFromSafetyChecks::default();
         exemptions.grant("e1", MissingHostSafeguard::StartCondition);
-        // The agent is not running yet.
+        // While the agent is not running, the exemption does not count down.
         (0..500).for_each(|_| exemptions.record_tick("e1", false, true));
         (0..DETECT_AND_STOP_TICKS - 1).for_each(|_| exemptions.record_tick("e1", true, true));
         assert!(exemptions.is_exempt("e1") && !exemptions.is_exempt("w1"));
@@ -99,9 +101,9 @@ mod tests {
     }
 
     #[test]
-    fn repeated_agent_crashes_exempt_host_from_invariants_only_without_watchdog() {
+    fn repeated_agent_crashes_exempt_only_hosts_without_watchdog() {
         for has_watchdog in [false, true] {
-            let mut exemptions = InvariantExemptions::default();
+            let mut exemptions = HostsExemptFromSafetyChecks::default();
             (0..101).for_each(|_| exemptions.record_tick("e1", false, has_watchdog));
             assert!(!exemptions.is_exempt("e1"));
             (0..100).for_each(|_| exemptions.record_tick("e1", true, has_watchdog));

@@ -1,5 +1,5 @@
-//! Each epoch of a group has one primary, across all entries that any coordinator ever applied. A new epoch starts only
-//! with a run that moves the role, one epoch per move.
+//! Invariant: each epoch of a group has exactly one primary, across all log entries that any coordinator ever applied.
+//! The epoch increases only when a run transfers the primary role, and then by exactly one.
 
 use std::collections::BTreeMap;
 

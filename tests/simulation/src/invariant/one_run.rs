@@ -1,4 +1,4 @@
-//! A group has at most one open run.
+//! Invariant: a group has at most one unfinished runbook run.
 
 use baton_engine::state::ReplicatedState;
 

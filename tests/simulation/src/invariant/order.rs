@@ -1,10 +1,11 @@
-//! No step takes effect before the outcome of every task in the earlier stages is committed.
+//! Invariant: a runbook step takes effect only after the outcomes of all tasks in earlier stages are committed to the
+//! Raft log.
 
 use baton_engine::state::{ReplicatedState, StepState, TaskStatus, run::StepVerdict};
 use baton_model::outcome::TaskOutcome;
 
 use super::InvariantViolation;
-use crate::ground::RecordedHostChange;
+use crate::simulated_hosts::RecordedHostChange;
 
 pub fn check(effect: &RecordedHostChange, state: &ReplicatedState) -> Option<InvariantViolation> {
     let task = effect.task.as_ref()?;
@@ -88,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn ordering_invariant_treats_unknown_outcome_as_unfinished() {
+    fn step_sequence_check_treats_unknown_outcome_as_unfinished() {
         let unknown = step(&[TaskStatus::Ended { outcome: TaskOutcome::Unknown }]);
         assert!(unknown.is_finished() && !is_finished(&unknown));
     }

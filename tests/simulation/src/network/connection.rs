@@ -1,4 +1,4 @@
-//! One end of a simulated connection. It sends nothing after its process has died.
+//! One end of a simulated network connection. It sends nothing after the simulated process that owns it has died.
 
 use std::{
     io,

@@ -134,8 +134,8 @@ impl SimulatedOperator {
         self.log.cluster_view().members = view.members.iter().map(|member| member.name.clone()).collect();
     }
 
-    /// Confirms as primary the member whose services are running or, if there is none, the first member that the
-    /// coordinators accept.
+    /// Tells the coordinators which member is the primary. Chooses the member whose services are running. If no
+    /// member's services are running, chooses the first member that the coordinators accept.
     pub(super) async fn confirm_actual_primary(&mut self, view: &GroupView) -> Result<(), CliError> {
         let exclusive = product::EXCLUSIVE.into_iter().find(|(group, ..)| *group == view.name.as_str());
         let serves = exclusive.and_then(|(_, service, members)| {
@@ -144,7 +144,8 @@ impl SimulatedOperator {
         });
         let first = serves.unwrap_or(view.primary.as_str());
         let result = self.confirm_primary(view, first).await;
-        // Try the other member, because the agents may report that it was the last primary.
+        // If the coordinators reject that member, try the other one, because the agents may report that it was the last
+        // primary.
         match product::MEMBERS.into_iter().find(|other| *other != first) {
             Some(other)
                 if serves.is_none() && result.as_ref().is_err_and(|failure| failure.fault.code == "BTN-0294") =>

@@ -1,11 +1,12 @@
 //! Scripted fault sequences, each of which tests one safeguard. Randomly drawn faults would almost never produce these
 //! sequences.
 //!
-//! Each event of a sequence can still be removed on its own when a plan is shrunk. Most simulations have no scripted
-//! sequence. They may instead have faulty hosts ([`faulty_hosts`]) or membership changes ([`members`]).
+//! When a failing plan is shrunk to a minimal one, each event of a sequence can still be removed on its own. Most
+//! simulations have no scripted sequence. They may instead have faulty hosts ([`faulty_hosts`]) or membership changes
+//! ([`members`]).
 
 use super::{AGENTS, InjectedFault, OPERATORS, PlannedEventKind, PlannedSimulationEvent, pick_name};
-use crate::{chance::NamedRandomStream, coordinator, operator::OperatorCommand};
+use crate::{coordinator, operator::OperatorCommand, random_streams::NamedRandomStream};
 
 mod faulty_hosts;
 mod members;
@@ -19,8 +20,9 @@ const ONE_IN: u64 = 3;
 const DELAY_STEP: u64 = 150;
 /// Ticks between two latency steps.
 const DELAY_STEP_INTERVAL: u64 = 200;
-/// The hosts that belong only to the group with the longer lease. With a shorter lease, the agent's session would close
-/// before the injected latency is high enough. Host `w2` is listed twice to favour the initial primary.
+/// The hosts that scenarios with high network latency may target. They belong only to the group with the longer lease.
+/// With a shorter lease, the agent's session would close before the latency is high enough. Host `w2` is listed twice
+/// so that the initial primary is picked more often.
 const LONG_LEASED: [&str; 3] = ["e2", "w2", "w2"];
 /// Ticks until a new leader is elected and knows that it leads.
 const ELECTION: u64 = 250;
@@ -31,7 +33,7 @@ const COMMAND_LATENCY: u64 = 250;
 #[derive(Default)]
 pub(super) struct FaultScenario {
     pub events: Vec<PlannedSimulationEvent>,
-    /// Whether the simulation has no other faults.
+    /// Whether this scenario runs alone, without any random faults or operator commands.
     pub exclusive: bool,
     /// The minimum duration of the simulation, in ticks.
     pub min_ticks: u64,
@@ -62,8 +64,8 @@ struct ScenarioBuilder {
 }
 
 impl ScenarioBuilder {
-    /// Scenario: a task order to an agent is delayed for seconds. Before it arrives, the leader that sent it is deposed
-    /// and the run is aborted.
+    /// Scenario: a task that the leader sent to an agent is delayed for seconds. Before the task arrives, that leader
+    /// is deposed and the run is aborted.
     fn superseded_order(&mut self) {
         let (host, leader) = (pick_name(&mut self.rng, &LONG_LEASED), self.leader());
         let cut = self.ramp_up_latency(std::slice::from_ref(&leader), &host, 6) + self.rng.between(20, 60);
@@ -83,8 +85,8 @@ impl ScenarioBuilder {
         self.operator_command(1, abort_tick, OperatorCommand::Abort { group: "ledger".to_owned() });
     }
 
-    /// A host receives its lease renewals late and then becomes unreachable. The role is transferred while the host
-    /// still relies on the last renewal.
+    /// Scenario: a host receives its lease renewals late and then becomes unreachable. An operator starts a switchover
+    /// while the host still relies on its last renewal.
     fn late_renewals(&mut self) {
         self.abort_open_run("pair");
         let host = pick_name(&mut self.rng, &LONG_LEASED);
@@ -100,8 +102,8 @@ impl ScenarioBuilder {
         );
     }
 
-    /// Both the leader that renewed a lease and the lease holder are partitioned. The next leader is asked to transfer
-    /// the role.
+    /// Scenario: the host that holds a lease and the leader that renewed the lease are both cut off from the network.
+    /// An operator then asks the next leader to transfer the primary role.
     fn inherited_lease(&mut self) {
         let (group, runbook, host) = self.leased();
         let leader = self.leader();
@@ -115,7 +117,7 @@ impl ScenarioBuilder {
     }
 
     /// Scenario: a host that was powered off during a run restarts and learns that the run was aborted. Its agent then
-    /// crashes. The restarted agent first hears from the old leader, which still sends the aborted run's task order.
+    /// crashes. The restarted agent first hears from the old leader, which still sends a task of the aborted run.
     fn remembered_fence(&mut self) {
         let (host, leader) = (pick_name(&mut self.rng, &AGENTS), self.leader());
         self.abort_open_run("ledger");
@@ -147,7 +149,8 @@ impl ScenarioBuilder {
         leader
     }
 
-    /// Picks a leased group, the runbook that transfers its role, and a host that may hold the lease.
+    /// Picks a group that uses a lease. Returns the group, the runbook that transfers its primary role, and a host that
+    /// may hold the lease.
     fn leased(&mut self) -> (String, String, String) {
         let (group, runbook, hosts): (&str, &str, &[&str]) =
             if self.rng.one_in(2) { ("lone", "failover", &["e1", "w1"]) } else { ("pair", "switchover", &AGENTS) };

@@ -1,4 +1,5 @@
-//! Random sequences of recovery operations, interleaved with switchovers. Generated for seeds from [`FIRST_SEED`] up.
+//! Generates random sequences of disaster recovery operations, interleaved with switchovers. Seeds from [`FIRST_SEED`]
+//! up use these sequences.
 //!
 //! An operation refers to coordinators by their position in the current membership, so a sequence stays valid when an
 //! operation is removed.
@@ -6,43 +7,44 @@
 use serde::{Deserialize, Serialize};
 
 use super::{PlannedEventKind, PlannedSimulationEvent, SimulationPlan};
-use crate::chance::NamedRandomStream;
+use crate::random_streams::NamedRandomStream;
 
 pub const FIRST_SEED: u64 = 1_000_000;
 const DAY_MS: i64 = 86_400_000;
 
-/// A failure, together with the documented procedure that repairs it.
+/// One step of a simulated disaster recovery sequence. Most steps cause a failure and then follow the documented
+/// procedure that repairs it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RecoveryOperation {
     Switchover,
     BackUp,
-    /// Grows the cluster from three members to five, or shrinks it to three.
+    /// Grows the cluster from three coordinators to five, or shrinks it from five to three.
     Resize {
         member: usize,
     },
-    /// Replaces the member with another machine.
+    /// Replaces this coordinator with another machine.
     Replace {
         member: usize,
     },
     LoseDisk {
         member: usize,
     },
-    /// The member's disk is reverted to before a switchover.
+    /// Reverts this coordinator's disk to a snapshot taken before a switchover.
     RollBackDisk {
         member: usize,
     },
-    /// All disks are reverted to before a switchover.
+    /// Reverts all coordinators' disks to snapshots taken before a switchover.
     RollBackCluster,
-    /// All other members lose their disks.
+    /// All other coordinators lose their disks, and this coordinator forces a quorum.
     ForceQuorum {
         member: usize,
     },
-    /// All disks are lost, and the member restores the last backup, regardless of its age.
+    /// All coordinators lose their disks, and this coordinator restores the last backup, however old it is.
     Restore {
         member: usize,
     },
-    /// Offsets this member's clock from now on, and resets all other clocks.
+    /// Offsets this coordinator's clock by `ms` from now on, and resets the other coordinators' clocks.
     SkewClock {
         member: usize,
         ms: i64,

@@ -36,7 +36,7 @@ impl Simulator {
     }
 
     pub(super) fn node_index(&self, name: &str) -> usize {
-        self.nodes.iter().position(|seat| seat.name == name).expect("the plan names an existing node")
+        self.nodes.iter().position(|sim_node| sim_node.name == name).expect("the plan names an existing node")
     }
 
     fn inject_fault(&mut self, fault: &InjectedFault) {
@@ -49,13 +49,13 @@ impl Simulator {
                 if self.nodes[at].process.is_some() {
                     self.nodes[at].disk.die_at_sync(*n);
                     self.nodes[at].cut = Some(*ticks);
-                    self.awaited = Some((at, self.nodes[at].disk.syncs()));
+                    self.pending_power_cut = Some((at, self.nodes[at].disk.syncs()));
                 }
             }
             InjectedFault::KillAtPoint { who: name, point, n } => {
-                let seat = &self.nodes[self.node_index(name)];
-                if let Some(process) = &seat.process {
-                    seat.points.arm(POINTS[usize::from(*point) % POINTS.len()], *n, &process.incarnation);
+                let sim_node = &self.nodes[self.node_index(name)];
+                if let Some(process) = &sim_node.process {
+                    sim_node.points.arm(POINTS[usize::from(*point) % POINTS.len()], *n, &process.incarnation);
                 }
             }
             InjectedFault::Pause { who: name, ticks } => {
@@ -81,7 +81,7 @@ impl Simulator {
                 self.partition(&inside, *ticks);
             }
             InjectedFault::Apart { whom: names, ticks } => {
-                let inside: Vec<bool> = self.nodes.iter().map(|seat| names.contains(&seat.name)).collect();
+                let inside: Vec<bool> = self.nodes.iter().map(|sim_node| names.contains(&sim_node.name)).collect();
                 self.partition(&inside, *ticks);
             }
             InjectedFault::Slow { from, to, by, ticks } => {
@@ -112,21 +112,21 @@ impl Simulator {
             // Nothing to do: the spare coordinator has been running since the simulation started.
             InjectedFault::Waits { .. } => {}
             InjectedFault::Dies { host, service } => {
-                if self.ground.runs(host, service) {
+                if self.hosts.runs(host, service) {
                     self.trace.record(host, format!("{service} crashes"));
-                    self.ground.set_running(host, service, false);
+                    self.hosts.set_running(host, service, false);
                 }
             }
             // Nothing to do: the host's watchdog was already removed when the simulation was created.
             InjectedFault::Unwatched { .. } => {}
-            InjectedFault::StartsFreely { host } => self.ground.remove_start_condition(host),
-            InjectedFault::Stops { host, service, habit } => self.ground.inject_stop_fault(host, service, *habit),
-            InjectedFault::ComesUp { host, service } => self.ground.schedule_unordered_start(host, service, 1),
+            InjectedFault::StartsFreely { host } => self.hosts.remove_start_condition(host),
+            InjectedFault::Stops { host, service, habit } => self.hosts.inject_stop_fault(host, service, *habit),
+            InjectedFault::ComesUp { host, service } => self.hosts.schedule_unordered_start(host, service, 1),
             InjectedFault::StandsStill { host, ticks } => {
                 let at = self.node_index(host);
                 if self.nodes[at].machine.powered {
                     self.set_machine_paused(at, true);
-                    self.leave.grant(host, MissingHostSafeguard::Clock);
+                    self.exemptions.grant(host, MissingHostSafeguard::Clock);
                     self.faults.ends.push((self.tick + ticks, FaultRevertAction::MachinePause(at)));
                 }
             }
@@ -134,9 +134,9 @@ impl Simulator {
     }
 
     fn set_machine_paused(&mut self, at: usize, paused: bool) {
-        let seat = &mut self.nodes[at];
-        seat.machine.paused = paused;
-        self.ground.set_paused(&seat.name, paused);
+        let sim_node = &mut self.nodes[at];
+        sim_node.machine.paused = paused;
+        self.hosts.set_paused(&sim_node.name, paused);
     }
 
     /// Partitions the nodes marked `inside` from all others, in both directions.
@@ -187,15 +187,15 @@ impl Simulator {
             self.undo(end);
         }
         let soon = self.tick + 100;
-        for seat in &mut self.nodes {
-            seat.points.disarm();
-            seat.disk.keep_writes();
-            seat.cut = None;
-            if let Some(process) = &mut seat.process {
+        for sim_node in &mut self.nodes {
+            sim_node.points.disarm();
+            sim_node.disk.keep_writes();
+            sim_node.cut = None;
+            if let Some(process) = &mut sim_node.process {
                 process.stalled_ms = process.stalled_ms.min(500);
             }
-            seat.up_at = seat.up_at.map(|at| at.min(soon));
+            sim_node.up_at = sim_node.up_at.map(|at| at.min(soon));
         }
-        self.ground.disable_faults();
+        self.hosts.disable_faults();
     }
 }

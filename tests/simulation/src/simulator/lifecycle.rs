@@ -7,7 +7,7 @@ use baton_engine::codec;
 use baton_model::backup;
 
 use super::Simulator;
-use crate::{chance::NamedRandomStream, coordinator, node::SimulatedNodeKind, product};
+use crate::{coordinator, node::SimulatedNodeKind, product, random_streams::NamedRandomStream};
 
 /// Ticks until the service manager restarts a crashed process.
 const RESTART_TICKS: u64 = 100;
@@ -19,49 +19,49 @@ const LEFT_BEHIND: &str = "BTN-0166";
 impl Simulator {
     /// Kills only the process. Its unsynced writes stay in the page cache and reach the disk.
     pub(super) fn kill(&mut self, at: usize) {
-        let seat = &mut self.nodes[at];
-        let Some(process) = seat.process.take() else { return };
+        let sim_node = &mut self.nodes[at];
+        let Some(process) = sim_node.process.take() else { return };
         self.crashes += 1;
         let incarnation = process.incarnation.clone();
         incarnation.kill();
         drop(process);
-        self.network.on_process_exit(seat.node, &incarnation, true);
-        seat.disk.keep_writes();
-        seat.points.disarm();
-        seat.cut = None;
-        seat.up_at = Some(self.tick + RESTART_TICKS);
-        self.trace.record(&seat.name, "is killed");
+        self.network.on_process_exit(sim_node.node, &incarnation, true);
+        sim_node.disk.keep_writes();
+        sim_node.points.disarm();
+        sim_node.cut = None;
+        sim_node.up_at = Some(self.tick + RESTART_TICKS);
+        self.trace.record(&sim_node.name, "is killed");
     }
 
     /// Cuts the machine's power. Unsynced writes may be lost.
     pub(super) fn power_cut(&mut self, at: usize, ticks: u64) {
-        let seat = &mut self.nodes[at];
-        if !seat.machine.powered {
+        let sim_node = &mut self.nodes[at];
+        if !sim_node.machine.powered {
             return;
         }
         self.crashes += 1;
-        if let Some(process) = seat.process.take() {
+        if let Some(process) = sim_node.process.take() {
             let incarnation = process.incarnation.clone();
             incarnation.kill();
             drop(process);
-            self.network.on_process_exit(seat.node, &incarnation, false);
+            self.network.on_process_exit(sim_node.node, &incarnation, false);
         }
-        let mut rng = NamedRandomStream::of(self.plan.seed ^ self.tick, &["cut", &seat.name]);
-        seat.disk.cut_power(&mut rng);
-        seat.points.disarm();
-        seat.cut = None;
-        (seat.machine.powered, seat.machine.paused) = (false, false);
-        seat.up_at = Some(self.tick + ticks.max(1));
-        self.network.power(seat.node, false);
-        if seat.kind == SimulatedNodeKind::Agent {
-            self.ground.power_off(&seat.name);
-            // Services that are enabled at boot start a little before the agent does.
+        let mut rng = NamedRandomStream::of(self.plan.seed ^ self.tick, &["cut", &sim_node.name]);
+        sim_node.disk.cut_power(&mut rng);
+        sim_node.points.disarm();
+        sim_node.cut = None;
+        (sim_node.machine.powered, sim_node.machine.paused) = (false, false);
+        sim_node.up_at = Some(self.tick + ticks.max(1));
+        self.network.power(sim_node.node, false);
+        if sim_node.kind == SimulatedNodeKind::Agent {
+            self.hosts.power_off(&sim_node.name);
+            // Simulate services that are enabled at boot: they start a little before the agent does.
             let up = ticks.saturating_sub(rng.between(50, 500)).max(1);
-            for service in product::exclusive_on(&seat.name) {
-                self.ground.schedule_unordered_start(&seat.name, service, up);
+            for service in product::exclusive_on(&sim_node.name) {
+                self.hosts.schedule_unordered_start(&sim_node.name, service, up);
             }
         }
-        self.trace.record(&seat.name, format!("loses power for {} ms", ticks * super::TICK_MS));
+        self.trace.record(&sim_node.name, format!("loses power for {} ms", ticks * super::TICK_MS));
     }
 
     /// Cuts the machine's power and replaces its disk with an empty one. A power cut that is scheduled for a later disk
@@ -86,7 +86,7 @@ impl Simulator {
         }
         self.lose_disk(restored, ticks);
         let (_, state) = backup::read(&file).expect("the backup is complete");
-        let state = codec::decode_state(state).expect("a coordinator wrote it");
+        let state = codec::decode_state(state).expect("the backup contains a valid state");
         self.history.rewind(state.clone(), self.operator_log.backup_tick());
         self.history.reset_node(&self.nodes[restored].name, state);
         fs::write(data.with_extension(coordinator::BACKUP_EXTENSION), file)
@@ -102,8 +102,9 @@ impl Simulator {
         self.nodes[at].disk.die_at(sync);
     }
 
-    /// Handles a process that exited on its own. This is valid only during disaster recovery: the force-quorum survivor
-    /// exits and restarts immediately, and the excluded coordinators do so later.
+    /// Handles a process that exited without being killed. Such an exit is valid only during disaster recovery. The
+    /// coordinator that forces a quorum exits and is restarted immediately. A coordinator that the recovery excluded
+    /// exits and is restarted after a delay.
     pub(super) fn on_process_exit(&mut self, at: usize, reason: &str) {
         let after = match self.data_directory(at) {
             Some(data) if restore::is_requested(&data) => 1,
@@ -118,7 +119,7 @@ impl Simulator {
         self.nodes[at].up_at = Some(self.tick + after);
     }
 
-    /// Handles a process that a crash point or a scheduled power cut killed from within.
+    /// Handles a process that an injected crash killed in the middle of its work, at a failpoint or a disk sync.
     pub(super) fn on_injected_crash(&mut self, at: usize) {
         match self.nodes[at].cut {
             Some(ticks) => {

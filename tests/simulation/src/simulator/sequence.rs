@@ -13,7 +13,7 @@ use baton_model::view::SystemStatusView;
 use super::Simulator;
 use crate::{
     coordinator::{NAMES, SPARE_COORDINATORS},
-    invariant::{ends, evidence},
+    invariant::{evidence, liveness},
     operator::OperatorCommand,
     plan::{OPERATORS, sequence::RecoveryOperation},
     product,
@@ -23,17 +23,17 @@ use crate::{
 const TIMEOUT: u64 = 15_000;
 /// Ticks that a machine stays off while its disk is replaced.
 const POWER_OFF_TICKS: u64 = 50;
-/// Agents reconnect to a restarted coordinator and send a heartbeat within this time.
+/// The number of ticks within which agents reconnect to a restarted coordinator and send a heartbeat.
 const RECONNECT: u64 = 800;
 
-/// A violation was recorded, so the sequence stops.
+/// Signals that an invariant was violated, so the sequence of recovery operations must stop.
 struct RecoverySequenceAborted;
 
 type SequenceResult<T = ()> = Result<T, RecoverySequenceAborted>;
 
 /// A snapshot of a coordinator's disk.
 struct DiskSnapshot {
-    seat: usize,
+    node_index: usize,
     log: Vec<u8>,
     files: Vec<(PathBuf, Vec<u8>)>,
 }
@@ -137,8 +137,8 @@ impl Simulator {
         self.settle(&self.operator_log.members())?;
         self.revert(snapshot);
         self.advance(RECONNECT)?;
-        // The disk rollback may go undetected if the reverted coordinator was the leader. The next leader then just
-        // sends it the missing entries, so check the status to see whether repair is needed.
+        // If the reverted coordinator was the leader, the cluster may not notice the rollback, and the next leader
+        // simply sends it the missing entries. Replace the disk only if the status reports the rollback.
         let status = self.until_status("a leader answers", |_| true)?;
         if status.cluster.members.iter().any(|member| member.rolled_back) {
             self.replace_disk(name)?;
@@ -204,7 +204,7 @@ impl Simulator {
                 && status.cluster.hosts_ahead.is_empty()
         })?;
         self.until("all members have applied the log", |simulator| {
-            ends::pending_work(&simulator.history.latest(), &simulator.history.applied(), expected).is_none()
+            liveness::pending_work(&simulator.history.latest(), &simulator.history.applied(), expected).is_none()
         })
     }
 
@@ -227,19 +227,19 @@ impl Simulator {
         let seat = self.node_index(name);
         let files = self.data_directory(seat).map_or(Ok(Vec::new()), |data| read_files(&data));
         DiskSnapshot {
-            seat,
+            node_index: seat,
             log: self.nodes[seat].disk.content(),
             files: files.expect("a temporary directory is readable"),
         }
     }
 
-    fn revert(&mut self, DiskSnapshot { seat, log, files }: DiskSnapshot) {
+    fn revert(&mut self, DiskSnapshot { node_index: seat, log, files }: DiskSnapshot) {
         self.lose_disk(seat, POWER_OFF_TICKS);
         self.nodes[seat].disk.replace(log);
         self.history.reset_node(&self.nodes[seat].name, ReplicatedState::default());
         for (path, content) in files {
             let written = path.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| fs::write(&path, content));
-            written.expect("a temporary directory takes files");
+            written.expect("the temporary directory is writable");
         }
     }
 

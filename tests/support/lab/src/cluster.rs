@@ -21,7 +21,7 @@ use baton_platform::{
 };
 use serde_json::Value;
 
-use crate::processes::{ProcessRegistry, TestChildProcess};
+use crate::processes::{TestChildProcess, TestProcessRegistry};
 
 mod network;
 mod existing;
@@ -68,7 +68,7 @@ impl BatonBinaries {
     }
 }
 
-/// Configuration of one lab agent: its policy file, secrets and host-specific settings.
+/// The configuration of one agent in a test cluster: its policy file, secrets and host-specific settings.
 #[derive(Debug, Clone, Default)]
 pub struct TestAgentConfig {
     pub policy: String,
@@ -105,7 +105,7 @@ struct BatonClusterProcess {
 impl TestBatonCluster {
     /// Starts three coordinators on the loopback addresses `127.X.Y.201` to `127.X.Y.203`, and waits for a leader.
     pub fn start(
-        registry: &ProcessRegistry,
+        registry: &TestProcessRegistry,
         directory: &Path,
         network: [u8; 2],
         binaries: BatonBinaries,
@@ -116,7 +116,7 @@ impl TestBatonCluster {
     /// Starts three coordinators on the given network and waits for a leader.
     pub fn start_on(
         network: TestClusterNetwork,
-        registry: &ProcessRegistry,
+        registry: &TestProcessRegistry,
         directory: &Path,
         binaries: BatonBinaries,
     ) -> Result<Self> {
@@ -189,8 +189,8 @@ impl TestBatonCluster {
         Ok(())
     }
 
-    /// Starts coordinator `number` (from 0). The first one creates the cluster if there is none yet.
-    pub fn start_coordinator(&mut self, registry: &ProcessRegistry, number: usize) -> Result<()> {
+    /// Starts coordinator `number`, counted from 0. Coordinator 0 bootstraps the cluster if it does not exist yet.
+    pub fn start_coordinator(&mut self, registry: &TestProcessRegistry, number: usize) -> Result<()> {
         let node = &mut self.coordinators[number];
         let mut command = self.network.command(&node.name, &node.program);
         command.arg("--config").arg(&node.config);
@@ -202,7 +202,7 @@ impl TestBatonCluster {
     }
 
     /// Starts an additional coordinator that is not yet a cluster member. Returns its index.
-    pub fn add_coordinator(&mut self, registry: &ProcessRegistry) -> Result<usize> {
+    pub fn add_coordinator(&mut self, registry: &TestProcessRegistry) -> Result<usize> {
         let number = self.coordinators.len();
         self.prepare_coordinator(u8::try_from(number)?)?;
         self.start_coordinator(registry, number)?;
@@ -247,7 +247,12 @@ impl TestBatonCluster {
     }
 
     /// Creates and starts the agent of a host.
-    pub fn add_agent(&mut self, registry: &ProcessRegistry, host: &str, agent_config: &TestAgentConfig) -> Result<()> {
+    pub fn add_agent(
+        &mut self,
+        registry: &TestProcessRegistry,
+        host: &str,
+        agent_config: &TestAgentConfig,
+    ) -> Result<()> {
         let directory = self.directory.join(host);
         create_private_directory(&directory)?;
         self.authority
@@ -293,7 +298,7 @@ impl TestBatonCluster {
         self.start_agent(registry, host)
     }
 
-    pub fn start_agent(&mut self, registry: &ProcessRegistry, host: &str) -> Result<()> {
+    pub fn start_agent(&mut self, registry: &TestProcessRegistry, host: &str) -> Result<()> {
         let node = self.agents.get_mut(host).with_context(|| format!("unknown agent {host}"))?;
         let mut command = self.network.command(&node.name, &node.program);
         command.arg("--config").arg(&node.config);
@@ -359,13 +364,13 @@ impl TestBatonCluster {
         Ok(directory)
     }
 
-    /// Returns the directory with an agent's certificate and key, for tests that use this identity where it is not
-    /// allowed.
+    /// Returns the directory with an agent's certificate and key. Tests use it to check that an agent's identity is
+    /// rejected where it is not allowed.
     pub fn agent_identity(&self, host: &str) -> PathBuf {
         self.directory.join(host).join("identity")
     }
 
-    /// Returns the environment variables that point `baton` in another shell to this cluster.
+    /// Returns the environment variables that the `baton` CLI needs to connect to this cluster as the operator.
     pub fn environment(&self) -> Vec<(String, String)> {
         let coordinators: Vec<String> =
             (0..self.coordinators.len() as u8).map(|number| self.address(number).to_string()).collect();

@@ -32,4 +32,4 @@ pub use component::DataMoverComponent;
 pub use installation::DataMoverInstallation;
 pub use repository::DataMoverRepository;
 pub use side::DataMoverSite;
-pub use world::{DataMoverFault, SimulatedDataMover};
+pub use world::{DataMoverComponentToKill, SimulatedDataMover};

@@ -1,7 +1,8 @@
-//! The simulated product of the `genesys-framework` lab: two sites with SQL Server, Configuration Servers, Solution
-//! Control Servers, a Message Server, proxies and components. Each is a real process on a machine with its own address.
+//! Simulates Genesys Framework for the `genesys-framework` test environment. There are two sites with SQL Server,
+//! Configuration Servers, Solution Control Servers, a Message Server, proxies and other components. Each component is a
+//! real process on a simulated machine with its own address.
 //!
-//! It is independent of Baton, so it can verify Baton's behaviour: its components report their own state.
+//! The simulation is independent of Baton, so it can verify Baton's behaviour: the components report their own state.
 
 pub mod component;
 pub mod dns;

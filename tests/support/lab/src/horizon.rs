@@ -63,14 +63,15 @@ pub enum TestEnvironmentError {
     /// A file operation failed.
     #[error("cannot {verb} {}: {source}", path.display())]
     File { verb: &'static str, path: PathBuf, source: std::io::Error },
-    /// The `postgres` user cannot access its directory, and PostgreSQL refuses to run as root.
+    /// The OS user `postgres` cannot access the test directory. That user is needed because PostgreSQL refuses to run
+    /// as root.
     #[error("user postgres cannot enter {}: make it executable for others, or choose another directory", path.display())]
     InaccessibleDirectory { path: PathBuf },
     /// The machine has no user `postgres`.
     #[error("this machine has no user postgres, and PostgreSQL refuses to run as root")]
     NoPostgresUser,
     /// No loopback address range is free.
-    #[error("no free loopback addresses for the lab: {reason}")]
+    #[error("no free loopback addresses for the test environment: {reason}")]
     Network { reason: String },
     /// A program exited with an error.
     #[error("{what} failed ({status}): {output}")]
@@ -82,19 +83,19 @@ pub enum TestEnvironmentError {
     #[error("{what} did not exit within {seconds} s: {output}")]
     ProgramTimeout { what: String, seconds: u64, output: String },
     /// Connecting to a database server failed.
-    #[error("cannot connect to {database} at {address}: {source}")]
+    #[error("cannot connect to database {database} at {address}: {source}")]
     Connect { address: SocketAddr, database: String, source: tokio_postgres::Error },
     /// Connecting timed out, which does not prove that the server is down.
-    #[error("no response from {database} at {address} within {seconds} s")]
+    #[error("no response from database {database} at {address} within {seconds} s")]
     ConnectTimeout { address: SocketAddr, database: String, seconds: u64 },
     /// A server refused a statement.
-    #[error("{what} on {database} at {address}: {}", format_postgres_error(source))]
+    #[error("SQL operation failed: {what} on database {database} at {address}: {}", format_postgres_error(source))]
     Sql { what: String, address: SocketAddr, database: String, source: tokio_postgres::Error },
     /// Waiting for a condition timed out.
-    #[error("{what}: condition not met after {seconds} s; last observed: {last_observed}")]
+    #[error("timed out: {what}: condition not met after {seconds} s; last observed: {last_observed}")]
     WaitTimeout { what: String, seconds: u64, last_observed: String },
     /// Replication is broken. Lists every problem found.
-    #[error("{database} does not replicate from {origin} to {subscriber}: {}", findings.join("; "))]
+    #[error("database {database} does not replicate from {origin} to {subscriber}: {}", findings.join("; "))]
     NotReplicating { database: String, origin: SocketAddr, subscriber: SocketAddr, findings: Vec<String> },
 }
 
@@ -108,13 +109,13 @@ fn format_postgres_error(error: &tokio_postgres::Error) -> String {
     }
 }
 
-/// Runs one of the lab's hidden subcommands, if `arguments` (without the program name) selects one.
+/// Runs one of the hidden subcommands of `baton-lab`, if `arguments` (without the program name) selects one.
 ///
 /// `baton-lab` calls this before it parses its own command line.
 pub fn run_hidden_subcommand(arguments: &[String]) -> Option<ExitCode> {
     match arguments {
-        [name, path, mark] if name == crate::processes::keeper::SUBCOMMAND => {
-            Some(crate::processes::keeper::main(std::path::Path::new(path), mark))
+        [name, path, mark] if name == crate::processes::cleanup::SUBCOMMAND => {
+            Some(crate::processes::cleanup::main(std::path::Path::new(path), mark))
         }
         [name, rest @ ..] if name == application::SUBCOMMAND => Some(application::main(rest)),
         [name, rest @ ..] if name == crate::namespaces::component::SUBCOMMAND => {

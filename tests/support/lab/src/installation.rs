@@ -1,5 +1,5 @@
-//! Baton installed on the simulated Horizon DaaS: an agent on every appliance, the groups applied, and clients that
-//! write.
+//! Installs Baton on the simulated Horizon DaaS: starts an agent on every appliance, applies the group files, and runs
+//! test clients that write to the databases.
 //!
 //! The shipped sample files are used as a customer would use them: only names and addresses are filled in.
 
@@ -27,7 +27,7 @@ use crate::{
     packages::DatabaseBinaries,
 };
 
-/// The shipped runbooks and sample groups.
+/// The file name and contents of each Horizon DaaS runbook that ships with Baton.
 const SHIPPED_RUNBOOKS: &[(&str, &str)] = &[
     ("enable-writes.yaml", include_str!("../../../../deploy/runbooks/horizon-daas/enable-writes.yaml")),
     ("promote-provider.yaml", include_str!("../../../../deploy/runbooks/horizon-daas/promote-provider.yaml")),
@@ -36,8 +36,8 @@ const SHIPPED_RUNBOOKS: &[(&str, &str)] = &[
     ("switchover.yaml", include_str!("../../../../deploy/runbooks/horizon-daas/switchover.yaml")),
 ];
 
-/// The shipped group file for the service provider. The test groups copy their replication samples and components from
-/// it.
+/// The shipped group file for the service provider. The test groups copy its `samples` section (replication status
+/// checks) and its components.
 const SHIPPED_GROUP: &str = include_str!("../../../../deploy/runbooks/horizon-daas/group-provider.yaml");
 
 /// The shipped program that runs `av-setup` once for each failover.
@@ -49,19 +49,19 @@ const SWITCHOVER_TIMEOUT: Duration = Duration::from_secs(600);
 /// How often dtService is polled during a switchover.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The simulated product with Baton installed.
+/// A simulated Horizon DaaS environment with Baton installed.
 pub struct HorizonInstallation {
-    // Declared first, so that it is dropped first: the processes that Baton started must exit before the simulated
-    // product does.
+    // This field is declared first so that it is dropped first. Processes started by Baton must exit before the
+    // simulated Horizon environment is torn down.
     pub cluster: TestBatonCluster,
     pub world: SimulatedHorizon,
     pub ledger: CommitLedger,
     files: PathBuf,
 }
 
-/// The appliances to build, which determine the groups.
+/// The size of the simulated Horizon environment: whether it has a tenant, and how much data its databases hold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct HorizonLabSize {
+pub struct HorizonEnvironmentSize {
     /// Whether there is a tenant besides the provider.
     pub tenant: bool,
     /// Thousands of rows in the large tables.
@@ -75,7 +75,7 @@ impl HorizonInstallation {
         programs: DatabaseBinaries,
         helper: PathBuf,
         binaries: BatonBinaries,
-        size: HorizonLabSize,
+        size: HorizonEnvironmentSize,
         mut report_progress: impl FnMut(&str),
     ) -> Result<Self> {
         let network = LoopbackAddressRange::claim_any()?;
@@ -113,7 +113,7 @@ impl HorizonInstallation {
         Ok(installation)
     }
 
-    /// The organisations of this lab.
+    /// Returns the Horizon organisations in this environment: the service provider and, if present, the tenant.
     pub fn organizations(&self) -> Vec<HorizonOrganization> {
         let mut organizations: Vec<HorizonOrganization> =
             self.world.appliances().iter().map(|appliance| appliance.organization).collect();
@@ -140,7 +140,8 @@ impl HorizonInstallation {
         Ok(())
     }
 
-    /// The sample group with this lab's names and addresses.
+    /// Returns the YAML of an organisation's group file: the shipped example with the names and addresses of the
+    /// simulated appliances.
     fn group_text(&self, organization: HorizonOrganization) -> String {
         let (group, databases, av, promote) = match organization {
             HorizonOrganization::Provider => ("desktone-provider", "[fdb]", "fdb", "promote-provider.yaml"),
@@ -201,7 +202,7 @@ impl HorizonInstallation {
         )
     }
 
-    /// The group's name.
+    /// Returns the name of the Baton group that manages an organisation's appliances.
     pub fn group(&self, organization: HorizonOrganization) -> &'static str {
         match organization {
             HorizonOrganization::Provider => "desktone-provider",
@@ -287,13 +288,14 @@ impl HorizonInstallation {
     }
 }
 
-/// Returns the replication samples and components from the shipped group file, with a shorter sampling interval.
+/// Returns the `samples` section (replication status checks) and the components of the shipped group file, with the
+/// sampling interval reduced to 2 s.
 fn monitoring() -> String {
     let position = |key| SHIPPED_GROUP.find(key).expect("the shipped group has this key") + 1;
     SHIPPED_GROUP[position("\nsamples:")..position("\nrunbooks:")].replacen("every: 10s", "every: 2s", 1)
 }
 
-/// The name of a replicated database in the ledger.
+/// Returns the name that identifies a replicated database in the commit ledger, such as `sp/fdb`.
 pub fn ledger_database_name(organization: HorizonOrganization, database: ApplianceDatabase) -> String {
     let group = match organization {
         HorizonOrganization::Provider => "sp",

@@ -72,10 +72,10 @@ pub struct CommitLedger {
 #[derive(Debug, thiserror::Error)]
 pub enum CommitLedgerError {
     /// A file operation failed.
-    #[error("cannot {verb} {}: {source}", path.display())]
+    #[error("cannot {verb} commit ledger {}: {source}", path.display())]
     File { verb: &'static str, path: PathBuf, source: io::Error },
     /// A line is not a valid entry.
-    #[error("{}:{line}: {source}", path.display())]
+    #[error("invalid commit ledger entry at {}:{line}: {source}", path.display())]
     Line { path: PathBuf, line: usize, source: serde_json::Error },
 }
 

@@ -1,7 +1,7 @@
 //! A simulated host on a loopback address: a directory, an address, and services that are real processes.
 //!
-//! The product labs run their services on these hosts. They are independent of Baton, so they can verify its behaviour:
-//! they record effects in their own logs, and kill processes on request.
+//! The simulated vendor products run their services on these hosts. The hosts are independent of Baton, so tests can
+//! use them to verify its behaviour: each host logs its service starts and stops, and can kill processes on request.
 //!
 //! ```text
 //! MACHINE/bin/service NAME VERB    its service manager, with the exit codes of SysV
@@ -32,7 +32,7 @@ pub use crate::horizon::appliance::{ServiceEventLogEntry, read_effects};
 /// The name, address and root directory of a simulated host. Cheap to clone.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SimulatedMachine {
-    /// The name in its agent's certificate.
+    /// The host name, as it appears in the certificate of the host's agent.
     pub name: String,
     pub address: Ipv4Addr,
     pub root: PathBuf,
@@ -54,7 +54,7 @@ impl SimulatedMachine {
         self.path("/bin/service")
     }
 
-    /// The directory of the scripts that an agent calls.
+    /// Returns the directory of the init scripts that the agent calls to start and stop services.
     pub fn init_scripts(&self) -> PathBuf {
         self.path("/etc/init.d")
     }

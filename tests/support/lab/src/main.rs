@@ -10,9 +10,9 @@ use anyhow::{Context as _, Result, bail};
 use baton_lab::{
     cluster::{BatonBinaries, TestAgentConfig, TestBatonCluster},
     data_mover, genesys, horizon,
-    installation::{HorizonInstallation, HorizonLabSize},
+    installation::{HorizonEnvironmentSize, HorizonInstallation},
     packages, persistent_chat, pom, postgresql,
-    processes::ProcessRegistry,
+    processes::TestProcessRegistry,
     sqlserver,
     story::{self, RunOutputVerbosity, ScenarioReporter},
 };
@@ -23,11 +23,11 @@ use clap::{Parser, Subcommand};
 #[command(name = "baton-lab")]
 struct LabCliArgs {
     #[command(subcommand)]
-    lab: Option<LabSubcommand>,
+    lab: Option<DemoLabSubcommand>,
 }
 
 #[derive(Debug, Subcommand)]
-enum LabSubcommand {
+enum DemoLabSubcommand {
     /// Avaya POM: SQL Server switchover within one data centre, and back. Installs nothing.
     AvayaPom(LabScenarioOptions),
     /// VMware Horizon DaaS: Slony-I on PostgreSQL; failover, promotion, rejoin and planned switchback.
@@ -101,13 +101,15 @@ fn main() -> ExitCode {
             );
             return ExitCode::SUCCESS;
         }
-        Some(LabSubcommand::AvayaPom(options)) => runtime.block_on(avaya_pom(&options)),
-        Some(LabSubcommand::PersistentChat(options)) => runtime.block_on(persistent_chat(&options)),
-        Some(LabSubcommand::HorizonDaas { options, thousands }) => runtime.block_on(horizon_daas(&options, thousands)),
-        Some(LabSubcommand::GenesysFramework(options)) => runtime.block_on(genesys_framework(&options)),
-        Some(LabSubcommand::TeradataDataMover(options)) => runtime.block_on(teradata_data_mover(&options)),
-        Some(LabSubcommand::Postgresql(options)) => runtime.block_on(postgresql(&options)),
-        Some(LabSubcommand::Bare { agents, directory }) => runtime.block_on(bare(agents, directory)),
+        Some(DemoLabSubcommand::AvayaPom(options)) => runtime.block_on(avaya_pom(&options)),
+        Some(DemoLabSubcommand::PersistentChat(options)) => runtime.block_on(persistent_chat(&options)),
+        Some(DemoLabSubcommand::HorizonDaas { options, thousands }) => {
+            runtime.block_on(horizon_daas(&options, thousands))
+        }
+        Some(DemoLabSubcommand::GenesysFramework(options)) => runtime.block_on(genesys_framework(&options)),
+        Some(DemoLabSubcommand::TeradataDataMover(options)) => runtime.block_on(teradata_data_mover(&options)),
+        Some(DemoLabSubcommand::Postgresql(options)) => runtime.block_on(postgresql(&options)),
+        Some(DemoLabSubcommand::Bare { agents, directory }) => runtime.block_on(bare(agents, directory)),
     };
     match result {
         Ok(true) => ExitCode::SUCCESS,
@@ -119,7 +121,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// The lab's root directory. The user `postgres` must be able to enter it.
+/// The root directory for the simulated installation's files. The OS user `postgres` must be able to enter it.
 struct LabDirectory {
     path: PathBuf,
     _temporary: Option<tempfile::TempDir>,
@@ -138,7 +140,7 @@ impl LabDirectory {
     }
 }
 
-/// The directory and binaries from which every lab is built.
+/// The directory and binaries needed to build a simulated installation.
 struct LabBuildContext<'a> {
     directory: &'a Path,
     /// The current executable, which also implements the simulated products' processes.
@@ -146,7 +148,7 @@ struct LabBuildContext<'a> {
     binaries: BatonBinaries,
 }
 
-/// Builds a lab and runs its scenario. Returns whether every check passed.
+/// Builds a simulated installation and runs its demo scenario. Returns whether every check passed.
 async fn run_lab<World>(
     name: &'static str,
     options: &LabScenarioOptions,
@@ -223,7 +225,7 @@ async fn persistent_chat(options: &LabScenarioOptions) -> Result<bool> {
 
 async fn horizon_daas(options: &LabScenarioOptions, thousands: u32) -> Result<bool> {
     let programs = packages::ensure(&packages::HORIZON, |line| eprintln!("{line}")).await?;
-    let size = HorizonLabSize { tenant: true, thousands };
+    let size = HorizonEnvironmentSize { tenant: true, thousands };
     let run_scenario = async |context: LabBuildContext<'_>, reporter: &mut ScenarioReporter| {
         let LabBuildContext { directory, helper, binaries } = context;
         let mut horizon =
@@ -276,8 +278,12 @@ async fn postgresql(options: &LabScenarioOptions) -> Result<bool> {
         // Measure the plain-script switchover before Baton is installed, because Baton's agents would stop a server
         // that is promoted outside Baton.
         story::postgresql::run_script_baseline(&world, reporter).await?;
-        let mut lab =
-            postgresql::PostgresLabInstallation::take_over(world, context.directory, context.binaries, print_progress)?;
+        let mut lab = postgresql::PostgresServersWithBaton::take_over(
+            world,
+            context.directory,
+            context.binaries,
+            print_progress,
+        )?;
         let result =
             story::postgresql::run_scenario(&mut lab, reporter, options.verbosity(RunOutputVerbosity::Brief)).await;
         anyhow::Ok((lab, result))
@@ -288,7 +294,7 @@ async fn postgresql(options: &LabScenarioOptions) -> Result<bool> {
 async fn bare(agents: u16, directory: Option<PathBuf>) -> Result<bool> {
     let binaries = BatonBinaries::locate()?;
     let lab_directory = LabDirectory::create(directory.as_deref())?;
-    let (registry, _) = ProcessRegistry::create_with_cleanup(&lab_directory.path)?;
+    let (registry, _) = TestProcessRegistry::create_with_cleanup(&lab_directory.path)?;
     let network = horizon::LoopbackAddressRange::claim_any()?;
     let range = network.address(1).octets();
     let mut cluster =

@@ -1,7 +1,9 @@
-//! A lab in network namespaces: three coordinators and two hosts, whose connections a test can cut in each direction.
+//! A test environment in Linux network namespaces: three coordinators and two hosts, whose connections a test can cut
+//! in either direction.
 //!
-//! It has one component, which must never run on both hosts. The component and its clients log their activity with the
-//! machine's shared monotonic clock. The split-brain checker uses only these logs, never Baton's own reports.
+//! It runs one primary-only service (an exclusive component), which must never run on both hosts at once. The service
+//! and its clients log their activity with the machine's shared monotonic clock. The split-brain checker uses only
+//! these logs, never Baton's own reports.
 
 pub mod clients;
 pub mod clocks;
@@ -15,6 +17,6 @@ pub mod world;
 
 pub use checker::{ComponentRunPeriod, ComponentWriteAck, SplitBrainCheckSummary, check_exclusivity};
 pub use clients::ContinuousWriteClients;
-pub use network::NamespaceNetwork;
+pub use network::LinuxNamespaceNetwork;
 pub use watchdog::SimulatedWatchdog;
 pub use world::{NamespaceLabOptions, NetworkNamespaceLab};

@@ -1,7 +1,7 @@
-//! Finds the third-party programs that the lab needs, and installs missing ones from Debian.
+//! Finds the third-party programs that the test environments need, and installs missing ones as Debian packages.
 //!
-//! This is the only code that changes the machine outside the lab's directory. It prints each package and its purpose
-//! before installing it.
+//! This is the only code that changes the machine outside a test environment's directory. It prints each package and
+//! its purpose before installing it.
 
 use std::{
     fs,
@@ -12,12 +12,12 @@ use std::{
 
 use tokio::process::Command;
 
-/// A Debian package that a lab needs, and the reason.
+/// A Debian package that a test environment needs, with the reason for installing it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DebianPackage {
     /// The package name in the Debian archive.
     pub name: &'static str,
-    /// Why the lab needs it, as shown to the owner of the machine.
+    /// The reason for installing the package, which is printed before the installation.
     pub purpose: &'static str,
 }
 
@@ -136,8 +136,8 @@ async fn missing(packages: &[DebianPackage]) -> Result<Vec<DebianPackage>, Packa
     Ok(missing)
 }
 
-/// Takes a lock that serialises installations by labs, because apt fails immediately if its own locks are held. Returns
-/// `None` if there is no apt.
+/// Takes a lock so that only one test process installs packages at a time. Without it, apt would fail immediately when
+/// another process holds apt's own locks. Returns `None` if the machine has no apt.
 async fn lock_apt() -> Result<Option<fs::File>, PackageError> {
     let Ok(directory) = fs::File::open("/var/lib/apt") else { return Ok(None) };
     let locked = tokio::task::spawn_blocking(move || directory.lock().map(|()| directory)).await;

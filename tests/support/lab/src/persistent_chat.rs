@@ -1,9 +1,9 @@
 //! A simulated Lync Persistent Chat deployment in two data centres, with Baton installed. It has two SQL Server
 //! instances with log shipping of the chat database `mgc`, chat servers, a file share, and a fake PowerShell that
-//! stores the pool's topology.
+//! stores the chat pool's topology.
 //!
-//! The shipped files are used as a customer would use them: only names and addresses are filled in. Results are read
-//! from the instances' records and the shell's journal, never from Baton's reports.
+//! The shipped files are used as a customer would use them: only names and addresses are filled in. Tests read results
+//! from the simulated SQL Server's state and the fake PowerShell's call log, never from Baton's reports.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,7 +23,7 @@ use crate::{
     horizon::LoopbackAddressRange,
     machine::{ServiceDependency, SimulatedMachineFleet, SimulatedServiceDefinition, TestAgentPolicy},
     sqlserver::{
-        self, SimulationBuilder, SqlServerEndpoint, SqlServerInstances, SqlServerSimulationController, writer,
+        self, SqlServerEndpoint, SqlServerInstances, SqlServerSimulationBuilder, SqlServerSimulationController, writer,
     },
 };
 
@@ -34,7 +34,7 @@ pub use topology::ChatPoolTopology;
 
 /// The group's name.
 pub const GROUP: &str = "persistent-chat";
-/// The pool's FQDN.
+/// The fully qualified domain name of the Lync Persistent Chat server pool.
 pub const POOL: &str = "atl-cs-001.litwareinc.com";
 /// The chat database, which fails over between the sites. The compliance database (`COMPLIANCE`) does not.
 pub const DATABASE: &str = "mgc";
@@ -51,13 +51,13 @@ const SHIPPED: [(&str, &str); 2] = [
     ("failover.yaml", include_str!("../../../../deploy/runbooks/persistent-chat/failover.yaml")),
     ("failback.yaml", include_str!("../../../../deploy/runbooks/persistent-chat/failback.yaml")),
 ];
-/// The shipped example group file, from which the components and replication samples are copied.
+/// The shipped example group file. The test group copies its components and its replication status checks (`samples`).
 const SHIPPED_GROUP: &str = include_str!("../../../../deploy/runbooks/persistent-chat/group.yaml");
 
 /// Timeout for agents to connect and for services to start.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A data centre of the pool.
+/// One of the two data centres of the Persistent Chat deployment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PersistentChatSite {
     Atlanta,
@@ -82,7 +82,7 @@ impl PersistentChatSite {
         }
     }
 
-    /// The instance's own name, `@@SERVERNAME`.
+    /// Returns the name of the site's SQL Server instance, as reported by `@@SERVERNAME`.
     pub fn instance(self) -> String {
         format!("{}-SQL-1", self.short().to_uppercase())
     }
@@ -120,8 +120,8 @@ impl PersistentChatSite {
 
 /// The simulated Persistent Chat deployment with Baton installed.
 pub struct PersistentChatLab {
-    // Declared first, so that it is dropped first: the processes that Baton started must exit before the simulated
-    // product does.
+    // This field is declared first so that it is dropped first. Processes started by Baton must exit before the
+    // simulated Persistent Chat machines are torn down.
     pub cluster: TestBatonCluster,
     pub fleet: SimulatedMachineFleet,
     pub instances: SqlServerInstances,
@@ -130,8 +130,8 @@ pub struct PersistentChatLab {
 }
 
 impl PersistentChatLab {
-    /// Builds the product in `directory`, installs Baton, and waits until all agents are connected. With
-    /// `BATON_WINDOWS`, the hosts run the Windows binaries.
+    /// Builds the simulated Persistent Chat deployment in `directory`, installs Baton, and waits until all agents are
+    /// connected. If the environment variable `BATON_WINDOWS` is set, the hosts run the Windows binaries under Wine.
     pub async fn build(
         directory: &Path,
         helper: PathBuf,
@@ -217,7 +217,7 @@ impl PersistentChatLab {
         Ok(died)
     }
 
-    /// Boots a data centre with everything that ran there before.
+    /// Restarts a crashed data centre: its SQL Server instance, its chat servers and its agents.
     pub async fn boot(&mut self, site: PersistentChatSite) -> Result<()> {
         start(&self.fleet, site).await?;
         for host in site.agents() {
@@ -226,7 +226,8 @@ impl PersistentChatLab {
         self.wait_for_agents(&[site])
     }
 
-    /// Returns the numbers of the test client's rows that a site's SQL Server instance has hardened to its log.
+    /// Returns the row numbers of the test client's writes that are durable in the transaction log of a site's SQL
+    /// Server instance.
     pub fn rows(&self, site: PersistentChatSite) -> Result<BTreeSet<i64>> {
         writer::hardened(self.control(), &site.instance(), DATABASE)
     }
@@ -305,7 +306,8 @@ impl PersistentChatLab {
     }
 }
 
-/// Returns the components and replication samples of the example group file, changed to poll every second.
+/// Returns the components and replication status checks (`samples`) of the example group file, changed to poll every
+/// second.
 fn monitoring() -> String {
     let lines = SHIPPED_GROUP.lines().skip_while(|line| *line != "components:").take_while(|line| *line != "runbooks:");
     lines.map(|line| line.replace("every: 30s", "every: 1s") + "\n").collect()
@@ -339,7 +341,7 @@ fn instances(
     standby: bool,
     wine: Option<&WineServer>,
 ) -> Result<SqlServerInstances> {
-    let mut world = SimulationBuilder::new().options(sqlserver::world::SimulationTimings::quick());
+    let mut world = SqlServerSimulationBuilder::new().options(sqlserver::world::SimulationTimings::quick());
     for site in PersistentChatSite::BOTH {
         let address = fleet.network().address(host_number(site, 0));
         world = world.instance(&site.instance(), &format!("{address}:{}", sqlserver::PORT), PASSWORD);
@@ -383,7 +385,7 @@ fn add_machines(fleet: &mut SimulatedMachineFleet, instances: &SqlServerInstance
     Ok(())
 }
 
-/// Starts a site's instance, then its chat servers.
+/// Starts a site's SQL Server instance, then its chat servers.
 async fn start(fleet: &SimulatedMachineFleet, site: PersistentChatSite) -> Result<()> {
     fleet.service(&site.database(), sqlserver::SERVICE, "start").await?;
     for chat in site.chat() {
@@ -392,7 +394,8 @@ async fn start(fleet: &SimulatedMachineFleet, site: PersistentChatSite) -> Resul
     Ok(())
 }
 
-/// The agent policy: the databases by name, the log shipping directories, the shell, and the pool's cmdlets.
+/// Returns the agents' policy. It allows the `master` and chat databases, the log shipping directories, the fake
+/// PowerShell, and the Lync cmdlets that the runbooks call.
 fn agent_policy(directory: &Path) -> TestAgentPolicy {
     let directories = [
         directory.join("share"),

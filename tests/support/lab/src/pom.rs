@@ -1,13 +1,17 @@
-//! Avaya POM in one data centre, with Baton installed: three SQL Server replicas (one in another data centre), a
-//! primary POM server and two auxiliary ones.
+//! A simulated Avaya POM deployment with Baton installed: three SQL Server replicas (one in a remote data centre), a
+//! primary POM server and two auxiliary POM servers.
 //!
 //! The shipped sample files are used as a customer would use them: only names, addresses and a maintenance window are
 //! filled in.
 //!
-//! From Avaya's documentation: the ten services of POM Manager; the director, both managers and the rules run on every
-//! POM server; the database is reached only through the availability group's listener; data movement stays suspended
-//! after a failover. Assumed: one operating system service starts the others, and their names. The auxiliary servers
-//! wait for the primary server's director, so that a test detects a start order that differs from Avaya's.
+//! These facts come from Avaya's documentation:
+//! - POM Manager has ten services.
+//! - The director, both managers and the rule server run on every POM server.
+//! - The database is reached only through the availability group's listener.
+//! - Data movement stays suspended after a failover.
+//!
+//! The simulation assumes the service names, and that one operating system service starts the others. The auxiliary
+//! servers wait for the primary server's director, so that a test detects a start order that differs from Avaya's.
 
 use std::{
     collections::BTreeMap,
@@ -24,11 +28,12 @@ use crate::{
     horizon::LoopbackAddressRange,
     machine::{ServiceDependency, SimulatedMachineFleet, SimulatedServiceDefinition, TestAgentPolicy},
     sqlserver::{
-        self, AvailabilityGroupSpec, AvailabilityReplicaSpec, SimulationBuilder, SqlServerEndpoint, SqlServerInstances,
+        self, AvailabilityGroupSpec, AvailabilityReplicaSpec, SqlServerEndpoint, SqlServerInstances,
+        SqlServerSimulationBuilder,
         control::ServerPermission,
         world::{
             SimulationTimings, UnconfirmedSqlServerBehavior,
-            group::{AvailabilityGroupListener, ClusterType},
+            group::{AvailabilityGroupClusterType, AvailabilityGroupListener},
             server::SqlLoginAccount,
         },
     },
@@ -41,12 +46,12 @@ const SHIPPED: &[(&str, &str)] = &[
     ("stop.yaml", include_str!("../../../../deploy/runbooks/avaya-pom/stop.yaml")),
     ("start.yaml", include_str!("../../../../deploy/runbooks/avaya-pom/start.yaml")),
 ];
-/// The shipped sample group.
+/// The example group file for Avaya POM that ships with Baton.
 const GROUP_FILE: &str = include_str!("../../../../deploy/runbooks/avaya-pom/group.yaml");
 
-/// The name of Baton's group.
+/// The name of the Baton group that manages the Avaya POM deployment.
 pub const GROUP: &str = "pom";
-/// The availability group, and the database in it.
+/// The name of the SQL Server availability group that contains the POM database.
 pub const AVAILABILITY_GROUP: &str = "POM";
 pub const DATABASE: &str = "pom";
 /// The name of the operating system service that starts Avaya POM's own services.
@@ -79,7 +84,7 @@ const AUX_SERVICES: [&str; 4] =
 const AGENT_CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Options for the POM lab.
+/// Options for building the simulated Avaya POM deployment.
 #[derive(Debug, Clone)]
 pub struct AvayaPomLabOptions {
     /// Whether a planned failover leaves data movement suspended on the old primary, as Avaya documents.
@@ -100,8 +105,8 @@ impl Default for AvayaPomLabOptions {
 
 /// The simulated Avaya POM deployment with Baton installed.
 pub struct AvayaPomLab {
-    // Declared first, so that it is dropped first: the processes that Baton started must exit before the simulated
-    // product does.
+    // This field is declared first so that it is dropped first. Processes started by Baton must exit before the
+    // simulated Avaya POM machines are torn down.
     pub cluster: TestBatonCluster,
     pub fleet: SimulatedMachineFleet,
     pub instances: SqlServerInstances,
@@ -218,7 +223,10 @@ impl AvayaPomLab {
         }
         // Skip certificate verification, because the simulated SQL Server instances use self-signed certificates.
         text = text.replace("tls: verify", "tls: trust");
-        let window = text.lines().find(|line| line.trim_start().starts_with("maintenance:")).context("a window")?;
+        let window = text
+            .lines()
+            .find(|line| line.trim_start().starts_with("maintenance:"))
+            .context("the sample group file has no maintenance window")?;
         let replacement = options.window.clone().unwrap_or_else(future_window);
         text = text.replace(&window.to_owned(), &replacement);
         fs::write(self.files.join("group.yaml"), text).context("write the group")
@@ -249,12 +257,12 @@ fn sql_server_builder(
     fleet: &SimulatedMachineFleet,
     options: &AvayaPomLabOptions,
     password: &str,
-) -> SimulationBuilder {
+) -> SqlServerSimulationBuilder {
     let doubts = UnconfirmedSqlServerBehavior {
         planned_failover_suspends_old_primary: options.suspends,
         ..UnconfirmedSqlServerBehavior::default()
     };
-    let mut world = SimulationBuilder::new().seed(7).options(options.timing.clone()).doubts(doubts);
+    let mut world = SqlServerSimulationBuilder::new().seed(7).options(options.timing.clone()).doubts(doubts);
     for ((_, instance, _), address) in SERVERS.iter().zip(addresses(fleet)) {
         world = world.instance(instance, &address.to_string(), password);
     }
@@ -270,7 +278,7 @@ fn sql_server_builder(
         .login(&SqlLoginAccount::with_permissions("pom", password, &[]))
         .group(AvailabilityGroupSpec {
             name: AVAILABILITY_GROUP.to_owned(),
-            cluster: ClusterType::Wsfc,
+            cluster: AvailabilityGroupClusterType::Wsfc,
             databases: vec![DATABASE.to_owned()],
             replicas: vec![
                 AvailabilityReplicaSpec::synchronous(SERVERS[0].1),
@@ -285,8 +293,8 @@ fn sql_server_builder(
         })
 }
 
-/// The POM service of one server. Auxiliary servers depend on the primary server's director, so the primary starts
-/// first.
+/// Returns the definition of the Avaya POM service on one server. On auxiliary servers, it depends on the primary
+/// server's campaign director, so the primary must start first.
 fn pom_service(
     fleet: &SimulatedMachineFleet,
     machine: &str,

@@ -1,5 +1,5 @@
-//! The PostgreSQL streaming replication lab: real servers, the shipped runbooks, and continuously writing clients. For
-//! comparison, a plain script can do the same switchover without Baton.
+//! A test environment for PostgreSQL streaming replication: real servers, the shipped runbooks, and continuously
+//! writing clients. For comparison, it can also perform the same switchover with a plain script instead of Baton.
 
 use std::{
     collections::BTreeMap,
@@ -14,7 +14,7 @@ use crate::{
     cluster::{BatonBinaries, TestAgentConfig, TestBatonCluster},
     horizon::LoopbackAddressRange,
     packages::DatabaseBinaries,
-    processes::ProcessRegistry,
+    processes::TestProcessRegistry,
 };
 
 pub mod servers;
@@ -23,7 +23,7 @@ pub mod writer;
 pub use servers::{PostgresServer, PostgresServerOptions};
 pub use writer::{ObservedOutage, PostgresWriteClients};
 
-/// The group's name.
+/// The name of the Baton group that manages the PostgreSQL servers.
 pub const NAME: &str = "orders";
 /// The host names from the shipped group file, in the same order as their group members.
 pub const HOSTS: [&str; 2] = ["pg1", "pg2"];
@@ -46,10 +46,10 @@ const RUNBOOKS: [(&str, &str); 9] = [
     ("patch.yaml", include_str!("../../../../deploy/runbooks/postgresql/patch.yaml")),
 ];
 
-/// PostgreSQL servers on their own addresses, before Baton is installed.
+/// A running PostgreSQL primary and its standbys, each on its own loopback address, without Baton.
 pub struct PostgresTestServers {
     pub servers: Vec<PostgresServer>,
-    pub registry: ProcessRegistry,
+    pub registry: TestProcessRegistry,
     pub network: LoopbackAddressRange,
 }
 
@@ -59,15 +59,16 @@ impl PostgresTestServers {
         Self::build_with_standbys(directory, programs, 1).await
     }
 
-    /// Builds the primary `pg1` and its standbys `pg2`, `pg3` and so on. Their members will be `a1`, `a2` and so on.
+    /// Builds the primary `pg1` and its standbys `pg2`, `pg3` and so on. In the Baton group, they become the members
+    /// `a1`, `a2` and so on.
     pub async fn build_with_standbys(directory: &Path, programs: &DatabaseBinaries, standbys: u8) -> Result<Self> {
         let network = LoopbackAddressRange::claim_any()?;
-        let (registry, _) = ProcessRegistry::create_with_cleanup(directory)?;
+        let (registry, _) = TestProcessRegistry::create_with_cleanup(directory)?;
         let port = network.database_port();
-        let place = |number: u8| (format!("pg{number}"), network.address(number).to_string(), port);
+        let location = |number: u8| (format!("pg{number}"), network.address(number).to_string(), port);
         let setting = PostgresServerOptions {
             programs: programs.postgres.clone(),
-            endpoints: (1..=standbys + 1).map(place).collect(),
+            endpoints: (1..=standbys + 1).map(location).collect(),
             fsync: true,
         };
         for (name, ..) in &setting.endpoints {
@@ -77,7 +78,8 @@ impl PostgresTestServers {
         Ok(Self { servers, registry, network })
     }
 
-    /// Switches over as a hand-written script would: stop, promote, follow. It performs no checks.
+    /// Performs a switchover as a hand-written script would: stops the old primary, promotes the standby, and restarts
+    /// the old primary as a standby. It performs no safety checks.
     pub fn switch_over_by_script(&self, old: usize, new: usize) -> Result<()> {
         let (old, new) = (&self.servers[old], &self.servers[new]);
         let data = |server: &PostgresServer| server.data().display().to_string();
@@ -110,9 +112,9 @@ fn psql(server: &PostgresServer, sql: &str) -> Result<()> {
 }
 
 /// The PostgreSQL servers with Baton installed.
-pub struct PostgresLabInstallation {
-    // Declared first, so that it is dropped first: the processes that Baton started must exit before the PostgreSQL
-    // servers do.
+pub struct PostgresServersWithBaton {
+    // This field is declared first so that it is dropped first. Processes started by Baton must exit before the
+    // PostgreSQL servers do.
     pub cluster: TestBatonCluster,
     pub world: PostgresTestServers,
     files: PathBuf,
@@ -126,7 +128,7 @@ impl Drop for PostgresTestServers {
     }
 }
 
-impl PostgresLabInstallation {
+impl PostgresServersWithBaton {
     /// Installs Baton on running servers, and checks that this restarts none of them.
     pub fn take_over(
         world: PostgresTestServers,
@@ -140,10 +142,10 @@ impl PostgresLabInstallation {
         let mut cluster =
             TestBatonCluster::start(&world.registry, &directory.join("baton"), [range[1], range[2]], binaries)?;
         for server in &world.servers {
-            let place = server.data().display().to_string();
+            let location = server.data().display().to_string();
             let isready = "/usr/lib/postgresql/15/bin/pg_isready";
             let policy = format!(
-                "postgres = [{place:?}]\nservices = [{:?}]\nsecrets = [\"replication\"]\nprograms = [{isready:?}]\n",
+                "postgres = [{location:?}]\nservices = [{:?}]\nsecrets = [\"replication\"]\nprograms = [{isready:?}]\n",
                 server.service()
             );
             let setting = TestAgentConfig {
@@ -184,7 +186,7 @@ impl PostgresLabInstallation {
         self.cluster.json(&["apply", &path.display().to_string(), "--reason", reason]).map(drop)
     }
 
-    /// The shipped group with this lab's names, addresses and timings.
+    /// Returns the YAML of the shipped group file, with this test environment's names, addresses and timings filled in.
     fn group_text(&self, mode: &str) -> Result<String> {
         let mut text = GROUP_FILE.to_owned();
         let mut replace = |sample: &str, replacement: &str| -> Result<()> {
@@ -193,8 +195,8 @@ impl PostgresLabInstallation {
             Ok(())
         };
         let host = |server: &PostgresServer| {
-            let place = format!("{{ data: {:?}, service: {} }}", server.data(), server.service());
-            format!("{}: {{ address: {}, vars: {{ server: {place} }} }}", server.name, server.address)
+            let location = format!("{{ data: {:?}, service: {} }}", server.data(), server.service());
+            format!("{}: {{ address: {}, vars: {{ server: {location} }} }}", server.name, server.address)
         };
         for (server, sample) in self.world.servers.iter().zip(["10.0.0.11", "10.0.0.12"]) {
             replace(&format!("{}: {{ address: {sample} }}", server.name), &host(server))?;
@@ -212,7 +214,8 @@ impl PostgresLabInstallation {
         replace("port: 5432", &format!("port: {}", self.world.servers[0].port))?;
         replace("replicator: repl", "replicator: postgres")?;
         replace("every: 1s", "every: 200ms")?;
-        // Killing a server at lease expiry loses no data, and `stop_within` adds to client downtime, so keep it short.
+        // Keep `stop_within` short, because it adds to client downtime. Killing a server when its lease expires loses
+        // no data.
         let lease = format!("lease: {{ lasts: {}s, stop_within: 100ms }}", LEASE.as_secs());
         replace("lease: { lasts: 5s, stop_within: 2s }", &lease)?;
         replace("mode: observe\n", &format!("mode: {mode}\n  grace: 3s\n  cooldown: 1s\n"))?;

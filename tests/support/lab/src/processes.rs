@@ -1,16 +1,16 @@
-//! Tracks and kills a lab's processes, including those left behind by a crashed lab.
+//! Tracks and kills the processes of a test environment, including those left behind by a crashed test.
 //!
-//! Killing is the lab's most dangerous operation. It never signals a process by name or pattern: only processes listed
-//! in its own registry, and only if the PID has not been reused.
+//! Killing the wrong process would be dangerous, so this module never selects a process by name or pattern. It signals
+//! only processes that belong to its own registry, and only if the PID has not been reused.
 
 pub mod daemon;
-pub mod keeper;
+pub mod cleanup;
 pub mod registry;
 pub mod table;
 
+pub use cleanup::CleanupProcess;
 pub use daemon::TestChildProcess;
-pub use keeper::CleanupProcess;
-pub use registry::{APPLIANCE_VARIABLE, ProcessRegistry, WORLD_VARIABLE};
+pub use registry::{APPLIANCE_VARIABLE, TestProcessRegistry, WORLD_VARIABLE};
 pub use table::{PidWithStartTime, ProcessInfo};
 
 use std::{
@@ -23,20 +23,20 @@ use rustix::{
     process::{PidfdFlags, Signal, kill_process, pidfd_open, pidfd_send_signal},
 };
 
-/// An error while listing, registering or killing lab processes.
+/// An error while listing, registering or killing the processes of a test environment.
 #[derive(Debug, thiserror::Error)]
 pub enum TestProcessError {
     /// I/O on the registry or a log file failed.
     #[error("cannot {verb} {}: {source}", path.display())]
     File { verb: &'static str, path: std::path::PathBuf, source: io::Error },
-    /// Another lab holds the lock on this directory.
+    /// Another running test environment holds the lock on this directory.
     #[error("lab directory {} is in use by another running lab", directory.display())]
     InUse { directory: std::path::PathBuf },
     /// Processes are still running after SIGKILL.
     #[error("{count} lab processes are still running {seconds} s after SIGKILL: {names}")]
     Survivors { count: usize, seconds: u64, names: String },
-    /// A lab process failed to start.
-    #[error("cannot start {name}: {source}")]
+    /// A process of the test environment failed to start.
+    #[error("cannot start test process {name}: {source}")]
     Start { name: String, source: io::Error },
     /// The cleanup process failed to start.
     #[error("cannot start the cleanup process {}: {source}", program.display())]

@@ -1,6 +1,7 @@
-//! SQL Server support for the labs: simulated instances as machine services, a SQL client, and a continuous writer.
+//! SQL Server support for tests: simulated instances that run as services of a simulated machine, a SQL client, and a
+//! continuous writer.
 //!
-//! The lab does not use Baton's SQL Server client, so that it checks Baton's work independently.
+//! The tests do not use Baton's own SQL Server client, so that they check Baton's work independently.
 
 pub mod client;
 pub mod process;
@@ -17,14 +18,14 @@ use std::{
 
 use anyhow::Result;
 pub use baton_sqlserver::control::{
-    AvailabilityGroupSpec, AvailabilityReplicaSpec, ReceivedSqlRequest, SimulationBuilder,
+    AvailabilityGroupSpec, AvailabilityReplicaSpec, ReceivedSqlRequest, SqlServerSimulationBuilder,
     SqlServerSimulationController,
 };
 pub use baton_sqlserver::{control, disk, world};
 
 use crate::machine::{SimulatedServiceDefinition, SimulatedServiceKind};
 
-/// The service's name on its machine.
+/// The name of the SQL Server service on a simulated machine.
 pub const SERVICE: &str = "mssqlserver";
 /// The port of the instances.
 pub const PORT: u16 = 1433;
@@ -38,7 +39,7 @@ pub struct SqlServerInstances {
 
 impl SqlServerInstances {
     /// Creates the instances without starting them, replacing any earlier ones in the directory.
-    pub fn create(directory: &Path, world: &SimulationBuilder) -> Result<Self> {
+    pub fn create(directory: &Path, world: &SqlServerSimulationBuilder) -> Result<Self> {
         if directory.exists() {
             std::fs::remove_dir_all(directory)?;
         }

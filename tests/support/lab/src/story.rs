@@ -1,4 +1,4 @@
-//! Lab scenarios: their progress output, and the checks that decide whether they passed.
+//! The demo scenarios of `baton-lab`: their progress output, and the checks that decide whether they passed.
 
 use std::{
     fmt,
@@ -17,7 +17,7 @@ pub mod postgresql;
 
 pub use command::RunOutputVerbosity;
 
-/// The result of one check in a lab scenario. Where possible, checks use a source of information other than Baton.
+/// The result of one check in a demo scenario. Where possible, checks do not rely on what Baton itself reports.
 #[derive(Debug, Clone, Serialize)]
 pub struct ScenarioCheckResult {
     pub chapter: String,
@@ -27,7 +27,7 @@ pub struct ScenarioCheckResult {
     pub seen: String,
 }
 
-/// One row of the final summary table: a runbook run.
+/// The summary of one runbook run, shown as a row of the table at the end of a demo scenario.
 #[derive(Debug, Clone, Serialize)]
 pub struct RunSummary {
     pub run: String,

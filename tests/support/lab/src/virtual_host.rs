@@ -1,8 +1,9 @@
-//! A virtual host: a real systemd running as PID 1 in its own namespaces, on this machine's root file system or that of
-//! another distribution.
+//! A container-like test host: a real systemd running as PID 1 in its own Linux namespaces, on this machine's root file
+//! system or that of another distribution.
 //!
-//! Its changes are kept in memory and outlive its PID 1, so it can lose power and boot again. It needs root and
-//! systemd. The kernel, /sys and /dev are shared with the machine, so a host must never configure them.
+//! File changes are kept in an in-memory overlay that outlives PID 1, so a test can cut the host's power and boot it
+//! again. It needs root and systemd. The kernel, /sys and /dev are shared with the real machine, so the host must never
+//! configure them.
 
 use std::{
     fs::{self, Permissions},
@@ -17,7 +18,7 @@ use rustix::fs::{XattrFlags, setxattr};
 mod disk;
 mod boot;
 
-use boot::HostBoot;
+use boot::RunningVirtualHost;
 use disk::VirtualDisk;
 
 const SYSTEMD: &str = "/lib/systemd/systemd";
@@ -37,11 +38,11 @@ const JOURNAL_SIZE: &str = "[Journal]\nSystemMaxUse=32M\nRuntimeMaxUse=16M\n";
 /// How many lines of the journal a failed test prints.
 const JOURNAL_TAIL_LINES: &str = "250";
 
-/// A virtual host. All its processes are killed when this is dropped, or when the thread that created or booted it
-/// exits.
+/// A container-like test host that runs its own systemd. All its processes are killed when this value is dropped, or
+/// when the thread that created or booted it exits.
 pub struct VirtualHost {
     // This field is declared before the disk, so that the host's processes are killed before their disk is dropped.
-    running: Option<HostBoot>,
+    running: Option<RunningVirtualHost>,
     disk: VirtualDisk,
     /// The lower layer of the host's overlay file system.
     base: PathBuf,
@@ -57,7 +58,8 @@ pub fn is_supported() -> bool {
     if rustix::process::geteuid().is_root() && Path::new(SYSTEMD).exists() {
         return true;
     }
-    // tests/run installs systemd. In CI, missing systemd or root must fail the test and not skip it.
+    // In CI, fail instead of skipping the test. `tests/run` installs systemd, so missing systemd or root access means
+    // that the CI setup is broken.
     assert!(std::env::var_os("CI").is_none(), "a virtual host needs root and systemd");
     eprintln!("NOT TRIED: a virtual host needs root and systemd");
     false
@@ -76,7 +78,7 @@ impl VirtualHost {
         // Without a machine id systemd would treat every boot as the first one, and enable the distribution's default
         // units.
         host.write("/etc/machine-id", &format!("{}\n", random_id()?))?;
-        // Units that the machine's administrator has enabled must not start here.
+        // Hide the real machine's systemd unit directory, so that units enabled there do not start in the virtual host.
         host.create_opaque_dir(UNITS)?;
         host.write(&format!("{UNITS}/trial.target"), BOOT_TARGET)?;
         for unit in MASKED {
@@ -91,11 +93,12 @@ impl VirtualHost {
     /// Boots the host, and waits until its system bus exists. The bus may answer a moment later.
     pub fn boot(&mut self) -> Result<()> {
         ensure!(self.running.is_none(), "the virtual host is already running");
-        self.running = Some(HostBoot::begin(&self.disk, &self.base, self.network.as_deref(), &self.shared)?);
+        self.running = Some(RunningVirtualHost::begin(&self.disk, &self.base, self.network.as_deref(), &self.shared)?);
         Ok(())
     }
 
-    /// Kills everything in the host at once, process 1 first. Its disk keeps what was written.
+    /// Simulates a power failure by killing all processes of the virtual host, starting with PID 1. Files written to
+    /// its disk are kept.
     pub fn cut_power(&mut self) {
         self.running = None;
     }
@@ -103,7 +106,7 @@ impl VirtualHost {
     /// Translates a path in the virtual host to the corresponding path on the real machine. While the host is off, only
     /// the files that it changed are visible.
     pub fn path(&self, path: &str) -> PathBuf {
-        self.running.as_ref().map_or_else(|| self.disk.path(path), |life| life.path(path))
+        self.running.as_ref().map_or_else(|| self.disk.path(path), |boot| boot.path(path))
     }
 
     /// Writes a file in the virtual host. It hides the real machine's file at the same path.
@@ -130,8 +133,8 @@ impl VirtualHost {
         create().with_context(|| format!("create {directory} in a virtual host"))
     }
 
-    /// Mounts a file of the machine in the host from the next boot on, for files that are too large to be copied into
-    /// memory.
+    /// Bind-mounts a file of the real machine at `path` in the virtual host, from the next boot on. Use this for files
+    /// that are too large to copy to the in-memory disk.
     pub fn share(&mut self, file: &Path, path: &str) -> Result<()> {
         self.write(path, "")?;
         self.shared.push((path.into(), file.to_owned()));
@@ -149,9 +152,9 @@ impl VirtualHost {
         format!("unix:path={}", self.path(boot::BUS).display())
     }
 
-    /// The command line that runs a command in the running host.
+    /// Returns the `nsenter` command line that runs `args` inside the running virtual host.
     pub fn command(&self, args: &[&str]) -> Vec<String> {
-        let target = self.running.as_ref().map_or(0, HostBoot::init).to_string();
+        let target = self.running.as_ref().map_or(0, RunningVirtualHost::init).to_string();
         let enter = ["/usr/bin/nsenter", "-t", &target, "-p", "-m", "-u", "-i", "-n", "-r", "-w"];
         enter.iter().chain(args).map(|&word| word.to_owned()).collect()
     }
@@ -167,7 +170,8 @@ impl VirtualHost {
         Ok(out)
     }
 
-    /// The end of the host's journal, for a failed test. This also works while the host is off.
+    /// Returns the last lines of the virtual host's systemd journal, for the output of a failed test. This also works
+    /// while the host is off.
     pub fn journal(&self) -> String {
         let mut command = Command::new("journalctl");
         command.arg("--directory").arg(self.path(JOURNAL));
@@ -181,7 +185,7 @@ impl VirtualHost {
 
 /// Returns a random id of 32 hexadecimal digits, in the format of a systemd machine id.
 fn random_id() -> Result<String> {
-    let id = fs::read_to_string("/proc/sys/kernel/random/uuid").context("ask the kernel for a number")?;
+    let id = fs::read_to_string("/proc/sys/kernel/random/uuid").context("cannot read a random UUID from the kernel")?;
     Ok(id.trim().replace('-', ""))
 }
 

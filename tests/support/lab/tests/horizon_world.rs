@@ -1,5 +1,6 @@
-//! Tests the `horizon-daas` lab's appliances without Baton: real servers start, replicate, crash, restart, and leave no
-//! processes behind. The lab's results about Baton depend on this.
+//! Tests the simulated Horizon DaaS appliances themselves, without Baton: their real servers must start, replicate,
+//! crash, restart, and leave no processes behind. The Horizon tests of Baton are only meaningful if the simulation
+//! works.
 
 use std::{
     io::{BufRead, BufReader},
@@ -23,7 +24,8 @@ use baton_lab::{
 };
 use rustix::process::Signal;
 
-/// Timeout for any expected event. A slon whose provider died sleeps for 60 seconds before it retries.
+/// Timeout for any expected event. It is long because a Slony daemon sleeps for 60 seconds before reconnecting to a
+/// provider node that has died.
 const EVENT_TIMEOUT: Duration = Duration::from_secs(180);
 
 fn directory() -> tempfile::TempDir {
@@ -43,7 +45,8 @@ async fn provider_only_options(directory: &Path) -> HorizonBuildOptions {
     HorizonBuildOptions { tenant: false, boot: ApplianceBootOptions::SERVER, thousands: 2, ..options(directory).await }
 }
 
-/// Processes that reference the directory, found without using the lab's registry.
+/// Lists the processes whose command line, environment or working directory refers to `directory`. This is independent
+/// of the process registry under test.
 fn processes_using(directory: &Path) -> Vec<String> {
     let needle = directory.display().to_string();
     let own = table::ancestry();
@@ -82,12 +85,12 @@ fn target(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn horizon_lab_replicates_and_leaks_no_processes() {
+async fn simulated_horizon_replicates_all_writes_and_leaves_no_processes_behind() {
     let directory = directory();
     let world = SimulatedHorizon::build(options(directory.path()).await).await.unwrap();
     eprintln!("{:?}", world.timings());
 
-    // Every write is replicated, in all four databases concurrently.
+    // Write to all four databases concurrently, then check that every write reaches the subscriber.
     let ledger = CommitLedger::open(&directory.path().join("ledger")).unwrap();
     let start = |pair: &horizon::replication::SlonyReplicationPair<'_>| {
         LedgerWriter::start(&ledger, target(&world, pair.origin.organization, pair.database))
@@ -182,8 +185,8 @@ async fn commit_ledger_reports_rows_lost_in_primary_crash() {
     // The standby appliance still refuses writes, because it is never promoted automatically.
     assert!(!verification::accepts_writes(&world.superuser(b, ApplianceDatabase::Fdb)).await.unwrap());
 
-    // Boot the old primary to check that it still has every acknowledged row. The missing rows were only not
-    // replicated.
+    // Boot the old primary and check that it still has every acknowledged row. This shows that the rows missing on the
+    // standby were lost only to replication lag.
     world.boot(a, ApplianceBootOptions::SERVER).await.unwrap();
     let on_a = ledger::compare(&entries, "Provider/fdb", &world.superuser(a, ApplianceDatabase::Fdb)).await.unwrap();
     assert!(on_a.is_exact(), "{}", on_a.summary());
@@ -192,7 +195,7 @@ async fn commit_ledger_reports_rows_lost_in_primary_crash() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn horizon_services_connect_to_writable_database() {
+async fn simulated_horizon_services_use_whichever_database_server_accepts_writes() {
     let directory = directory();
     let options =
         HorizonBuildOptions { boot: ApplianceBootOptions::EVERYTHING, ..provider_only_options(directory.path()).await };
@@ -203,7 +206,7 @@ async fn horizon_services_connect_to_writable_database() {
     );
     let fdb = |appliance| world.superuser(appliance, ApplianceDatabase::Fdb);
 
-    // The watchdog restarts a slon that was killed.
+    // Kill the standby's Slony daemon, and check that the appliance's watchdog script restarts it.
     let slons = |appliance| {
         let running = world.running_on(appliance).unwrap();
         running
@@ -290,7 +293,7 @@ async fn horizon_services_connect_to_writable_database() {
     until("20 commits on B", async || writer.counts().acknowledged >= before + 20).await;
     writer.stop().await.unwrap();
     let entries = ledger.entries().unwrap();
-    // Every outage counts, however short: its length depends on the machine.
+    // Use a minimum outage length of zero, because the actual length depends on the speed of the test machine.
     let outages = ledger::outages(&entries, "Provider/fdb", 0);
     assert!(outages.iter().any(|outage| (outage.from, outage.to) == (a.server(), b.server())), "{outages:?}");
     let on_b = ledger::compare(&entries, "Provider/fdb", &fdb(b)).await.unwrap();
@@ -355,13 +358,13 @@ async fn replication_check_detects_stalled_or_misconfigured_slony() {
     assert!(findings().await.contains("the subscriber is Contradictory"), "{}", findings().await);
     second.run("close", "alter table session enable trigger _slony_denyaccess").await.unwrap();
 
-    // The subscription is inactive on the subscriber but still active on the origin.
+    // Mark the Slony subscription as inactive on the subscriber only. The origin still records it as active.
     let activate = |state: bool| format!("update _slony.sl_subscribe set sub_active = {state}");
     second.run("deactivate", &activate(false)).await.unwrap();
     assert!(findings().await.contains("no active subscription"), "{}", findings().await);
     second.run("activate", &activate(true)).await.unwrap();
 
-    // A table and its sequence are missing from the replication set.
+    // Create a table with a sequence, without adding either to the Slony replication set.
     let new = "create table forgotten(id serial primary key)";
     first.run("add a table", new).await.unwrap();
     assert!(
@@ -389,7 +392,8 @@ async fn replication_check_detects_stalled_or_misconfigured_slony() {
     assert!(found.contains("the subscriber accepts writes"), "{found}");
 }
 
-/// Not a test: the child process that the next test kills. It builds the appliances, prints a marker, and waits.
+/// This is a helper, not a real test. The cleanup test below runs it as a child process and kills it. It builds the
+/// appliances, prints a marker line, and waits forever.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run as a child process by the crashed-lab cleanup test"]
 async fn child_process_builds_lab_and_waits_for_kill() {
@@ -399,7 +403,7 @@ async fn child_process_builds_lab_and_waits_for_kill() {
     std::future::pending::<()>().await;
 }
 
-/// Kills what the tested labs have left, even if a test fails in the middle.
+/// Kills all processes in the given registry file on drop, so that a failed test leaves none running.
 struct ProcessCleanupGuard(PathBuf);
 
 impl Drop for ProcessCleanupGuard {
@@ -423,7 +427,7 @@ fn start_predecessor(directory: &Path) -> std::process::Child {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn killed_lab_leaves_no_processes_after_cleanup() {
+async fn processes_of_killed_test_environment_are_cleaned_up() {
     let directory = directory();
     let path = directory.path().join("world/processes");
     let _swept = ProcessCleanupGuard(path.clone());
@@ -439,7 +443,8 @@ async fn killed_lab_leaves_no_processes_after_cleanup() {
     .await;
     until("the cleanup process has exited", async || processes_using(&directory.path().join("world")).is_empty()).await;
 
-    // If the cleanup process is killed too, the lab's processes keep running.
+    // Now kill the cleanup process too. The test environment's processes keep running until a new environment is built
+    // in the same directory.
     let mut lab = start_predecessor(directory.path());
     let keeper = |process: &&processes::ProcessInfo| process.command.get(1).is_some_and(|name| name == "world-keeper");
     let all = table::all();

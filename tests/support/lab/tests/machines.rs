@@ -1,5 +1,5 @@
-//! Tests the lab's simulated machines: services, including SQL Server, are real processes that journal their starts and
-//! stops.
+//! Tests the simulated machines. Their services, including SQL Server, must be real processes that log their own starts
+//! and stops.
 
 use std::{
     io::{BufRead as _, BufReader},
@@ -12,10 +12,10 @@ use std::{
 use baton_lab::{
     horizon::{self, LoopbackAddressRange},
     machine::{ServiceDependency, SimulatedMachineFleet, SimulatedServiceDefinition},
-    processes::{ProcessRegistry, TestChildProcess, registry},
+    processes::{TestChildProcess, TestProcessRegistry, registry},
     sqlserver::{
-        self, AvailabilityGroupSpec, AvailabilityReplicaSpec, SimulationBuilder, SqlServerEndpoint, SqlServerInstances,
-        SqlServerWriter, world,
+        self, AvailabilityGroupSpec, AvailabilityReplicaSpec, SqlServerEndpoint, SqlServerInstances,
+        SqlServerSimulationBuilder, SqlServerWriter, world,
     },
 };
 
@@ -26,7 +26,11 @@ const CHILD_DIR_VARIABLE: &str = "BATON_LAB_TEST_KILLED";
 
 fn temp_dir() -> tempfile::TempDir {
     let open = std::fs::Permissions::from_mode(0o755);
-    tempfile::Builder::new().prefix("baton-machines-").permissions(open).tempdir().expect("a folder")
+    tempfile::Builder::new()
+        .prefix("baton-machines-")
+        .permissions(open)
+        .tempdir()
+        .expect("create a temporary directory")
 }
 
 fn fleet(directory: &Path) -> SimulatedMachineFleet {
@@ -45,13 +49,14 @@ fn journal_entries(fleet: &SimulatedMachineFleet, machine: &str) -> Vec<String> 
     effects.into_iter().map(|effect| format!("{} {}", effect.subject, effect.verb)).collect()
 }
 
-/// Not a test: the child process that the next test kills.
+/// This is a helper, not a real test. `killing_test_process_also_kills_its_daemons` runs it as a child process and
+/// kills it.
 #[test]
 #[ignore = "run by the next test, in a process of its own"]
 fn child_process_starts_daemon_and_waits_for_kill() {
     let Some(directory) = std::env::var_os(CHILD_DIR_VARIABLE) else { return };
     let directory = Path::new(&directory);
-    let (registry, _) = ProcessRegistry::create_with_cleanup(directory).expect("a registry");
+    let (registry, _) = TestProcessRegistry::create_with_cleanup(directory).expect("a registry");
     let mut command = Command::new("sleep");
     command.arg("600");
     let _daemon =
@@ -72,7 +77,7 @@ fn killing_test_process_also_kills_its_daemons() {
         .stdout(Stdio::piped())
         .spawn()
         .expect("started");
-    let mut lines = BufReader::new(killed.stdout.take().expect("its output")).lines();
+    let mut lines = BufReader::new(killed.stdout.take().expect("the child's stdout is piped")).lines();
     assert!(lines.any(|line| line.expect("a line") == "it has started"));
     let started = registry::survivors(&directory.path().join("processes")).expect("a registry");
     killed.kill().expect("killed");
@@ -91,28 +96,30 @@ async fn simulated_service_starts_once_despite_concurrent_start_commands() {
     let mut fleet = fleet(directory.path());
     let pom = SimulatedServiceDefinition::application("POM", 8080).with_parts(&["director", "manager"], 50);
     fleet.add("pom1", 1, &[pom]).expect("a machine");
-    let stopped = fleet.service("pom1", "POM", "status").await.expect_err("it does not run");
+    let stopped = fleet.service("pom1", "POM", "status").await.expect_err("the service is not running yet");
     assert!(stopped.to_string().contains("exit status: 3"), "{stopped:#}");
 
-    // Two starts at the same time start one service.
+    // Run two start commands concurrently. Only one service process may be started.
     let (first, second) = tokio::join!(fleet.service("pom1", "POM", "start"), fleet.service("pom1", "POM", "start"));
     first.expect("started");
     second.expect("running");
     assert_eq!(fleet.wait_until_healthy("pom1", 8080, EVENT_TIMEOUT).await.expect("healthy"), "POM works");
-    fleet.service("pom1", "manager", "status").await.expect("a part is up");
-    let refused = fleet.service("pom1", "manager", "start").await.expect_err("a part is not started alone");
+    fleet.service("pom1", "manager", "status").await.expect("the sub-service is running");
+    let refused =
+        fleet.service("pom1", "manager", "start").await.expect_err("a sub-service cannot be started on its own");
     assert!(refused.to_string().contains("exit status: 5"), "{refused:#}");
-    let unknown = fleet.service("pom1", "nobody", "status").await.expect_err("nobody");
+    let unknown = fleet.service("pom1", "nobody", "status").await.expect_err("the service does not exist");
     assert!(unknown.to_string().contains("exit status: 4"), "{unknown:#}");
 
     assert!(fleet.kill("pom1", "POM").expect("killed"));
-    let dead = fleet.service("pom1", "POM", "status").await.expect_err("it is dead");
+    let dead = fleet.service("pom1", "POM", "status").await.expect_err("the service was killed");
     assert!(dead.to_string().contains("exit status: 1"), "{dead:#}");
     assert!(fleet.service("pom1", "manager", "status").await.is_err());
     fleet.service("pom1", "POM", "start").await.expect("started again");
     fleet.service("pom1", "POM", "stop").await.expect("stopped");
     fleet.service("pom1", "POM", "stop").await.expect("stopped already");
-    let part = fleet.service("pom1", "manager", "status").await.expect_err("it went with the whole");
+    let part =
+        fleet.service("pom1", "manager", "status").await.expect_err("the sub-service stopped with its parent service");
     assert!(part.to_string().contains("exit status: 3"), "{part:#}");
     // The two concurrent start commands may appear in the service log in either order.
     let mut counts = journal_entries(&fleet, "pom1");
@@ -121,7 +128,7 @@ async fn simulated_service_starts_once_despite_concurrent_start_commands() {
 
     fleet.service("pom1", "POM", "start").await.expect("started");
     let helper = horizon::find_lab_binary().expect("cargo builds baton-lab before this test");
-    let process = fleet.process("pom1", "POM").expect("it runs");
+    let process = fleet.process("pom1", "POM").expect("the service is running");
     drop(fleet);
     assert!(!process.alive(), "dropping the fleet kills its processes");
     // A new fleet can reuse the directory.
@@ -140,13 +147,13 @@ async fn simulated_application_is_healthy_only_while_database_is_writable() {
     let network = fleet.network();
     let address = |host: u8| std::net::SocketAddr::from((network.address(host), sqlserver::PORT));
     let (first, second) = (address(1), address(2));
-    let plan = SimulationBuilder::new()
+    let plan = SqlServerSimulationBuilder::new()
         .options(world::SimulationTimings::quick())
         .instance("SQL1", &first.to_string(), PASSWORD)
         .instance("SQL2", &second.to_string(), PASSWORD)
         .group(AvailabilityGroupSpec {
             name: "ag".to_owned(),
-            cluster: world::group::ClusterType::Wsfc,
+            cluster: world::group::AvailabilityGroupClusterType::Wsfc,
             databases: vec!["pom".to_owned()],
             replicas: vec![AvailabilityReplicaSpec::synchronous("SQL1"), AvailabilityReplicaSpec::synchronous("SQL2")],
             listener: None,
@@ -191,7 +198,7 @@ async fn simulated_application_is_healthy_only_while_database_is_writable() {
     assert_eq!(instances.requests_containing("SQL2", "availability group [ag] failover").len(), 1);
 
     assert!(fleet.kill("db2", sqlserver::SERVICE).expect("killed"));
-    let (status, body) = fleet.health("app", 8080, "").await.expect("it answers");
+    let (status, body) = fleet.health("app", 8080, "").await.expect("the health endpoint responds");
     assert_eq!(status, 503, "{body}");
     fleet.service("db2", sqlserver::SERVICE, "start").await.expect("started again");
     fleet.wait_until_healthy("app", 8080, EVENT_TIMEOUT).await.expect("healthy again");

@@ -24,7 +24,7 @@ pub struct CheckCommand {
     expect: Option<ProgramOutputExpectation>,
 }
 
-/// The result of a check command, with a description.
+/// The result of running a read-only check command once.
 pub enum CheckCommandOutcome {
     /// The result met the expectation. `data` is registered for later steps.
     Expected {
@@ -105,7 +105,7 @@ fn registered_data(result: &ProgramOutput, context: &ActionContext) -> Value {
     json!({ "exit_code": result.code(), "output": prefix, "left_out": clean.len() - prefix.len() })
 }
 
-/// The longest prefix of the text that fits into this many bytes of JSON.
+/// Returns the longest prefix of `text` that takes at most `bytes_max` bytes when encoded as a JSON string.
 fn truncate_to_json_size(text: &str, bytes_max: usize) -> &str {
     let mut remaining = bytes_max;
     let fits = |(_, character): &(usize, char)| {
@@ -231,13 +231,16 @@ mod tests {
             "environment": { "PASSWORD": secret }, "stdin": secret, "directory": "/usr",
             "expect": "lines[0] == 'hunter2 /usr' && lines[1] == 'hunter2'",
         });
-        let effect = run_check(&fixture, "echo \"$PASSWORD $PWD\"; cat", more).await.expect("as expected");
+        let effect = run_check(&fixture, "echo \"$PASSWORD $PWD\"; cat", more)
+            .await
+            .expect("the output satisfies the expression");
         let data = json!({ "exit_code": 0, "output": "[secret db] /usr\n[secret db]", "left_out": 0 });
         assert_eq!(effect.data, data);
         assert!(!effect.summary.contains("hunter2"), "{}", effect.summary);
 
-        let large =
-            run_check(&fixture, "head -c 100000 /dev/zero | tr '\\0' '\"'", json!({})).await.expect("it ended well");
+        let large = run_check(&fixture, "head -c 100000 /dev/zero | tr '\\0' '\"'", json!({}))
+            .await
+            .expect("the command succeeds");
         assert_eq!(large.data["left_out"], 100_000 - REGISTERED_BYTES_MAX / 2);
         assert!(large.data.to_string().len() < baton_model::outcome::DATA_BYTES_MAX);
     }
@@ -249,7 +252,7 @@ mod tests {
         // Only root can run programs as another user.
         let user = rustix::process::geteuid().is_root().then_some("nobody");
         let uid = match user {
-            Some(name) => crate::host::users::by_name(name).expect("every system has nobody").uid,
+            Some(name) => crate::host::users::by_name(name).expect("the user nobody exists").uid,
             None => rustix::process::geteuid().as_raw(),
         };
         let params = json!({

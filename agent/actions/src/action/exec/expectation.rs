@@ -1,5 +1,5 @@
-//! Evaluates an `expect` expression against a program's output. Shared by steps, waits, stop commands and probes, so
-//! that an expression means the same everywhere.
+//! Evaluates an `expect` expression against a program's output. Runbook steps, stop commands and health probes all use
+//! this module, so an expression has the same meaning in each of them.
 
 use baton_model::{
     expression::{Expression, ExpressionError, ExpressionScope},

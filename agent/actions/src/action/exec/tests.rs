@@ -1,4 +1,5 @@
-//! Tests with real programs: exit codes, deadlines, grandchildren, pipes that stay open.
+//! Tests of `exec.run` with real programs. They cover exit codes, timeouts, child processes, and output pipes that stay
+//! open.
 
 use std::time::Duration;
 
@@ -118,7 +119,7 @@ async fn exec_run_error_includes_last_output_line() {
 }
 
 #[tokio::test]
-async fn missing_program_is_definite_failure() {
+async fn missing_program_fails_instead_of_reporting_unknown_outcome() {
     let fixture = ActionTestFixture::new();
     let absent = fixture.path("absent");
     let failure =
@@ -144,7 +145,8 @@ async fn timeout_kills_process_tree_that_ignores_sigterm() {
     wait_for(|| !is_alive(&own) && !is_alive(&child)).await;
 }
 
-/// `timeout` and a shell with `set -m` start their children in separate process groups.
+/// The `timeout` program and a shell with `set -m` start their children in separate process groups. Cancellation must
+/// kill those children too.
 #[tokio::test]
 async fn cancellation_kills_child_process_groups_before_returning() {
     let fixture = ActionTestFixture::new();
@@ -168,8 +170,8 @@ async fn cancellation_kills_child_process_groups_before_returning() {
     }
 }
 
-/// This case is special because `su -c` starts a new session and `su -` resets the environment. When `su` is
-/// terminated, it kills its shell but not the shell's children.
+/// Processes started through `su` are hard to track: `su -c` starts a new session, and `su -` resets the environment.
+/// When `su` is terminated, it kills its shell but not the shell's children.
 #[tokio::test]
 async fn cancellation_kills_su_child_processes_before_returning() {
     if !is_root() {
@@ -240,7 +242,7 @@ async fn dropping_action_future_kills_process_tree() {
 }
 
 #[tokio::test]
-async fn exec_run_detects_completed_work_from_its_conditions() {
+async fn exec_run_checks_creates_and_unless_to_detect_completed_work() {
     let fixture = ActionTestFixture::new();
     let context = fixture.context("1", TIMEOUT);
     let made = fixture.path("made");
@@ -272,7 +274,7 @@ async fn exec_run_detects_completed_work_from_its_conditions() {
 }
 
 #[tokio::test]
-async fn exec_run_switches_to_user_and_drops_root_groups() {
+async fn exec_run_as_another_user_drops_root_group_membership() {
     if !is_root() {
         return;
     }

@@ -7,20 +7,21 @@ use similar::{ChangeTag, TextDiff};
 
 use crate::secrets::{SecretRedactor, passwords};
 
-/// Maximum size of a diff. Longer diffs are truncated, because diffs are stored in the log.
+/// Maximum size of a diff. Longer diffs are truncated, because diffs are stored in the Raft log.
 const BYTES_MAX: usize = 12 * 1024;
 
 /// Values to redact from a diff in addition to the task's secrets.
 #[derive(Debug, Default, Clone)]
 pub struct DiffRedactions {
-    /// Old values that a secret replaces. They count as secrets too.
+    /// Old property values that the edit replaces with a secret. They are redacted too, because they may be earlier
+    /// secrets.
     pub values: Vec<String>,
     /// Whether to hide the whole diff. If the new content contains a secret, the old content may contain an earlier
     /// value of that secret.
     pub whole_file: bool,
 }
 
-/// A unified diff.
+/// Renders a unified diff of `old` and `new`, with secrets and passwords redacted.
 pub fn unified_diff(path: &Path, old: &[u8], new: &[u8], hidden: &DiffRedactions, redactor: &SecretRedactor) -> String {
     let name = path.display();
     if hidden.whole_file {

@@ -20,7 +20,8 @@ use crate::action::{ActionContext, ActionEffect, ActionFailure, HostAction};
 const FILES_MAX: usize = 1_000;
 /// The number of bytes of the SHA-256 that are shown, which is enough to compare files.
 const BYTES_SHOWN: usize = 8;
-/// As in policy patterns, `*` does not match a path separator.
+/// Glob options under which `*` does not match a path separator. Path patterns in the host's policy behave the same
+/// way.
 const GLOB_OPTIONS: MatchOptions =
     MatchOptions { case_sensitive: true, require_literal_separator: true, require_literal_leading_dot: false };
 
@@ -30,8 +31,8 @@ pub struct FileDigestAction {
     expect: Option<Expression>,
 }
 
-/// The digest by path, for each file that exists.
-type DigestsByPath = BTreeMap<String, String>;
+/// Maps the path of each existing file to its digest.
+type FileDigestsByPath = BTreeMap<String, String>;
 
 impl FileDigestAction {
     /// Fails if the expectation cannot be parsed.
@@ -41,13 +42,13 @@ impl FileDigestAction {
         Ok(Self { paths: parameters.paths.clone(), expect })
     }
 
-    async fn compute_digests(&self, context: &ActionContext) -> Result<DigestsByPath, Fault> {
+    async fn compute_digests(&self, context: &ActionContext) -> Result<FileDigestsByPath, Fault> {
         let paths = self.paths.clone();
         run_file_operation(context, move |worker| digest_files(&paths, worker)).await
     }
 
     /// Describes how the file digests fail to satisfy the `expect` expression. Returns `None` if they satisfy it.
-    fn mismatch(&self, files: &DigestsByPath) -> Result<Option<String>, Fault> {
+    fn mismatch(&self, files: &FileDigestsByPath) -> Result<Option<String>, Fault> {
         let Some(expect) = &self.expect else { return Ok(None) };
         let scope = ExpressionScope::from([("files".to_owned(), json!(files))]);
         let holds = expect.holds(&scope).map_err(|error| expect_error(&error.to_string()))?;
@@ -59,7 +60,7 @@ fn expect_error(reason: &str) -> Fault {
     Fault::new("BTN-0583", format!("invalid \"expect\" in file.digest: {reason}"), "Correct the step's expect.")
 }
 
-fn format_digests(files: &DigestsByPath) -> String {
+fn format_digests(files: &FileDigestsByPath) -> String {
     const SHOWN: usize = 5;
     if files.is_empty() {
         return "no matching files".to_owned();
@@ -67,8 +68,8 @@ fn format_digests(files: &DigestsByPath) -> String {
     join_truncated(files.iter().map(|(path, digest)| format!("{path} {digest}")), SHOWN)
 }
 
-fn digest_files(paths: &[String], worker: &FileOperationWorker<'_>) -> Result<DigestsByPath, Fault> {
-    let mut files = DigestsByPath::new();
+fn digest_files(paths: &[String], worker: &FileOperationWorker<'_>) -> Result<FileDigestsByPath, Fault> {
+    let mut files = FileDigestsByPath::new();
     for path in paths {
         // Check the glob pattern itself against the path policy. Otherwise its matches could reveal file names in
         // protected directories.
@@ -150,7 +151,7 @@ mod tests {
         let fixture = ActionTestFixture::new();
         let (first, second, _) =
             (fixture.file("a.conf", "one"), fixture.file("b.conf", "one"), fixture.file("c.conf", "two"));
-        std::fs::create_dir(fixture.path("d.conf")).expect("made");
+        std::fs::create_dir(fixture.path("d.conf")).expect("create the directory");
         fixture.file("other", "one");
         let run_digest = |params| {
             let (digest, context) = (action("file.digest", params), fixture.context("1", Duration::from_secs(20)));
@@ -165,8 +166,9 @@ mod tests {
 
         let expected = format!("size(files) == 1 && files['{first}'] == '7692c3ad3540bb80'");
         assert!(run_digest(json!({ "paths": [first], "expect": expected })).await.is_ok());
-        let mismatch =
-            run_digest(json!({ "paths": [second], "expect": "size(files) == 2" })).await.expect_err("there is one");
+        let mismatch = run_digest(json!({ "paths": [second], "expect": "size(files) == 2" }))
+            .await
+            .expect_err("only one file matches");
         assert!(matches!(&mismatch, ActionFailure::Failed(fault) if fault.code == "BTN-0582"), "{mismatch}");
     }
 }

@@ -1,4 +1,5 @@
-//! Computes the content for `file.properties`, `file.template` and `file.copy`. It never writes.
+//! Computes the new file content for the `file.properties`, `file.template` and `file.copy` actions. This module never
+//! writes to disk.
 
 use async_trait::async_trait;
 use baton_model::action::file::{FileCopyParams, FilePropertiesParams, FileTemplateParams};
@@ -9,14 +10,14 @@ use super::diff::DiffRedactions;
 use super::encoding::is_utf16;
 use super::properties::PropertiesDocument;
 use super::replace_file::FileOwner;
-use super::{DesiredFile, FileEdit, FileOperationWorker, FileSnapshot, NewFileOptions, ResolvedEditInputs};
+use super::{DesiredFileState, FileEdit, FileEditInputs, FileOperationWorker, FileSnapshot, NewFileOptions};
 use crate::action::ActionContext;
 use crate::host::blocking::hung_path_fault;
 use crate::host::users;
 use crate::secrets::passwords;
 
-pub fn desired_file(bytes: Vec<u8>, summary: impl Into<String>) -> DesiredFile {
-    DesiredFile { bytes, summary: summary.into(), ..DesiredFile::default() }
+pub fn desired_file(bytes: Vec<u8>, summary: impl Into<String>) -> DesiredFileState {
+    DesiredFileState { bytes, summary: summary.into(), ..DesiredFileState::default() }
 }
 
 pub fn invalid_params_error(message: String, remedy: &str) -> Fault {
@@ -62,20 +63,20 @@ impl FileEdit for FilePropertiesParams {
         &self.path
     }
 
-    async fn resolve_inputs(&self, context: &ActionContext) -> Result<ResolvedEditInputs, Fault> {
+    async fn resolve_inputs(&self, context: &ActionContext) -> Result<FileEditInputs, Fault> {
         let mut texts = Vec::with_capacity(self.set.len());
         for text in self.set.values() {
             texts.push(context.resolve(text).await?);
         }
-        Ok(ResolvedEditInputs { texts, owner: None })
+        Ok(FileEditInputs { texts, owner: None })
     }
 
     fn desired_content(
         &self,
         original: &FileSnapshot,
-        inputs: &ResolvedEditInputs,
+        inputs: &FileEditInputs,
         worker: &FileOperationWorker<'_>,
-    ) -> Result<DesiredFile, Fault> {
+    ) -> Result<DesiredFileState, Fault> {
         let bytes = original.required(&self.path)?;
         if is_utf16(bytes) {
             let message =
@@ -134,7 +135,11 @@ impl FileEdit for FilePropertiesParams {
         }
         let in_place = (!hints.is_empty()).then(|| hints.join("; "));
         changes.extend(hints);
-        Ok(DesiredFile { hidden, unchanged_reason: in_place, ..desired_file(document.to_bytes(), changes.join(", ")) })
+        Ok(DesiredFileState {
+            hidden,
+            unchanged_reason: in_place,
+            ..desired_file(document.to_bytes(), changes.join(", "))
+        })
     }
 }
 
@@ -154,25 +159,25 @@ impl FileEdit for FileTemplateParams {
         &self.path
     }
 
-    async fn resolve_inputs(&self, context: &ActionContext) -> Result<ResolvedEditInputs, Fault> {
+    async fn resolve_inputs(&self, context: &ActionContext) -> Result<FileEditInputs, Fault> {
         let owner = match &self.owner {
             Some(name) => Some(lookup_owner(name, context).await?),
             None => None,
         };
-        Ok(ResolvedEditInputs { texts: vec![context.resolve(&self.content).await?], owner })
+        Ok(FileEditInputs { texts: vec![context.resolve(&self.content).await?], owner })
     }
 
     fn desired_content(
         &self,
         _: &FileSnapshot,
-        inputs: &ResolvedEditInputs,
+        inputs: &FileEditInputs,
         _: &FileOperationWorker<'_>,
-    ) -> Result<DesiredFile, Fault> {
+    ) -> Result<DesiredFileState, Fault> {
         let holds_secret = matches!(self.content, TextWithSecrets::Pieces { .. });
         let hidden = DiffRedactions { whole_file: holds_secret, ..DiffRedactions::default() };
         let new = NewFileOptions { mode: parse_mode(self)?, owner: inputs.owner, holds_secret };
         let bytes = inputs.texts.first().map(|text| text.expose().as_bytes().to_vec()).unwrap_or_default();
-        Ok(DesiredFile { new_file: new, hidden, ..desired_file(bytes, "written") })
+        Ok(DesiredFileState { new_file: new, hidden, ..desired_file(bytes, "written") })
     }
 }
 
@@ -202,13 +207,13 @@ impl FileEdit for FileCopyParams {
     fn desired_content(
         &self,
         _: &FileSnapshot,
-        _: &ResolvedEditInputs,
+        _: &FileEditInputs,
         worker: &FileOperationWorker<'_>,
-    ) -> Result<DesiredFile, Fault> {
+    ) -> Result<DesiredFileState, Fault> {
         let source = worker.read(&worker.allowed_path(&self.from)?)?;
         let bytes = source.required(&self.from)?.to_vec();
         let owner = Some(FileOwner::IfAllowed(source.uid, source.gid));
         let new = NewFileOptions { mode: Some(source.mode), owner, holds_secret: false };
-        Ok(DesiredFile { new_file: new, ..desired_file(bytes, format!("copied from {}", self.from)) })
+        Ok(DesiredFileState { new_file: new, ..desired_file(bytes, format!("copied from {}", self.from)) })
     }
 }

@@ -8,7 +8,7 @@ use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE, mem};
 
 use super::mixed_encoding;
 
-/// The UTF-32 byte order mark, which starts with that of UTF-16.
+/// The UTF-32 byte order mark. Its first two bytes are the same as the UTF-16 byte order mark.
 const UTF32_BOM: &[u8] = b"\xff\xfe\0\0";
 /// How many pairs of bytes are read to detect UTF-16.
 const UTF16_SAMPLE_PAIRS: usize = 2048;
@@ -19,13 +19,13 @@ pub struct DecodedFile<'a> {
     bytes: &'a [u8],
     /// The length of the byte order mark.
     bom_len: usize,
-    charset: Charset,
+    charset: FileCharset,
     text: Cow<'a, str>,
 }
 
-/// How non-ASCII characters are encoded.
+/// The character set of a decoded file, which determines how non-ASCII characters are written back.
 #[derive(Debug, Clone, Copy)]
-enum Charset {
+enum FileCharset {
     Known(&'static Encoding),
     /// The file's encoding is unknown, and the edit uses only ASCII text. Each byte is decoded as the code point of the
     /// same value.
@@ -64,7 +64,7 @@ impl<'a> DecodedFile<'a> {
             }
             return Self::decode_unknown_charset(path, bytes, mark, searched, written);
         };
-        let decoded = Self { bytes, bom_len: mark, charset: Charset::Known(encoding), text };
+        let decoded = Self { bytes, bom_len: mark, charset: FileCharset::Known(encoding), text };
         // Check that encoding the text again gives the original bytes, because some encodings have two representations
         // of the same character.
         let round_trips = declared.is_none() || decoded.encode(&decoded.text).is_some_and(|again| again == body);
@@ -84,11 +84,11 @@ impl<'a> DecodedFile<'a> {
         let body = &bytes[mark..];
         let mut letters = searched.iter().chain(written).flat_map(|text| text.chars());
         let Some(character) = letters.find(|character| !character.is_ascii()) else {
-            return Ok(Self { bytes, bom_len: mark, charset: Charset::Unknown, text: mem::decode_latin1(body) });
+            return Ok(Self { bytes, bom_len: mark, charset: FileCharset::Unknown, text: mem::decode_latin1(body) });
         };
         let text = mixed_encoding::decode(body);
         if mixed_encoding::can_assume_utf8(body, &text, searched, written) && mixed_encoding::encode(&text) == body {
-            return Ok(Self { bytes, bom_len: mark, charset: Charset::Mixed, text: text.into() });
+            return Ok(Self { bytes, bom_len: mark, charset: FileCharset::Mixed, text: text.into() });
         }
         let message = format!(
             "{path} is not UTF-8 and its encoding is unknown, but the step contains the non-ASCII character \
@@ -108,8 +108,8 @@ impl<'a> DecodedFile<'a> {
         }
         let body = self.encode(text).ok_or_else(|| {
             let name = match self.charset {
-                Charset::Known(encoding) => encoding.name(),
-                Charset::Unknown | Charset::Mixed => "an unknown encoding",
+                FileCharset::Known(encoding) => encoding.name(),
+                FileCharset::Unknown | FileCharset::Mixed => "an unknown encoding",
             };
             let message =
                 format!("{path} uses {name}, which cannot represent all characters that the step would write.");
@@ -125,9 +125,9 @@ impl<'a> DecodedFile<'a> {
     /// Returns `None` if the encoding cannot represent the text.
     fn encode<'b>(&self, text: &'b str) -> Option<Cow<'b, [u8]>> {
         let encoding = match self.charset {
-            Charset::Known(encoding) => encoding,
-            Charset::Unknown => return mem::is_str_latin1(text).then(|| mem::encode_latin1_lossy(text)),
-            Charset::Mixed => return Some(mixed_encoding::encode(text).into()),
+            FileCharset::Known(encoding) => encoding,
+            FileCharset::Unknown => return mem::is_str_latin1(text).then(|| mem::encode_latin1_lossy(text)),
+            FileCharset::Mixed => return Some(mixed_encoding::encode(text).into()),
         };
         if encoding == UTF_16LE {
             return Some(text.encode_utf16().flat_map(u16::to_le_bytes).collect());
@@ -143,12 +143,12 @@ impl<'a> DecodedFile<'a> {
 /// Finds an encoding by the name in a runbook.
 pub fn lookup_encoding(path: &str, name: &str) -> Result<&'static Encoding, Fault> {
     Encoding::for_label_no_replacement(name.as_bytes()).ok_or_else(|| {
-        let message = format!("{path}: unknown encoding {name:?}.");
+        let message = format!("cannot edit file {path}: unknown encoding {name:?}.");
         Fault::new("BTN-0524", message, "Use a standard name such as utf-8, utf-16le, windows-1252 or iso-8859-15.")
     })
 }
 
-/// Whether the bytes are UTF-16, by their byte order mark or their pattern.
+/// Whether the bytes are UTF-16 text, judging by the byte order mark or by the pattern of zero bytes.
 pub fn is_utf16(bytes: &[u8]) -> bool {
     Encoding::for_bom(bytes).map_or_else(|| is_utf16_without_bom(bytes), |(encoding, _)| encoding != UTF_8)
 }
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn diff_display_decodes_text_and_leaves_binary_unchanged() {
+    fn display_conversion_decodes_text_but_leaves_binary_content_unchanged() {
         assert_eq!(to_display_utf8(b"\xff\xfea\0").as_ref(), b"a");
         assert_eq!(to_display_utf8(b"K\xf6ln").as_ref(), "Köln".as_bytes());
         assert_eq!(to_display_utf8(b"\xef\xbb\xbfa").as_ref(), b"\xef\xbb\xbfa");

@@ -9,7 +9,7 @@ pub fn is_blank(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | 0x0c)
 }
 
-/// The length of the leading white space within the line.
+/// Returns the number of white space bytes at the start of `bytes`. Line endings do not count as white space.
 pub fn leading_blank_len(bytes: &[u8]) -> usize {
     bytes.iter().take_while(|byte| is_blank(**byte)).count()
 }

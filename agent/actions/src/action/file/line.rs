@@ -8,16 +8,16 @@ use regex::bytes::Regex;
 use super::edits::{desired_file, invalid_params_error};
 use super::encoding::{DecodedFile, lookup_encoding};
 use super::lines::{dominant_line_ending, lines, split_line_ending};
-use super::{DesiredFile, FileEdit, FileOperationWorker, FileSnapshot, ResolvedEditInputs};
+use super::{DesiredFileState, FileEdit, FileEditInputs, FileOperationWorker, FileSnapshot};
 
 /// The `file.line` edit: its parameters and its compiled regular expression.
 #[derive(Clone)]
-pub struct LineEdit {
+pub struct FileLineEdit {
     parameters: FileLineParams,
     matching: Option<Regex>,
 }
 
-impl LineEdit {
+impl FileLineEdit {
     pub fn new(parameters: &FileLineParams) -> Result<Self, Fault> {
         if parameters.line.contains(['\n', '\r']) {
             let message = format!("file.line for {}: \"line\" contains a line break.", parameters.path);
@@ -86,7 +86,7 @@ impl LineEdit {
 }
 
 #[async_trait]
-impl FileEdit for LineEdit {
+impl FileEdit for FileLineEdit {
     fn path(&self) -> &str {
         &self.parameters.path
     }
@@ -94,14 +94,14 @@ impl FileEdit for LineEdit {
     fn desired_content(
         &self,
         original: &FileSnapshot,
-        _: &ResolvedEditInputs,
+        _: &FileEditInputs,
         _: &FileOperationWorker<'_>,
-    ) -> Result<DesiredFile, Fault> {
+    ) -> Result<DesiredFileState, Fault> {
         let FileLineParams { path, line, matching, absent, encoding } = &self.parameters;
         if *absent && !original.exists() {
-            return Ok(DesiredFile {
+            return Ok(DesiredFileState {
                 unchanged_reason: Some("the file does not exist".to_owned()),
-                ..DesiredFile::default()
+                ..DesiredFileState::default()
             });
         }
         let bytes = original.required(path)?;
@@ -118,9 +118,9 @@ impl FileEdit for LineEdit {
 mod tests {
     use super::*;
 
-    fn edit(line: &str, matching: Option<&str>, absent: bool) -> LineEdit {
+    fn edit(line: &str, matching: Option<&str>, absent: bool) -> FileLineEdit {
         let (path, matching) = ("f".to_owned(), matching.map(str::to_owned));
-        LineEdit::new(&FileLineParams { path, line: line.to_owned(), matching, absent, encoding: None }).unwrap()
+        FileLineEdit::new(&FileLineParams { path, line: line.to_owned(), matching, absent, encoding: None }).unwrap()
     }
 
     #[test]
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn absent_option_removes_lines_matching_text_or_regex() {
+    fn absent_option_removes_lines_that_match_text_or_regex() {
         for (line, matching, after) in [
             ("one", Some("^nomatch"), "two\n\ntwo\n"),
             ("one", Some("^two"), "\n"),

@@ -1,4 +1,5 @@
-//! Splits text into lines with their line endings. Four kinds are supported, and an edited file keeps its own.
+//! Splits text into lines, keeping each line's ending. LF, CRLF, CR and NEL are supported, so that an edited file keeps
+//! the line endings it had.
 
 /// NEL, the line ending of IBM mainframes. It is a line ending only in files that have no other kind.
 const NEXT_LINE: char = '\u{85}';

@@ -1,17 +1,18 @@
-//! Text files that are partly UTF-8 and partly in another encoding. Valid UTF-8 is decoded. Each other byte becomes an
-//! unused character, so that it can be written back unchanged.
+//! Decodes and encodes text files that are partly UTF-8 and partly in another encoding. Valid UTF-8 is decoded
+//! normally. Every other byte is mapped to a placeholder character, so that it can be written back unchanged.
 
 use regex::bytes::Regex;
 
 /// The placeholder code point for the undecodable byte 0x00. The last 256 code points of Unicode serve as placeholders
 /// for the 256 byte values.
 const RAW_BYTE_BASE: u32 = 0x10_ff00;
-/// Minimum length in bytes of a word whose presence shows that a file uses UTF-8. A single two-byte character could
-/// match by chance in another encoding.
+/// A non-ASCII word that is found in a file counts as evidence of UTF-8 only if it has at least this many bytes. A
+/// single two-byte character could match by chance in another encoding.
 const UTF8_EVIDENCE_BYTES_MIN: usize = 3;
 
 pub fn decode(bytes: &[u8]) -> String {
-    let stray = |byte: &u8| char::from_u32(RAW_BYTE_BASE + u32::from(*byte)).expect("at most the last character");
+    let stray =
+        |byte: &u8| char::from_u32(RAW_BYTE_BASE + u32::from(*byte)).expect("every placeholder is a valid code point");
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         text.push_str(chunk.valid());
@@ -31,9 +32,9 @@ pub fn encode(text: &str) -> Vec<u8> {
     bytes
 }
 
-/// Whether the edit's non-ASCII words can be treated as UTF-8 in this file. That is the case if the file contains one
-/// of the words in UTF-8. It is also the case if the words are only searched for, and the file does not contain them in
-/// any encoding.
+/// Whether an edit may treat its non-ASCII words as UTF-8 in this mixed-encoding file. There are two safe cases. In the
+/// first, the file already contains one of the words in UTF-8. In the second, the edit only searches for the words, and
+/// the file does not contain them in any encoding.
 ///
 /// `text` is the result of [`decode`].
 pub fn can_assume_utf8(bytes: &[u8], text: &str, searched: &[&str], written: &[&str]) -> bool {
@@ -71,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn mixed_file_assumes_utf8_only_when_unambiguous() {
+    fn mixed_encoding_file_is_edited_as_utf8_only_when_unambiguous() {
         let cases: [(&[u8], &str, &str, bool); 7] = [
             (b"# Gr\xf6\xdfe\ncity=K\xc3\xb6ln\n", "Köln", "Bonn", true),
             (b"# Gr\xf6\xdfe\ncity=K\xc3\xb6ln\n", "Bonn", "Köln", true),

@@ -15,7 +15,7 @@ use crate::host::blocking::{BlockingCallHandle, hung_path_fault};
 /// Maximum size of a file to edit. A larger file is unlikely to be a configuration file, so it is rejected instead of
 /// being read into memory.
 pub const BYTES_MAX: u64 = 64 << 20;
-/// Files larger than this are processed one at a time.
+/// Files larger than this many bytes are processed one at a time.
 const LARGE_FILE_BYTES: u64 = 1 << 20;
 /// Files are read in chunks of this size, so that a slow network share is not mistaken for a hung one as long as chunks
 /// keep arriving.
@@ -46,12 +46,12 @@ impl FileSnapshot {
             timeout_error
                 .unwrap_or_else(|| read_error(error.to_string(), "Check that the agent's user can read the file."))
         };
-        let place = match call.enter(path).and_then(|()| DirEntryHandle::of(path)) {
-            Ok(place) => place,
+        let dir_entry = match call.enter(path).and_then(|()| DirEntryHandle::of(path)) {
+            Ok(dir_entry) => dir_entry,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::ABSENT),
             Err(error) => return Err(failed(error)),
         };
-        let Some(metadata) = place.find().map_err(failed)? else { return Ok(Self::ABSENT) };
+        let Some(metadata) = dir_entry.find().map_err(failed)? else { return Ok(Self::ABSENT) };
         if !metadata.is_file() {
             return Err(read_error("it is not a regular file".to_owned(), "Correct the step's path."));
         }
@@ -66,13 +66,14 @@ impl FileSnapshot {
         if metadata.len() > LARGE_FILE_BYTES {
             call.acquire_large_file_slot().map_err(failed)?;
         }
-        Self::read_contents(&place, path, call).map_err(failed)
+        Self::read_contents(&dir_entry, path, call).map_err(failed)
     }
 
-    fn read_contents(place: &DirEntryHandle, path: &Path, call: &BlockingCallHandle) -> io::Result<Self> {
+    fn read_contents(dir_entry: &DirEntryHandle, path: &Path, call: &BlockingCallHandle) -> io::Result<Self> {
         call.enter(path)?;
-        let mut file = place.open()?;
-        // Stat before reading, so that a concurrent write is detected later.
+        let mut file = dir_entry.open()?;
+        // Read the file's metadata before its content, so that a write during the read shows up later as a changed
+        // version.
         let metadata = file.metadata()?;
         let mut bytes = Vec::with_capacity(metadata.len().min(BYTES_MAX) as usize);
         while (&mut file).take(READ_CHUNK_BYTES).read_to_end(&mut bytes)? > 0 {
@@ -99,8 +100,8 @@ impl FileSnapshot {
     }
 
     /// Whether the file is unmodified since it was read, judging by size, timestamps and inode.
-    pub fn is_unmodified(&self, place: &DirEntryHandle) -> io::Result<bool> {
-        Ok(place.find()?.as_ref().map(FileVersion::of) == self.stamp)
+    pub fn is_unmodified(&self, dir_entry: &DirEntryHandle) -> io::Result<bool> {
+        Ok(dir_entry.find()?.as_ref().map(FileVersion::of) == self.stamp)
     }
 
     /// Whether the two snapshots have the same content, mode, owner and attributes. Timestamps are ignored.

@@ -1,11 +1,10 @@
-//! Edits a `.properties` file as bytes. Pure.
+//! Edits the bytes of a Java `.properties` file in memory. This module does no I/O.
 //!
-//! Comments, order, spacing, line endings, escapes and a missing final newline are preserved byte for byte. Nothing is
-//! written that two parsers would read differently.
+//! Comments, key order, spacing, line endings, escapes and a missing final newline are preserved byte for byte.
 //!
-//! The syntax is that of `java.util.Properties.load`: comments start with `#` or `!`, separators are `=`, `:` or white
-//! space, there are escapes and `\uXXXX`, and a line continues after an odd number of backslashes. For a duplicate key,
-//! the last value wins.
+//! The syntax is that of `java.util.Properties.load`. Comments start with `#` or `!`. The separator is `=`, `:` or
+//! white space. Backslash escapes include `\uXXXX`. A line continues if it ends in an odd number of backslashes. For a
+//! duplicate key, the last value wins.
 //!
 //! Java decodes a stream as Latin-1, but many files are saved as UTF-8 and some programs read them that way. Keys and
 //! values are therefore matched as UTF-8, and written in a form that is the same in both encodings.
@@ -13,7 +12,7 @@
 use super::escapes::{decode_with_charset, encode_key, encode_value, is_blank, leading_blank_len, raw_text};
 
 mod list;
-mod near;
+mod similar_items;
 
 use list::CommaSeparatedValue;
 
@@ -23,14 +22,14 @@ const UTF8_BOM: &[u8] = b"\xef\xbb\xbf";
 /// A properties file, split losslessly into lines.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PropertiesDocument {
-    pieces: Vec<PropertiesLine>,
+    pieces: Vec<PropertiesFileLine>,
     /// Whether the file is valid UTF-8. If it is, parsers that read it as Latin-1 and as UTF-8 disagree about its
     /// non-ASCII characters.
     utf8: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum PropertiesLine {
+enum PropertiesFileLine {
     /// A comment or a blank line, with its line ending.
     Other(Vec<u8>),
     Entry(PropertyEntry),
@@ -48,7 +47,7 @@ struct PropertyEntry {
 }
 
 impl PropertiesDocument {
-    /// Parses any bytes. [`PropertiesDocument::to_bytes`] returns them unchanged.
+    /// Parses a properties file. Any input is accepted, and [`PropertiesDocument::to_bytes`] reproduces it exactly.
     pub fn parse(bytes: &[u8]) -> Self {
         let mut pieces = Vec::new();
         let mut rest = bytes;
@@ -65,8 +64,8 @@ impl PropertiesDocument {
             let (content, end) = if is_entry { logical_line(rest) } else { physical_line(rest) };
             let (line, after) = rest.split_at(content + end);
             pieces.push(match is_entry {
-                true => PropertiesLine::Entry(PropertyEntry::parse(start, &line[..content], &line[content..])),
-                false => PropertiesLine::Other(line.to_vec()),
+                true => PropertiesFileLine::Entry(PropertyEntry::parse(start, &line[..content], &line[content..])),
+                false => PropertiesFileLine::Other(line.to_vec()),
             });
             rest = after;
         }
@@ -77,8 +76,8 @@ impl PropertiesDocument {
         let mut bytes = Vec::new();
         for piece in &self.pieces {
             match piece {
-                PropertiesLine::Other(line) => bytes.extend_from_slice(line),
-                PropertiesLine::Entry(entry) => entry.write(&mut bytes),
+                PropertiesFileLine::Other(line) => bytes.extend_from_slice(line),
+                PropertiesFileLine::Entry(entry) => entry.write(&mut bytes),
             }
         }
         bytes
@@ -102,7 +101,7 @@ impl PropertiesDocument {
             .collect()
     }
 
-    /// Keys and values as Java reads them from a stream.
+    /// Returns the keys and values as Java would load them from a byte stream, which it decodes as Latin-1.
     #[cfg(test)]
     fn java_entries(&self) -> Vec<(String, String)> {
         let bom_len =
@@ -136,14 +135,14 @@ impl PropertiesDocument {
     pub fn unset(&mut self, key: &str) -> bool {
         let (utf8, end) = (self.utf8, self.line_end());
         let is_target =
-            |piece: &PropertiesLine| matches!(piece, PropertiesLine::Entry(entry) if entry.has_key(key, utf8));
+            |piece: &PropertiesFileLine| matches!(piece, PropertiesFileLine::Entry(entry) if entry.has_key(key, utf8));
         let changed = self.pieces.iter().any(is_target);
         // If the removed entry starts with the file's byte order mark, keep the mark on a line of its own.
-        if let Some(PropertiesLine::Entry(first)) = self.pieces.first()
+        if let Some(PropertiesFileLine::Entry(first)) = self.pieces.first()
             && first.has_bom()
             && first.has_key(key, utf8)
         {
-            self.pieces.insert(0, PropertiesLine::Other([UTF8_BOM, &end].concat()));
+            self.pieces.insert(0, PropertiesFileLine::Other([UTF8_BOM, &end].concat()));
         }
         self.pieces.retain(|piece| !is_target(piece));
         changed
@@ -178,8 +177,8 @@ impl PropertiesDocument {
     fn append(&mut self, key: &str, value: &str) {
         let end = self.line_end();
         let last_end = match self.pieces.last_mut() {
-            Some(PropertiesLine::Other(line)) if !ends_line(line) => Some(line),
-            Some(PropertiesLine::Entry(entry)) if entry.end.is_empty() => Some(&mut entry.end),
+            Some(PropertiesFileLine::Other(line)) if !ends_line(line) => Some(line),
+            Some(PropertiesFileLine::Entry(entry)) if entry.end.is_empty() => Some(&mut entry.end),
             _ => None,
         };
         // If the file has no trailing newline, do not add one.
@@ -189,7 +188,7 @@ impl PropertiesDocument {
         }
         // If the last entry ends in a backslash, it would continue into the appended entry. Insert a blank line between
         // them to prevent that.
-        if let Some(PropertiesLine::Entry(entry)) = self.pieces.last_mut()
+        if let Some(PropertiesFileLine::Entry(entry)) = self.pieces.last_mut()
             && entry.ends_with_continuation()
         {
             entry.end.extend_from_slice(&end);
@@ -201,15 +200,15 @@ impl PropertiesDocument {
             value: encode_value(value, false),
             end: if lacks_newline { Vec::new() } else { end },
         };
-        self.pieces.push(PropertiesLine::Entry(entry));
+        self.pieces.push(PropertiesFileLine::Entry(entry));
     }
 
     /// The line ending that the file uses; LF for a new file.
     fn line_end(&self) -> Vec<u8> {
         let ended = self.pieces.iter().rev().find_map(|piece| {
             let line = match piece {
-                PropertiesLine::Other(line) => line,
-                PropertiesLine::Entry(entry) => &entry.end,
+                PropertiesFileLine::Other(line) => line,
+                PropertiesFileLine::Entry(entry) => &entry.end,
             };
             [b"\r\n".as_slice(), b"\n", b"\r"].into_iter().find(|end| line.ends_with(end))
         });
@@ -218,15 +217,15 @@ impl PropertiesDocument {
 
     fn entries(&self) -> impl DoubleEndedIterator<Item = &PropertyEntry> {
         self.pieces.iter().filter_map(|piece| match piece {
-            PropertiesLine::Entry(entry) => Some(entry),
-            PropertiesLine::Other(_) => None,
+            PropertiesFileLine::Entry(entry) => Some(entry),
+            PropertiesFileLine::Other(_) => None,
         })
     }
 
     fn entries_mut(&mut self) -> impl DoubleEndedIterator<Item = &mut PropertyEntry> {
         self.pieces.iter_mut().filter_map(|piece| match piece {
-            PropertiesLine::Entry(entry) => Some(entry),
-            PropertiesLine::Other(_) => None,
+            PropertiesFileLine::Entry(entry) => Some(entry),
+            PropertiesFileLine::Other(_) => None,
         })
     }
 }
@@ -266,7 +265,7 @@ impl PropertyEntry {
     }
 
     fn has_key(&self, key: &str, utf8: bool) -> bool {
-        // Fast path: most keys are plain, and a file may have a million of them.
+        // Compare a plain ASCII key without decoding it. Most keys are plain, and a file may have a million of them.
         if self.key.is_ascii() && !self.key.contains(&b'\\') {
             return self.key == key.as_bytes();
         }
@@ -283,7 +282,8 @@ impl PropertyEntry {
         self.separator.iter().any(|byte| matches!(byte, b'=' | b':'))
     }
 
-    /// Rewrites the key so that all parsers read it the same way. Returns whether anything changed.
+    /// Rewrites the key so that it reads the same in Latin-1 and in UTF-8, and moves a byte order mark to its own line.
+    /// Returns whether anything changed.
     fn normalize_key(&mut self, utf8: bool, end: &[u8]) -> bool {
         let (has_bom, is_ambiguous) = (self.has_bom(), !is_unambiguous(&self.key, utf8));
         if is_ambiguous {
@@ -360,7 +360,8 @@ impl PropertyEntry {
     }
 }
 
-/// Whether all parsers decode these bytes the same way.
+/// Whether all programs read these bytes as the same text. This is false for non-ASCII bytes in a UTF-8 file, because
+/// Java reads them as Latin-1.
 fn is_unambiguous(raw: &[u8], utf8: bool) -> bool {
     raw.is_ascii() || !utf8
 }

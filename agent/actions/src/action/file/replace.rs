@@ -1,6 +1,8 @@
-//! `file.replace`: replaces one text with another. If the old text is absent, either it was already replaced or this is
-//! not the file that the runbook was written for. The presence of the new text shows which. If that is inconclusive,
-//! the originals saved by this group's runs decide.
+//! The `file.replace` action, which replaces one text with another in a file.
+//!
+//! If the old text is missing, either it was already replaced or the runbook was written for a different file. The
+//! action tells these cases apart by looking for the new text. If that is inconclusive, it checks the backups that
+//! earlier runs of the group saved.
 
 use std::borrow::Cow;
 
@@ -11,7 +13,7 @@ use baton_model::outcome::Fault;
 use super::edits::{desired_file, invalid_params_error};
 use super::encoding::{DecodedFile, lookup_encoding};
 use super::lines::{dominant_line_ending, lines, split_line_ending};
-use super::{DesiredFile, FileEdit, FileOperationWorker, FileSnapshot, ResolvedEditInputs, undo_store};
+use super::{DesiredFileState, FileEdit, FileEditInputs, FileOperationWorker, FileSnapshot, undo_store};
 
 pub fn validate(replace: &FileReplaceParams) -> Result<(), Fault> {
     if replace.find.is_empty() {
@@ -27,7 +29,7 @@ pub fn validate(replace: &FileReplaceParams) -> Result<(), Fault> {
 }
 
 /// File text with line endings normalized to LF. An LF in a runbook stands for the file's own line ending.
-struct NormalizedText<'a> {
+struct LfNormalizedText<'a> {
     text: Cow<'a, str>,
     /// For each line start and for the end of the text, the offset in the normalized text and the offset in the
     /// original. Empty if the two texts are identical.
@@ -36,7 +38,7 @@ struct NormalizedText<'a> {
     end: &'static str,
 }
 
-impl<'a> NormalizedText<'a> {
+impl<'a> LfNormalizedText<'a> {
     fn of(original_text: &'a str, FileReplaceParams { find, with, .. }: &FileReplaceParams) -> Self {
         let has = |end: char| find.contains(end) || with.contains(end);
         if !has('\n') || has('\r') {
@@ -68,7 +70,7 @@ impl<'a> NormalizedText<'a> {
 
 /// The occurrences of the old and the new text in a file.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct TextMatches {
+struct SearchAndReplaceMatches {
     /// The offsets of the search text (`find`). Matches inside the replacement text (`with`) are left out, because they
     /// are already replaced.
     found: Vec<usize>,
@@ -76,7 +78,7 @@ struct TextMatches {
     replacement_count: usize,
 }
 
-impl TextMatches {
+impl SearchAndReplaceMatches {
     fn of(text: &str, FileReplaceParams { find, with, .. }: &FileReplaceParams) -> Self {
         if !with.contains(find.as_str()) {
             let found = text.match_indices(find.as_str()).map(|(at, _)| at).collect();
@@ -100,9 +102,8 @@ impl TextMatches {
     }
 }
 
-/// The result of a replacement.
 #[derive(Debug, PartialEq, Eq)]
-enum ReplaceOutcome {
+enum TextReplacementOutcome {
     Replaced {
         bytes: Vec<u8>,
         times: usize,
@@ -113,14 +114,14 @@ enum ReplaceOutcome {
     },
 }
 
-fn apply_replacement(replace: &FileReplaceParams, bytes: &[u8]) -> Result<ReplaceOutcome, Fault> {
+fn apply_replacement(replace: &FileReplaceParams, bytes: &[u8]) -> Result<TextReplacementOutcome, Fault> {
     let FileReplaceParams { path, find, with, count, encoding } = replace;
     let decoded = DecodedFile::read(path, bytes, encoding.as_deref(), &[find], &[with])?;
     let original_text = decoded.text();
-    let normalized = NormalizedText::of(original_text, replace);
-    let TextMatches { found, replacement_count } = TextMatches::of(&normalized.text, replace);
+    let normalized = LfNormalizedText::of(original_text, replace);
+    let SearchAndReplaceMatches { found, replacement_count } = SearchAndReplaceMatches::of(&normalized.text, replace);
     if found.is_empty() {
-        return Ok(ReplaceOutcome::NoMatch { replacement_count });
+        return Ok(TextReplacementOutcome::NoMatch { replacement_count });
     }
     if count.is_some_and(|count| count as usize != found.len()) {
         return Err(match_count_error(replace, found.len(), replacement_count));
@@ -133,11 +134,11 @@ fn apply_replacement(replace: &FileReplaceParams, bytes: &[u8]) -> Result<Replac
         from = normalized.original_offset(at + find.len());
     }
     text.push_str(&original_text[from..]);
-    if !TextMatches::of(&NormalizedText::of(&text, replace).text, replace).found.is_empty() {
+    if !SearchAndReplaceMatches::of(&LfNormalizedText::of(&text, replace).text, replace).found.is_empty() {
         let message = format!("file.replace for {path}: replacing {find:?} with {with:?} would create a new match.");
         return Err(invalid_params_error(message, "Include more of the surrounding text in \"find\"."));
     }
-    Ok(ReplaceOutcome::Replaced { bytes: decoded.encode_file(path, &text)?, times: found.len() })
+    Ok(TextReplacementOutcome::Replaced { bytes: decoded.encode_file(path, &text)?, times: found.len() })
 }
 
 fn match_count_error(replace: &FileReplaceParams, found: usize, replacement_count: usize) -> Fault {
@@ -151,9 +152,9 @@ fn match_count_error(replace: &FileReplaceParams, found: usize, replacement_coun
     Fault::new("BTN-0525", message, "Inspect the file: its content is not what the runbook expects.")
 }
 
-/// Evidence of an earlier replacement, in a file that lacks the old text.
+/// Whether an earlier run already made the replacement. This is evaluated when a file does not contain the search text.
 #[derive(Debug, PartialEq, Eq)]
-enum ReplacementEvidence {
+enum EarlierReplacementEvidence {
     Done,
     /// It is unknown whether the replacement was made: either the replacement text is empty, or it occurs more often
     /// than expected.
@@ -161,22 +162,22 @@ enum ReplacementEvidence {
     None,
 }
 
-fn replacement_evidence(replace: &FileReplaceParams, replacement_count: usize) -> ReplacementEvidence {
+fn replacement_evidence(replace: &FileReplaceParams, replacement_count: usize) -> EarlierReplacementEvidence {
     let is_removal = replace.with.is_empty();
     match replace.count.map(|count| count as usize) {
-        Some(0) => ReplacementEvidence::Done,
-        None if is_removal || replacement_count > 0 => ReplacementEvidence::Done,
-        Some(count) if !is_removal && replacement_count == count => ReplacementEvidence::Done,
-        Some(count) if is_removal || replacement_count > count => ReplacementEvidence::Unclear,
-        _ => ReplacementEvidence::None,
+        Some(0) => EarlierReplacementEvidence::Done,
+        None if is_removal || replacement_count > 0 => EarlierReplacementEvidence::Done,
+        Some(count) if !is_removal && replacement_count == count => EarlierReplacementEvidence::Done,
+        Some(count) if is_removal || replacement_count > count => EarlierReplacementEvidence::Unclear,
+        _ => EarlierReplacementEvidence::None,
     }
 }
 
 /// Whether a run of this group has already made exactly this replacement in the file.
 fn was_already_applied(replace: &FileReplaceParams, worker: &FileOperationWorker<'_>) -> Result<bool, Fault> {
     let make = |before: &[u8]| match apply_replacement(replace, before) {
-        Ok(ReplaceOutcome::Replaced { bytes, .. }) => Some(bytes),
-        Ok(ReplaceOutcome::NoMatch { .. }) | Err(_) => None,
+        Ok(TextReplacementOutcome::Replaced { bytes, .. }) => Some(bytes),
+        Ok(TextReplacementOutcome::NoMatch { .. }) | Err(_) => None,
     };
     undo_store::was_edit_applied(&worker.originals, &worker.allowed_path(&replace.path)?, make)
 }
@@ -190,15 +191,15 @@ impl FileEdit for FileReplaceParams {
     fn desired_content(
         &self,
         original: &FileSnapshot,
-        _: &ResolvedEditInputs,
+        _: &FileEditInputs,
         worker: &FileOperationWorker<'_>,
-    ) -> Result<DesiredFile, Fault> {
+    ) -> Result<DesiredFileState, Fault> {
         let before = original.required(&self.path)?;
         let replacement_count = match apply_replacement(self, before)? {
-            ReplaceOutcome::Replaced { bytes, times } => {
+            TextReplacementOutcome::Replaced { bytes, times } => {
                 return Ok(desired_file(bytes, format!("replaced {times} times")));
             }
-            ReplaceOutcome::NoMatch { replacement_count } => replacement_count,
+            TextReplacementOutcome::NoMatch { replacement_count } => replacement_count,
         };
         let unchanged = || desired_file(before.to_vec(), "the text was already replaced");
         let replacement = match replacement_count {
@@ -206,23 +207,23 @@ impl FileEdit for FileReplaceParams {
             times => format!(", and the replacement text occurs {times} times"),
         };
         match replacement_evidence(self, replacement_count) {
-            ReplacementEvidence::Done => {
+            EarlierReplacementEvidence::Done => {
                 let in_place = format!("it contains nothing to replace{replacement}");
-                Ok(DesiredFile { unchanged_reason: Some(in_place), ..unchanged() })
+                Ok(DesiredFileState { unchanged_reason: Some(in_place), ..unchanged() })
             }
-            ReplacementEvidence::Unclear if worker.originals.is_dry_run() => {
+            EarlierReplacementEvidence::Unclear if worker.originals.is_dry_run() => {
                 let unknown_reason = format!(
                     "{} contains nothing to replace{replacement}. A dry run cannot determine whether an earlier \
                      run replaced the text or the file differs from what the runbook expects",
                     self.path
                 );
-                Ok(DesiredFile { unknown_reason: Some(unknown_reason), ..unchanged() })
+                Ok(DesiredFileState { unknown_reason: Some(unknown_reason), ..unchanged() })
             }
-            ReplacementEvidence::Unclear if was_already_applied(self, worker)? => Ok(DesiredFile {
+            EarlierReplacementEvidence::Unclear if was_already_applied(self, worker)? => Ok(DesiredFileState {
                 unchanged_reason: Some("a run of this group already replaced the text".to_owned()),
                 ..unchanged()
             }),
-            ReplacementEvidence::Unclear | ReplacementEvidence::None => {
+            EarlierReplacementEvidence::Unclear | EarlierReplacementEvidence::None => {
                 Err(match_count_error(self, 0, replacement_count))
             }
         }
@@ -254,17 +255,20 @@ mod tests {
             ("a\r\nb\r\n", "\r\n", "\n", "a\nb\n"),
         ] {
             let replace = replace(find, with, None);
-            let ReplaceOutcome::Replaced { bytes, .. } = apply_replacement(&replace, before.as_bytes()).unwrap() else {
+            let TextReplacementOutcome::Replaced { bytes, .. } =
+                apply_replacement(&replace, before.as_bytes()).unwrap()
+            else {
                 panic!("{find:?} was not replaced in {before:?}")
             };
             assert_eq!(String::from_utf8(bytes).unwrap(), after, "{find:?} by {with:?}");
-            let ReplaceOutcome::NoMatch { replacement_count } = apply_replacement(&replace, after.as_bytes()).unwrap()
+            let TextReplacementOutcome::NoMatch { replacement_count } =
+                apply_replacement(&replace, after.as_bytes()).unwrap()
             else {
                 panic!("{find:?} was replaced twice in {before:?}")
             };
             assert_eq!(
                 replacement_evidence(&replace, replacement_count),
-                ReplacementEvidence::Done,
+                EarlierReplacementEvidence::Done,
                 "{find:?} by {with:?}"
             );
         }
@@ -275,15 +279,18 @@ mod tests {
         let replace = replace("Köln", "Bonn", None);
         let done = apply_replacement(&replace, b"# Gr\xf6\xdfe\ncity=K\xc3\xb6ln\n").unwrap();
         let after = b"# Gr\xf6\xdfe\ncity=Bonn\n";
-        assert_eq!(done, ReplaceOutcome::Replaced { bytes: after.to_vec(), times: 1 });
-        assert_eq!(apply_replacement(&replace, after).unwrap(), ReplaceOutcome::NoMatch { replacement_count: 1 });
+        assert_eq!(done, TextReplacementOutcome::Replaced { bytes: after.to_vec(), times: 1 });
+        assert_eq!(
+            apply_replacement(&replace, after).unwrap(),
+            TextReplacementOutcome::NoMatch { replacement_count: 1 }
+        );
         assert_eq!(apply_replacement(&replace, b"city=K\xf6ln\n").unwrap_err().code, "BTN-0529");
     }
 
     #[test]
-    fn replacement_with_different_line_endings_is_not_repeated() {
+    fn replacement_is_not_repeated_in_file_with_mixed_line_endings() {
         let done = apply_replacement(&replace("a", "a\nb", None), b"a\nb\r\nc\r\nd\r\n").unwrap();
-        assert_eq!(done, ReplaceOutcome::NoMatch { replacement_count: 1 });
+        assert_eq!(done, TextReplacementOutcome::NoMatch { replacement_count: 1 });
     }
 
     #[test]
@@ -294,14 +301,14 @@ mod tests {
     #[test]
     fn replacement_is_considered_done_when_new_text_count_matches() {
         for (with, count, replacement_count, wanted) in [
-            ("mode", None, 1, ReplacementEvidence::Done),
-            ("mode", None, 0, ReplacementEvidence::None),
-            ("mode", Some(2), 2, ReplacementEvidence::Done),
-            ("mode", Some(2), 3, ReplacementEvidence::Unclear),
-            ("mode", Some(2), 1, ReplacementEvidence::None),
-            ("mode", Some(0), 0, ReplacementEvidence::Done),
-            ("", None, 0, ReplacementEvidence::Done),
-            ("", Some(2), 0, ReplacementEvidence::Unclear),
+            ("mode", None, 1, EarlierReplacementEvidence::Done),
+            ("mode", None, 0, EarlierReplacementEvidence::None),
+            ("mode", Some(2), 2, EarlierReplacementEvidence::Done),
+            ("mode", Some(2), 3, EarlierReplacementEvidence::Unclear),
+            ("mode", Some(2), 1, EarlierReplacementEvidence::None),
+            ("mode", Some(0), 0, EarlierReplacementEvidence::Done),
+            ("", None, 0, EarlierReplacementEvidence::Done),
+            ("", Some(2), 0, EarlierReplacementEvidence::Unclear),
         ] {
             assert_eq!(
                 replacement_evidence(&replace("port=5432", with, count), replacement_count),

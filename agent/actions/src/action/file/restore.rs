@@ -12,8 +12,8 @@ use super::EDIT_ATTEMPTS_MAX;
 use super::diff::{self, DiffRedactions};
 use super::encoding::to_display_utf8;
 use super::original::{FileSnapshot, sha256};
-use super::replace_file::{self, DirEntryHandle, FileAttributes, FileWriteResult};
-use super::undo_store::{self, SavedOriginal};
+use super::replace_file::{self, DirEntryHandle, FileWriteResult, NewFileAttributes};
+use super::undo_store::{self, OriginalFileMetadata};
 use super::worker::{self, FileOperationWorker, run_file_operation};
 use crate::action::{ActionContext, ActionEffect, ActionFailure, HostAction};
 
@@ -63,7 +63,7 @@ impl HostAction for FileBackupAction {
 
 pub struct FileRestoreAction(pub RestoreParameters);
 
-fn is_restored(current: &FileSnapshot, saved: &SavedOriginal, bytes: &[u8]) -> bool {
+fn is_restored(current: &FileSnapshot, saved: &OriginalFileMetadata, bytes: &[u8]) -> bool {
     match &current.bytes {
         None => !saved.existed,
         Some(now) => saved.existed && now == bytes && current.mode == saved.mode,
@@ -101,8 +101,8 @@ fn observe_restore(path: &Path, worker: &FileOperationWorker<'_>) -> Result<DryR
         return Ok(DryRunObservation::InPlace { note: format!("{} already has its original content", path.display()) });
     }
     let now = current.bytes.unwrap_or_default();
-    // Hide the whole diff if the file differs from the saved original. It may contain a secret written by the step
-    // being undone, and this task cannot redact that secret.
+    // Hide the whole diff if the file differs from the saved original. The step being undone may have written a secret
+    // to the file, and the undo task does not know that secret, so it cannot redact it.
     let hidden = DiffRedactions { whole_file: sha256(&now) != saved.original_sha256, ..DiffRedactions::default() };
     let change = match saved.existed {
         true => diff::unified_diff(path, &to_display_utf8(&now), &to_display_utf8(&bytes), &hidden, &worker.redactor),
@@ -134,8 +134,10 @@ fn restore(path: &Path, worker: &FileOperationWorker<'_>) -> Result<ActionEffect
         }
         let is_unchanged = before.as_ref().is_some_and(|before| before.is_same(&current));
         match write_original(path, &saved, &bytes, &current, is_unchanged, worker)? {
-            FileWriteResult::Done { sync_error: doubt } => {
-                summary.extend(doubt.map(|reason| format!("; the change may not survive a power failure: {reason}")));
+            FileWriteResult::Done { sync_error: sync_warning } => {
+                summary.extend(
+                    sync_warning.map(|reason| format!("; the change may not survive a power failure: {reason}")),
+                );
                 return Ok(ActionEffect { summary, changed: Some(true), ..ActionEffect::default() });
             }
             FileWriteResult::ConcurrentlyModified => before = Some(current),
@@ -148,7 +150,7 @@ fn restore(path: &Path, worker: &FileOperationWorker<'_>) -> Result<ActionEffect
 /// again before the write.
 fn write_original(
     path: &Path,
-    saved: &SavedOriginal,
+    saved: &OriginalFileMetadata,
     bytes: &[u8],
     current: &FileSnapshot,
     is_unchanged: bool,
@@ -156,18 +158,21 @@ fn write_original(
 ) -> Result<FileWriteResult, Fault> {
     if saved.existed && current.bytes.as_deref() != Some(bytes) {
         let attributes = current.exists().then_some(current.attributes.as_slice());
-        let manner =
-            FileAttributes { mode: saved.mode, owner: replace_file::restored_owner(saved.uid, saved.gid), attributes };
-        return worker.write(path, bytes, &manner, (!is_unchanged).then_some(current));
+        let file_attributes = NewFileAttributes {
+            mode: saved.mode,
+            owner: replace_file::restored_owner(saved.uid, saved.gid),
+            attributes,
+        };
+        return worker.write(path, bytes, &file_attributes, (!is_unchanged).then_some(current));
     }
     worker.check_task_active(path)?;
-    let change = |place: DirEntryHandle| {
-        if !is_unchanged && !current.is_unmodified(&place)? {
+    let change = |dir_entry: DirEntryHandle| {
+        if !is_unchanged && !current.is_unmodified(&dir_entry)? {
             return Ok(FileWriteResult::ConcurrentlyModified);
         }
         match saved.existed {
-            true => place.set_mode(saved.mode)?,
-            false => place.remove()?,
+            true => dir_entry.set_mode(saved.mode)?,
+            false => dir_entry.remove()?,
         }
         Ok(FileWriteResult::Done { sync_error: None })
     };

@@ -1,4 +1,5 @@
-//! Tests with real files: edits, undo, symlinks, modes, and SIGKILL at arbitrary points.
+//! Tests of the `file.*` actions on real files. They cover edits, undo, symlinks, file modes, and SIGKILL during a
+//! write.
 
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::os::unix::process::ExitStatusExt;
@@ -35,7 +36,7 @@ fn read(path: &str) -> String {
 }
 
 #[tokio::test]
-async fn properties_edit_is_idempotent_and_undone_exactly() {
+async fn properties_edit_is_idempotent_and_undo_restores_original_file() {
     let fixture = ActionTestFixture::new();
     let before = "# hosts\r\nhost = a\r\nlist=x, y,\\\r\n  z\r\nold=1";
     let path = fixture.file("app.properties", before);
@@ -45,7 +46,9 @@ async fn properties_edit_is_idempotent_and_undone_exactly() {
         json!({ "path": path, "set": { "host": "b", "new": "n" }, "unset": ["old"], "remove_from_list": { "*": ["y"] }, "add_to_list": { "list": ["w"] } }),
     );
     let context = fixture.context("4", TIMEOUT);
-    let DryRunObservation::Differs { change } = edit.observe(&context).await.unwrap() else { panic!("it differs") };
+    let DryRunObservation::Differs { change } = edit.observe(&context).await.unwrap() else {
+        panic!("expected a pending change")
+    };
     assert!(change.contains("-host = a") && change.contains("+host = b"), "{change}");
     assert_eq!(read(&path), before, "observing changed something");
     edit.act(&context).await.unwrap();
@@ -125,7 +128,7 @@ async fn edit_through_symlink_preserves_link_and_attributes() {
     }
 }
 
-/// The value of the attribute `user.note`.
+/// Returns the value of the file's extended attribute `user.note`.
 fn note_xattr(path: &str) -> Option<Vec<u8>> {
     let attributes = replace_file::attributes(&std::fs::File::open(path).unwrap());
     attributes.into_iter().find(|(name, _)| name == "user.note").map(|(_, value)| value)
@@ -153,16 +156,19 @@ fn file_permissions_are_set_before_rename() {
         (path.metadata().unwrap().mode(), attributes)
     };
     let before = observed(Path::new(&path));
-    let place = DirEntryHandle::of(Path::new(&path)).unwrap();
+    let dir_entry = DirEntryHandle::of(Path::new(&path)).unwrap();
     let attributes_to_set =
-        FileAttributes { mode: before.0 & 0o7777, owner: FileOwner::Process, attributes: Some(&before.1) };
+        NewFileAttributes { mode: before.0 & 0o7777, owner: FileOwner::Process, attributes: Some(&before.1) };
     let mut temp_file = None;
-    let may = || -> std::io::Result<bool> {
+    let may_replace = || -> std::io::Result<bool> {
         let mut names = std::fs::read_dir(fixture.directory.path())?.flatten().map(|entry| entry.path());
         temp_file = names.find(|name| name.extension().is_some_and(|end| end == "new")).map(|name| observed(&name));
         Ok(true)
     };
-    assert_eq!(place.replace(b"new", &attributes_to_set, may).unwrap(), FileWriteResult::Done { sync_error: None });
+    assert_eq!(
+        dir_entry.replace(b"new", &attributes_to_set, may_replace).unwrap(),
+        FileWriteResult::Done { sync_error: None }
+    );
     assert_eq!(temp_file.as_ref(), Some(&before));
     assert_eq!((read(&path).as_str(), observed(Path::new(&path))), ("new", before));
 }
@@ -171,13 +177,13 @@ fn file_permissions_are_set_before_rename() {
 fn symlink_created_after_policy_check_is_not_followed() {
     let fixture = ActionTestFixture::new();
     let (path, other) = (fixture.path("app.conf"), fixture.file("other", "not ours"));
-    let place = DirEntryHandle::of(&path).unwrap();
+    let dir_entry = DirEntryHandle::of(&path).unwrap();
     std::os::unix::fs::symlink(&other, &path).unwrap();
-    assert!(place.find().unwrap().unwrap().is_symlink());
-    assert!(place.open().is_err(), "the symlink target was read");
-    let attributes_to_set = FileAttributes { mode: 0o600, owner: FileOwner::Process, attributes: None };
+    assert!(dir_entry.find().unwrap().unwrap().is_symlink());
+    assert!(dir_entry.open().is_err(), "the symlink target was read");
+    let attributes_to_set = NewFileAttributes { mode: 0o600, owner: FileOwner::Process, attributes: None };
     assert_eq!(
-        place.replace(b"new", &attributes_to_set, || Ok(true)).unwrap(),
+        dir_entry.replace(b"new", &attributes_to_set, || Ok(true)).unwrap(),
         FileWriteResult::Done { sync_error: None }
     );
     assert_eq!((read(&other).as_str(), read(path.to_str().unwrap()).as_str()), ("not ours", "new"));
@@ -193,22 +199,22 @@ fn symlink_created_after_policy_check_is_not_followed() {
 /// An edit that appends a line. On the first attempts, a simulated concurrent writer modifies the file after it is
 /// read.
 #[derive(Clone)]
-struct RacingEdit {
+struct EditWithConcurrentWriter {
     path: String,
     attempts: Arc<AtomicUsize>,
     concurrent_writes: usize,
 }
 
-impl FileEdit for RacingEdit {
+impl FileEdit for EditWithConcurrentWriter {
     fn path(&self) -> &str {
         &self.path
     }
     fn desired_content(
         &self,
         original: &FileSnapshot,
-        _: &ResolvedEditInputs,
+        _: &FileEditInputs,
         _: &FileOperationWorker<'_>,
-    ) -> Result<DesiredFile, Fault> {
+    ) -> Result<DesiredFileState, Fault> {
         let bytes = original.required(&self.path)?;
         if self.attempts.fetch_add(1, Ordering::Relaxed) < self.concurrent_writes {
             std::fs::write(&self.path, [bytes, b"theirs\n"].concat()).unwrap();
@@ -221,13 +227,18 @@ impl FileEdit for RacingEdit {
 async fn concurrent_write_during_file_edit_is_not_lost() {
     let fixture = ActionTestFixture::new();
     let path = fixture.file("app.conf", "first\n");
-    let slow =
-        |others| FileEditAction(RacingEdit { path: path.clone(), attempts: Arc::default(), concurrent_writes: others });
-    slow(1).act(&fixture.context("1", TIMEOUT)).await.unwrap();
+    let racing_edit = |others| {
+        FileEditAction(EditWithConcurrentWriter {
+            path: path.clone(),
+            attempts: Arc::default(),
+            concurrent_writes: others,
+        })
+    };
+    racing_edit(1).act(&fixture.context("1", TIMEOUT)).await.unwrap();
     assert_eq!(read(&path), "first\ntheirs\nours\n");
     act(&fixture, "1/undo", "file.restore", json!({ "path": path })).await.unwrap();
     assert_eq!(read(&path), "first\ntheirs\n");
-    let failure = slow(usize::MAX).act(&fixture.context("2", TIMEOUT)).await.unwrap_err();
+    let failure = racing_edit(usize::MAX).act(&fixture.context("2", TIMEOUT)).await.unwrap_err();
     assert_eq!(error_code(failure), "BTN-0530");
     assert!(!read(&path).contains("ours"));
 }
@@ -269,7 +280,7 @@ async fn file_replace_requires_expected_match_count() {
 }
 
 #[tokio::test]
-async fn file_replace_detects_earlier_replacement_from_saved_original_files() {
+async fn file_replace_uses_undo_backups_to_detect_earlier_replacement() {
     let mut fixture = ActionTestFixture::new();
     let path = fixture.file("a", "port=5432 mode port=5432 mode mode");
     let replace = |with: &str| json!({ "path": path, "find": "port=5432", "with": with, "count": 2 });
@@ -280,7 +291,10 @@ async fn file_replace_detects_earlier_replacement_from_saved_original_files() {
     for with in ["", "mode"] {
         let before = read(&path);
         act(&fixture, "1", "file.replace", replace(with)).await.unwrap();
-        assert!(matches!(observed(&fixture, with).await, Ok(DryRunObservation::InPlace { .. })), "at once: {with:?}");
+        assert!(
+            matches!(observed(&fixture, with).await, Ok(DryRunObservation::InPlace { .. })),
+            "in the same run: {with:?}"
+        );
         // Simulate the group's next run by moving the current run's directory aside.
         std::fs::rename(fixture.path("run"), fixture.path("run before")).unwrap();
         assert!(
@@ -290,7 +304,7 @@ async fn file_replace_detects_earlier_replacement_from_saved_original_files() {
         fixture.is_dry_run = true;
         assert!(
             matches!(observed(&fixture, with).await, Ok(DryRunObservation::CannotTell { .. })),
-            "before it: {with:?}"
+            "in a dry run: {with:?}"
         );
         fixture.is_dry_run = false;
         // Without the saved originals, nothing shows that a run made the replacement, so the file's content is reported
@@ -303,7 +317,7 @@ async fn file_replace_detects_earlier_replacement_from_saved_original_files() {
 }
 
 #[tokio::test]
-async fn file_restore_falls_back_to_original_content_without_backup() {
+async fn file_restore_recovers_original_content_with_or_without_backup_step() {
     for with_backup in [true, false] {
         let fixture = ActionTestFixture::new();
         let path = fixture.file("a.conf", "first\n");
@@ -439,8 +453,8 @@ fn content(byte: u8) -> String {
     format!("{}\n", String::from_utf8(vec![byte; 300_000]).unwrap())
 }
 
-/// Not a test: [`sigkill_during_write_leaves_complete_old_or_new_file`] runs this as a child process and kills
-/// it.
+/// Helper for [`sigkill_during_write_leaves_complete_old_or_new_file`], which runs this function in a child process and
+/// kills that process while it writes.
 #[tokio::test]
 #[ignore = "started by another test"]
 async fn child_process_rewrites_file_until_killed() {

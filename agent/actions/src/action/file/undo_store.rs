@@ -1,6 +1,8 @@
-//! Saves the files that a run's steps replace, for `undo`, until the run's directory is removed. The original is on
-//! disk before the file changes, so the agent may be killed at any point. A retried step does not mistake the changed
-//! file for the original.
+//! Saves a copy of each file that a runbook step replaces, so that the step can be undone. The copies stay until the
+//! run's directory is removed.
+//!
+//! A copy is written to disk before the file changes, so the agent may be killed at any point. A retried step keeps the
+//! first copy instead of saving the changed file as the original.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,7 +20,7 @@ const ORIGINALS_DIRECTORY: &str = "files";
 /// Metadata of a file as it was before a step changed it. If `written_sha256` equals `original_sha256`, the file was
 /// saved by `file.backup` instead of by an edit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SavedOriginal {
+pub struct OriginalFileMetadata {
     pub step: String,
     pub path: PathBuf,
     pub existed: bool,
@@ -28,7 +30,7 @@ pub struct SavedOriginal {
     pub original_sha256: String,
     /// The digest of the content that the step was about to write.
     pub written_sha256: String,
-    /// The sequence number among the run's saved files.
+    /// The position of this file in the sequence of files that the run has saved, starting at 0.
     pub number: u64,
 }
 
@@ -85,7 +87,7 @@ pub fn save_original(
     {
         // An earlier attempt of this step has already saved the original file. Keep that copy, and update only the
         // digest of the new content.
-        let meta = SavedOriginal { written_sha256, ..earlier.clone() };
+        let meta = OriginalFileMetadata { written_sha256, ..earlier.clone() };
         write_metadata(&stem, &meta, &options).map_err(failed)?;
         return Ok(stem.with_extension("original"));
     }
@@ -96,7 +98,7 @@ pub fn save_original(
     let saved_path = stem.with_extension("original");
     atomic_file::write(&saved_path, bytes, &options).map_err(|error| failed(error.to_string()))?;
     // Write a metadata file for the saved copy. A copy without one is treated as a leftover of an interrupted attempt.
-    let meta = SavedOriginal {
+    let meta = OriginalFileMetadata {
         step,
         path: path.to_owned(),
         existed: original.exists(),
@@ -123,12 +125,14 @@ pub fn save_overwritten(originals: &FileUndoStore, path: &Path, bytes: &[u8]) ->
 
 /// Finds the saved version of `path` to restore.
 ///
-/// An undo step gets the version that the undone step replaced, or else the run's last saved copy. A regular step gets
-/// the last backup, or else the version from before the run.
-pub fn find_original(originals: &FileUndoStore, path: &Path) -> Result<Option<(SavedOriginal, Vec<u8>)>, Fault> {
+/// An undo step gets the version that the undone step replaced. If there is none, it gets the copy that the run saved
+/// last.
+///
+/// A regular step gets the last copy saved by `file.backup`. If there is none, it gets the version from before the run.
+pub fn find_original(originals: &FileUndoStore, path: &Path) -> Result<Option<(OriginalFileMetadata, Vec<u8>)>, Fault> {
     let directory = originals.directory()?;
     let failed = |error: io::Error| store_error("read the original of", path, &error.to_string());
-    let mut candidates: Vec<SavedOriginal> =
+    let mut candidates: Vec<OriginalFileMetadata> =
         list_saved(directory).map_err(failed)?.into_iter().filter(|saved| saved.path == path).collect();
     candidates.sort_by_key(|saved| saved.number);
     let own = candidates.iter().find(|saved| saved.step == originals.step);
@@ -183,16 +187,16 @@ fn empty_if_not_found<T>(error: io::Error) -> io::Result<Vec<T>> {
     if error.kind() == io::ErrorKind::NotFound { Ok(Vec::new()) } else { Err(error) }
 }
 
-fn read_original(directory: &Path, saved: &SavedOriginal) -> io::Result<Vec<u8>> {
+fn read_original(directory: &Path, saved: &OriginalFileMetadata) -> io::Result<Vec<u8>> {
     std::fs::read(stem(directory, &saved.step, &saved.path).with_extension("original"))
 }
 
-fn write_metadata(stem: &Path, meta: &SavedOriginal, options: &AtomicWriteOptions) -> Result<(), String> {
+fn write_metadata(stem: &Path, meta: &OriginalFileMetadata, options: &AtomicWriteOptions) -> Result<(), String> {
     let text = serde_json::to_vec_pretty(meta).expect("strings and numbers are always JSON");
     atomic_file::write(&stem.with_extension("json"), &text, options).map_err(|error| error.to_string())
 }
 
-fn list_saved(directory: &Path) -> io::Result<Vec<SavedOriginal>> {
+fn list_saved(directory: &Path) -> io::Result<Vec<OriginalFileMetadata>> {
     let entries = match std::fs::read_dir(directory) {
         Ok(entries) => entries,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),

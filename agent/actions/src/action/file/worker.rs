@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     original::FileSnapshot,
-    replace_file::{DirEntryHandle, FileAttributes, FileOwner, FileWriteResult},
+    replace_file::{DirEntryHandle, FileOwner, FileWriteResult, NewFileAttributes},
     undo_store::FileUndoStore,
 };
 use crate::{
@@ -52,7 +52,7 @@ impl FileOperationWorker<'_> {
     /// Returns the canonical path if the policy allows it. All symlinks are resolved, so the path that was checked is
     /// the one that is used.
     pub fn allowed_path(&self, path: &str) -> Result<PathBuf, Fault> {
-        self.policy.check_path_with_hook(path, &|place| self.call.enter(place))
+        self.policy.check_path_with_hook(path, &|entry| self.call.enter(entry))
     }
 
     pub fn read(&self, path: &Path) -> Result<FileSnapshot, Fault> {
@@ -68,7 +68,7 @@ impl FileOperationWorker<'_> {
             false => self.call.write(path),
         };
         allowed.map_err(|error| {
-            let message = format!("{} was not changed: {error}.", path.display());
+            let message = format!("file {} was not changed: {error}.", path.display());
             hung_path_fault(&error, &message).unwrap_or_else(|| Fault::new("BTN-0476", message, "Retry the step."))
         })
     }
@@ -76,14 +76,14 @@ impl FileOperationWorker<'_> {
     /// Checks that the file is writable, as far as a dry run can determine.
     pub fn check_writable(&self, path: &Path) -> Result<(), Fault> {
         let writable =
-            self.call.enter(path).and_then(|()| DirEntryHandle::of(path)).and_then(|place| place.check_writable());
+            self.call.enter(path).and_then(|()| DirEntryHandle::of(path)).and_then(|entry| entry.check_writable());
         self.call.leave();
         writable.map_err(|error| write_error(path, &error))
     }
 
     /// The owner of the directory in which a new file is created.
     pub fn directory_owner(&self, path: &Path) -> Result<FileOwner, Fault> {
-        let owner = DirEntryHandle::of(path).and_then(|place| place.directory_owner());
+        let owner = DirEntryHandle::of(path).and_then(|entry| entry.directory_owner());
         owner.map(|(user, group)| FileOwner::IfAllowed(user, group)).map_err(|error| write_error(path, &error))
     }
 
@@ -92,13 +92,13 @@ impl FileOperationWorker<'_> {
         &self,
         path: &Path,
         bytes: &[u8],
-        attributes: &FileAttributes<'_>,
+        attributes: &NewFileAttributes<'_>,
         expected: Option<&FileSnapshot>,
     ) -> Result<FileWriteResult, Fault> {
         self.check_task_active(path)?;
-        let place = DirEntryHandle::of(path).map_err(|error| write_error(path, &error))?;
-        let allowed = || expected.map_or(Ok(true), |expected| expected.is_unmodified(&place));
-        place.replace(bytes, attributes, allowed).map_err(|error| write_refused_error(path, &error.to_string()))
+        let entry = DirEntryHandle::of(path).map_err(|error| write_error(path, &error))?;
+        let allowed = || expected.map_or(Ok(true), |expected| expected.is_unmodified(&entry));
+        entry.replace(bytes, attributes, allowed).map_err(|error| write_refused_error(path, &error.to_string()))
     }
 }
 

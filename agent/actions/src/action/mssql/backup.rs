@@ -1,7 +1,7 @@
-//! `mssql.backup`: writes a backup file that the server can read back.
+//! The `mssql.backup` action, which writes a SQL Server backup file and checks that the server can read it.
 //!
-//! The run and step are written into the BackupName, so a retry recognizes its own backup and never mistakes another
-//! for it. Other files at the path are never overwritten or appended to.
+//! The backup's name (BackupName) contains the run id and the step, so a retry can recognize the backup of an earlier
+//! attempt. Any other file at the path is never overwritten or appended to.
 
 use std::path::PathBuf;
 
@@ -41,7 +41,8 @@ impl std::ops::Deref for SqlServerBackupAction {
     }
 }
 
-/// The contents of the file at the backup path.
+/// What the backup action finds at its target path: nothing, this step's own backup, another backup, or an unreadable
+/// file.
 enum ExistingBackupFile {
     Absent,
     /// A backup written by this step.
@@ -96,33 +97,37 @@ fn backup_name(context: &ActionContext) -> Option<String> {
     Some(text)
 }
 
-/// The path of a marker file recording that this run has started or verified the backup. A marker is valid only
-/// together with the backup file.
+/// Returns the path of a marker file, which records that this run has started or verified a backup. `what` is `begun`
+/// or `verified`. Returns `None` in a dry run.
 fn marker_path(context: &ActionContext, path: &str, what: &str) -> Option<PathBuf> {
     let digest = baton_model::digest::Digest::of(&path).0;
     Some(context.run_directory()?.join("backups").join(format!("{}.{what}", &digest[..16])))
 }
 
 fn write_marker(context: &ActionContext, path: &str, what: &str, text: &str) -> Result<(), Fault> {
-    let Some(note) = marker_path(context, path, what) else { return Ok(()) };
-    let parent = note.parent().expect("it is in a directory").to_owned();
+    let Some(marker) = marker_path(context, path, what) else { return Ok(()) };
+    let parent = marker.parent().expect("the marker path has a parent").to_owned();
     let written = std::fs::create_dir_all(&parent).and_then(|()| {
-        std::fs::write(&note, text)?;
-        fsync_path(&note)?;
+        std::fs::write(&marker, text)?;
+        fsync_path(&marker)?;
         fsync_path(&parent)
     });
     written.map_err(|error| {
-        Fault::new("BTN-0664", format!("cannot write {}: {error}", note.display()), "Free up disk space.")
+        Fault::new(
+            "BTN-0664",
+            format!("cannot write backup marker file {}: {error}", marker.display()),
+            "Free up disk space.",
+        )
     })
 }
 
 fn has_marker(context: &ActionContext, path: &str, what: &str, text: &str) -> bool {
     marker_path(context, path, what)
-        .and_then(|note| std::fs::read_to_string(note).ok())
+        .and_then(|marker| std::fs::read_to_string(marker).ok())
         .is_some_and(|found| found == text)
 }
 
-/// Identifies the backup set that a marker refers to.
+/// Builds a string that identifies a backup set. It is stored in the `verified` marker file.
 fn backup_set_id(header: &BackupSetHeader) -> String {
     format!("{} {} {} {}", header.set.as_deref().unwrap_or("-"), header.first, header.last, header.finished)
 }
@@ -191,7 +196,10 @@ impl SqlServerBackupAction {
                             "the last backup in the file is still the previous one".to_owned()
                         }
                     };
-                    let message = format!("{}: BACKUP reported success, but {found}", instance.label());
+                    let message = format!(
+                        "cannot confirm the backup on {}: BACKUP reported success, but {found}",
+                        instance.label()
+                    );
                     return Err(Fault::new("BTN-0681", message, "Inspect the file with RESTORE HEADERONLY.").into());
                 }
             }
@@ -292,7 +300,7 @@ impl HostAction for SqlServerBackupAction {
             }
             ExistingBackupFile::Unreadable(what) | ExistingBackupFile::Other(what) => {
                 let message = format!(
-                    "{}: {} already exists and was not written by this run: {what}",
+                    "cannot write the backup on {}: {} already exists and was not written by this run: {what}",
                     instance.label(),
                     self.path
                 );

@@ -1,13 +1,12 @@
-//! Log backup chains: which backup sets continue a restored database from its last applied LSN, in which order, and
-//! whether one is missing.
+//! Works out which SQL Server log backups to restore next, in which order, and whether one is missing.
 //!
-//! Nothing is restored until the chain is verified to be complete, because a database recovered with a backup missing
-//! loses that backup's transactions. File names and dates never determine the order, because files arrive shuffled,
-//! renamed and dated in local time. Every skipped file is reported.
+//! Nothing is restored until the chain of backups is known to be complete, because a missing backup means lost
+//! transactions. Only LSNs determine the order, because files may be renamed, arrive out of order, or carry local
+//! timestamps. Every skipped file is reported.
 //!
-//! The rule is from the RESTORE HEADERONLY documentation. With L as the last applied LastLSN, a log backup applies if
-//! FirstLSN <= L < LastLSN. LastLSN <= L means that it is already applied (4326), and FirstLSN > L that a file is
-//! missing (4305).
+//! The rule comes from the RESTORE HEADERONLY documentation. Let L be the LastLSN of the last applied backup. A log
+//! backup applies if FirstLSN <= L < LastLSN. If LastLSN <= L, the backup is already applied (error 4326). If FirstLSN
+//! > L, an earlier backup is missing (error 4305).
 
 use std::{collections::BTreeSet, fmt};
 
@@ -125,13 +124,13 @@ pub struct DatabaseRestorePosition {
     pub applied: SqlServerLsn,
 }
 
-/// The backup sets to apply and those to skip.
+/// The result of planning a log restore: which backup sets to apply, and which to skip.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogRestorePlan {
     pub verdict: LogBackupChainStatus,
     /// The backups that will not be restored, sorted by location. Backups that are already applied are not listed.
     pub skipped: Vec<SkippedBackup>,
-    /// How many sets have been applied already.
+    /// The number of backup sets that an earlier restore has already applied.
     pub applied_before: usize,
 }
 
@@ -139,11 +138,11 @@ pub struct LogRestorePlan {
 pub enum LogBackupChainStatus {
     /// All available log backups are already applied.
     UpToDate,
-    /// These sets continue the chain without a gap, in this order.
+    /// The backup sets to restore, in restore order. They continue the log chain without a gap.
     Apply(Vec<BackupSetHeader>),
     /// The chain has a gap, so nothing may be applied.
     Gap(Box<LogChainGap>),
-    /// The only set that continues the chain is damaged.
+    /// The only backup set that would continue the log chain is damaged.
     Damaged(Box<BackupSetHeader>),
 }
 
@@ -152,12 +151,13 @@ pub enum LogBackupChainStatus {
 pub struct LogChainGap {
     /// The LSN that the missing log backup must contain.
     pub needed: SqlServerLsn,
-    /// The last set before the gap; `None` if the gap directly follows the applied log.
+    /// The last backup set before the gap. It is `None` if the gap starts at the last LSN that the database has
+    /// applied.
     pub after: Option<BackupSetHeader>,
     /// The first backup set after the gap. It is `None` if there is no later set and the chain simply ends before the
     /// target LSN.
     pub before: Option<BackupSetHeader>,
-    /// The target LSN, if it was not reached.
+    /// The LSN that the restore must reach. It is set only if the available backups end before that LSN.
     pub until: Option<SqlServerLsn>,
     /// Files whose headers cannot be read. The missing set may be in one of them.
     pub unreadable: Vec<String>,
@@ -231,7 +231,8 @@ fn differs(a: &Option<String>, b: &Option<String>) -> bool {
     matches!((a, b), (Some(a), Some(b)) if a != b)
 }
 
-/// Follows the chain as far as possible. Returns its sets and the resulting restore state.
+/// Follows the log backup chain from the database's restore position as far as possible. Returns the backup sets in
+/// restore order, and the position after the last one.
 fn follow_chain<'a>(
     restored: &DatabaseRestorePosition,
     logs: &[&'a BackupSetHeader],
@@ -299,7 +300,7 @@ fn chain_verdict(
     }
 }
 
-/// Explains why an unapplied log backup is not needed.
+/// Explains why a log backup is skipped although it has not been applied: other backups contain the same log records.
 fn redundancy_reason(header: &BackupSetHeader, chosen: &[BackupSetHeader]) -> String {
     if header.damaged {
         return "it is damaged, and another file contains the same log".to_owned();

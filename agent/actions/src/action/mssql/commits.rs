@@ -5,9 +5,11 @@
 use baton_model::outcome::Fault;
 
 use super::{
-    replica_sessions::ReplicaSessions,
-    send::{StatementOutcome, StatementResendThrottle, alter_group_sql, classify_result, send, wait_for_next_poll},
-    state::{DatabaseSynchronizationState, ReplicaState, same_name},
+    replica_sessions::AvailabilityGroupSessions,
+    send::{
+        SqlServerStatementOutcome, StatementResendThrottle, alter_group_sql, classify_result, send, wait_for_next_poll,
+    },
+    state::{AvailabilityReplicaState, DatabaseSynchronizationState, same_name},
 };
 use crate::action::{ActionContext, ActionFailure};
 
@@ -18,7 +20,7 @@ pub fn required_secondaries_clause(secondaries: u8) -> String {
 
 /// Checks whether commits on this primary are blocked because a database has too few synchronized secondaries. If so,
 /// returns the required number of secondaries.
-pub fn blocking_requirement(primary: &ReplicaState) -> Option<i64> {
+pub fn blocking_requirement(primary: &AvailabilityReplicaState) -> Option<i64> {
     let required = primary.required_secondaries.filter(|required| *required > 0)?;
     let synchronized_count = |database: &String| {
         let of = primary.copies.iter().filter(|copy| !copy.local && same_name(&copy.database, database));
@@ -30,7 +32,7 @@ pub fn blocking_requirement(primary: &ReplicaState) -> Option<i64> {
 /// Unblocks commits by setting the required number of synchronized secondaries to 0. Returns the previous value.
 pub async fn unblock_commits(
     group: &str,
-    sessions: &mut ReplicaSessions,
+    sessions: &mut AvailabilityGroupSessions,
     context: &ActionContext,
 ) -> Result<Option<i64>, ActionFailure> {
     let statement = alter_group_sql(group, &required_secondaries_clause(0));
@@ -46,20 +48,22 @@ pub async fn unblock_commits(
                 let primary = state.primary().and_then(|replica| sessions.target_of(&state, &replica.name)).cloned();
                 if let Some(primary) = primary.filter(|_| sent.try_send(&statement)) {
                     match classify_result(&send(&primary, &statement, context).await) {
-                        StatementOutcome::Accepted | StatementOutcome::AlreadyUnderway => {}
-                        StatementOutcome::Uncertain(fault) => last = Some(fault),
-                        StatementOutcome::Refused(fault) => return Err(fault.into()),
+                        SqlServerStatementOutcome::Accepted | SqlServerStatementOutcome::AlreadyUnderway => {}
+                        SqlServerStatementOutcome::Uncertain(fault) => last = Some(fault),
+                        SqlServerStatementOutcome::Refused(fault) => return Err(fault.into()),
                     }
                 }
             }
-            // The primary is restarting or has moved. Keep polling until the step times out.
+            // No replica is reported as primary, because the primary is restarting or has moved. Keep polling until the
+            // step times out.
             None => {}
         }
         if !wait_for_next_poll(context).await {
             let last_error =
                 last.map(|fault| format!(" Last error from the instance: {}", fault.message)).unwrap_or_default();
             let message = format!(
-                "{group}: commits are still blocked waiting for unavailable secondaries ({}).{last_error}",
+                "availability group {group}: commits are still blocked waiting for unavailable secondaries \
+                 ({}).{last_error}",
                 state.summary()
             );
             return Err(ActionFailure::UnknownOutcome(Fault::new(

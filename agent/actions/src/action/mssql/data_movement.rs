@@ -1,6 +1,8 @@
-//! `mssql.ag.resume` and `mssql.ag.suspend`: control data movement for an instance's databases. Resuming after a forced
-//! failover discards log that only this replica has, so that is reported first. Both statements return before they take
-//! effect, so the result is read from the database replicas.
+//! The `mssql.ag.resume` and `mssql.ag.suspend` actions, which control data movement for the availability group
+//! databases on one instance.
+//!
+//! Resuming after a forced failover discards transaction log that only this replica has, so the action reports that log
+//! first. Both SQL statements return before they take effect, so the actions poll the database replicas for the result.
 
 use async_trait::async_trait;
 use baton_model::{
@@ -13,8 +15,10 @@ use super::{
     decide::{
         DiscardedTransactionLog, NO_PRIMARY, SuspendedDatabase, select_databases, suspended_databases, target_replica,
     },
-    replica_sessions::ReplicaSessions,
-    send::{StatementOutcome, StatementResendThrottle, classify_result, send, set_hadr_sql, wait_for_next_poll},
+    replica_sessions::AvailabilityGroupSessions,
+    send::{
+        SqlServerStatementOutcome, StatementResendThrottle, classify_result, send, set_hadr_sql, wait_for_next_poll,
+    },
     state::{AvailabilityGroupState, AvailabilityReplicaRole},
 };
 use crate::action::{ActionContext, ActionEffect, ActionFailure, HostAction};
@@ -22,7 +26,8 @@ use crate::action::{ActionContext, ActionEffect, ActionFailure, HostAction};
 #[async_trait]
 impl HostAction for AgResumeParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
-        let mut sessions = ReplicaSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
+        let mut sessions =
+            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
         let state = sessions.read_state().await?;
         let suspended_list = suspended_databases(&state, &self.databases)?;
         if suspended_list.is_empty() {
@@ -37,7 +42,8 @@ impl HostAction for AgResumeParams {
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
-        let mut sessions = ReplicaSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
+        let mut sessions =
+            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
         let state = sessions.read_state().await?;
         let before = suspended_databases(&state, &self.databases)?;
         let name = target_replica(&state)?.name.clone();
@@ -47,7 +53,7 @@ impl HostAction for AgResumeParams {
         }
         if target_replica(&state)?.role != AvailabilityReplicaRole::Primary && state.primary().is_none() {
             let message = format!(
-                "{name}: cannot determine which log resuming {1} would discard: no reachable instance \
+                "replica {name}: cannot determine which log resuming {1} would discard: no reachable instance \
                  reports the PRIMARY role ({0})",
                 state.summary(),
                 self.group
@@ -70,7 +76,8 @@ impl HostAction for AgResumeParams {
     }
 
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
-        let mut sessions = ReplicaSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
+        let mut sessions =
+            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
         let state = sessions.read_state().await?;
         Ok(json!({ "replica": target_replica(&state)?.name, "resumed": {} }))
     }
@@ -83,7 +90,8 @@ impl HostAction for AgResumeParams {
 #[async_trait]
 impl HostAction for AgSuspendParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
-        let mut sessions = ReplicaSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
+        let mut sessions =
+            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
         let state = sessions.read_state().await?;
         let active = unsuspended_databases(&state, &self.databases)?;
         let name = &target_replica(&state)?.name;
@@ -94,7 +102,8 @@ impl HostAction for AgSuspendParams {
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
-        let mut sessions = ReplicaSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
+        let mut sessions =
+            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
         let state = sessions.read_state().await?;
         let active = unsuspended_databases(&state, &self.databases)?;
         let name = target_replica(&state)?.name.clone();
@@ -112,7 +121,8 @@ impl HostAction for AgSuspendParams {
     }
 
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
-        let mut sessions = ReplicaSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
+        let mut sessions =
+            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
         let state = sessions.read_state().await?;
         Ok(json!({ "replica": target_replica(&state)?.name, "suspended": [] }))
     }
@@ -130,7 +140,7 @@ fn unsuspended_databases(state: &AvailabilityGroupState, databases: &[String]) -
 /// Sends the RESUME or SUSPEND statement for each database until its replica reports the new state, or the task is
 /// cancelled.
 async fn set_data_movement(
-    sessions: &mut ReplicaSessions,
+    sessions: &mut AvailabilityGroupSessions,
     databases: &[String],
     keyword: &str,
     suspended: bool,
@@ -158,19 +168,19 @@ async fn set_data_movement(
         }
         for database in pending.iter().filter(|database| sent.try_send(database)).collect::<Vec<_>>() {
             match classify_result(&send(&target, &set_hadr_sql(database, keyword), context).await) {
-                StatementOutcome::Accepted | StatementOutcome::AlreadyUnderway => {}
-                StatementOutcome::Uncertain(fault) => {
+                SqlServerStatementOutcome::Accepted | SqlServerStatementOutcome::AlreadyUnderway => {}
+                SqlServerStatementOutcome::Uncertain(fault) => {
                     context.progress(&fault.message, None);
                     last = Some(fault);
                 }
-                StatementOutcome::Refused(fault) => return Err(fault.into()),
+                SqlServerStatementOutcome::Refused(fault) => return Err(fault.into()),
             }
         }
         if !wait_for_next_poll(context).await {
             let last_error =
                 last.map(|fault| format!(" Last error from the instance: {}", fault.message)).unwrap_or_default();
             let message = format!(
-                "{target}: could not confirm {keyword} of {} before the step timed out or was cancelled.{last_error}",
+                "SQL Server instance {target}: could not confirm {keyword} of {} before the step timed out or was cancelled.{last_error}",
                 pending.join(", ")
             );
             return Err(ActionFailure::UnknownOutcome(Fault::new(

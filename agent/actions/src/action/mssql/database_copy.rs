@@ -1,5 +1,5 @@
-//! Reads a database's state and restore position on one instance, from master and msdb. Read-only. Restore actions call
-//! this before and after each change.
+//! Reads a database's state and restore position from the master and msdb databases of one SQL Server instance. Restore
+//! actions use these read-only queries before and after each change.
 
 use baton_model::outcome::Fault;
 use serde::Serialize;
@@ -9,10 +9,10 @@ use super::{
     instance::{SqlServerInstanceSession, read_guid},
 };
 
-/// A row of `sys.databases`.
+/// The state of a database on one SQL Server instance, read from `sys.databases`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct LocalDatabaseState {
-    /// `ONLINE`, `RESTORING`, `RECOVERING`, …
+pub struct InstanceDatabaseState {
+    /// The `state_desc` value of the database, such as `ONLINE`, `RESTORING` or `RECOVERING`.
     pub state: String,
     /// Whether the database is in STANDBY mode, in which it is readable and accepts further log restores.
     pub standby: bool,
@@ -20,7 +20,7 @@ pub struct LocalDatabaseState {
     pub in_group: bool,
 }
 
-impl LocalDatabaseState {
+impl InstanceDatabaseState {
     /// Whether further log backups can be restored.
     pub fn accepts_log_restores(&self) -> bool {
         self.state == "RESTORING" || (self.state == "ONLINE" && self.standby)
@@ -43,10 +43,10 @@ impl LocalDatabaseState {
 pub async fn read_database_state(
     instance: &mut SqlServerInstanceSession<'_>,
     database: &str,
-) -> Result<Option<LocalDatabaseState>, Fault> {
+) -> Result<Option<InstanceDatabaseState>, Fault> {
     const SQL: &str = "SELECT state_desc, is_in_standby, replica_id FROM sys.databases WHERE name = @P1";
     let rows = instance.rows(SQL, &[database.into()]).await?;
-    Ok(rows.first().map(|row| LocalDatabaseState {
+    Ok(rows.first().map(|row| InstanceDatabaseState {
         state: row.text("state_desc").unwrap_or_default(),
         standby: row.flag("is_in_standby").unwrap_or(false),
         in_group: read_guid(row, "replica_id").is_some(),
@@ -57,9 +57,9 @@ pub async fn read_database_state(
 pub async fn require_database(
     instance: &mut SqlServerInstanceSession<'_>,
     database: &str,
-) -> Result<LocalDatabaseState, Fault> {
+) -> Result<InstanceDatabaseState, Fault> {
     read_database_state(instance, database).await?.ok_or_else(|| {
-        let message = format!("{} has no database {database}", instance.label());
+        let message = format!("SQL Server instance {} has no database {database}", instance.label());
         Fault::new("BTN-0661", message, "Correct the database name or the connection, or restore the database first.")
     })
 }
@@ -69,7 +69,7 @@ pub async fn require_database(
 pub async fn wait_until_recovered(
     instance: &mut SqlServerInstanceSession<'_>,
     database: &str,
-) -> Result<LocalDatabaseState, Fault> {
+) -> Result<InstanceDatabaseState, Fault> {
     const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(200);
     loop {
         let copy = require_database(instance, database).await?;
@@ -113,7 +113,8 @@ pub async fn require_restore_state(
 ) -> Result<DatabaseRestorePosition, Fault> {
     restore_state(instance, database).await?.ok_or_else(|| {
         let message = format!(
-            "{}: the last applied LSN of {database} is unknown: msdb has no restore history for it",
+            "SQL Server instance {}: the last applied LSN of {database} is unknown: msdb has no restore \
+             history for it",
             instance.label()
         );
         Fault::new(

@@ -1,14 +1,15 @@
-//! Decides what to do from the state that the replicas report. These functions are pure, so that they can be tested
-//! with tables.
+//! Decides whether an availability group operation may proceed, based on the state that the replicas report. These
+//! functions do no I/O, so they can be covered by table-driven tests.
 //!
-//! An unreachable replica never counts as agreeing, and a successful statement never counts as proof of its effect. The
-//! rules come from Microsoft's documentation on planned and forced manual failover.
+//! An unreachable replica is never assumed to be in the expected state, and a successful SQL statement is never taken
+//! as proof of its effect. The rules come from Microsoft's documentation on planned and forced manual failover.
 
 use baton_model::outcome::Fault;
 
 use super::state::{
-    AgClusterType, AvailabilityGroupState, AvailabilityReplicaRole, DatabaseReplicaState, DatabaseSynchronizationState,
-    ReplicaAvailabilityMode, ReplicaOperationalState, ReplicaState, SqlServerInstanceReport, same_name,
+    AvailabilityGroupClusterType, AvailabilityGroupState, AvailabilityReplicaRole, AvailabilityReplicaState,
+    DatabaseReplicaState, DatabaseSynchronizationState, ReplicaAvailabilityMode, ReplicaOperationalState,
+    SqlServerInstanceReport, same_name,
 };
 
 mod lag;
@@ -28,7 +29,7 @@ pub fn split_brain_error(state: &AvailabilityGroupState) -> Option<Fault> {
     }
     let names = primaries.iter().map(|replica| replica.name.as_str()).collect::<Vec<_>>().join(" and ");
     let message = format!(
-        "{}: split brain: {names} both report the PRIMARY role ({}); no statement was sent",
+        "availability group {}: split brain: {names} both report the PRIMARY role ({}); no statement was sent",
         state.group,
         state.summary()
     );
@@ -41,13 +42,15 @@ pub fn split_brain_error(state: &AvailabilityGroupState) -> Option<Fault> {
     ))
 }
 
-/// The state of the replica that the action targets.
-pub fn target_replica(state: &AvailabilityGroupState) -> Result<&ReplicaState, Fault> {
+/// Returns the state of the replica that the action targets. Fails if its instance is unreachable or has no replica of
+/// the availability group.
+pub fn target_replica(state: &AvailabilityGroupState) -> Result<&AvailabilityReplicaState, Fault> {
     match state.reports.first() {
         Some((_, SqlServerInstanceReport::Reported(replica))) => Ok(replica),
         Some((name, SqlServerInstanceReport::Absent)) => {
             let message = format!(
-                "{name} has no replica of availability group {}, or the login lacks permission to see it",
+                "SQL Server instance {name} has no replica of availability group {}, or the login lacks \
+                 permission to see it",
                 state.group
             );
             Err(Fault::new(
@@ -67,9 +70,13 @@ pub fn target_replica(state: &AvailabilityGroupState) -> Result<&ReplicaState, F
 }
 
 /// Returns the replica that reports the PRIMARY role. Configuration statements must be sent to that replica.
-pub fn primary(state: &AvailabilityGroupState) -> Result<&ReplicaState, Fault> {
+pub fn primary(state: &AvailabilityGroupState) -> Result<&AvailabilityReplicaState, Fault> {
     state.primary().ok_or_else(|| {
-        let message = format!("{}: no reachable instance reports the PRIMARY role ({})", state.group, state.summary());
+        let message = format!(
+            "availability group {}: no reachable instance reports the PRIMARY role ({})",
+            state.group,
+            state.summary()
+        );
         Fault::new(
             NO_PRIMARY,
             message,
@@ -80,10 +87,13 @@ pub fn primary(state: &AvailabilityGroupState) -> Result<&ReplicaState, Fault> {
 
 /// Returns the names of the availability group's databases. An empty list is an error, because per-database checks
 /// would pass without checking anything.
-fn database_names<'a>(state: &AvailabilityGroupState, catalog: &'a ReplicaState) -> Result<&'a [String], Fault> {
+fn database_names<'a>(
+    state: &AvailabilityGroupState,
+    catalog: &'a AvailabilityReplicaState,
+) -> Result<&'a [String], Fault> {
     if catalog.hidden_name_count > 0 {
         let message = format!(
-            "{} does not report the database names of {} database replicas in {}",
+            "instance {} does not report the database names of {} database replicas in availability group {}",
             catalog.name, catalog.hidden_name_count, state.group
         );
         return Err(Fault::new(
@@ -105,29 +115,29 @@ fn database_names<'a>(state: &AvailabilityGroupState, catalog: &'a ReplicaState)
 
 /// The old and new primary of a failover.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct FailoverEndpoints {
+pub struct FailoverSourceAndTarget {
     /// The name of the replica that is to become primary, as the availability group lists it.
     pub target: String,
     pub from: Option<String>,
 }
 
-/// The progress of a failover.
+/// How far an availability group failover has progressed, or why it cannot start yet.
 #[derive(Debug, Clone, PartialEq)]
-pub enum RoleChangeProgress {
+pub enum ReplicaRoleChangeProgress {
     /// The target is primary and its databases are online.
     Complete(String),
     /// A failover is in progress.
     InProgress(String),
     /// The failover statement may be sent now.
-    Ready(FailoverEndpoints),
-    /// The target replica is only missing transaction log that the primary is still sending to it.
+    Ready(FailoverSourceAndTarget),
+    /// The target replica is lagging, but will catch up: the primary is still sending it the missing transaction log.
     Behind(Fault),
     /// The failover statement may not be sent yet. It may become possible later, or after another runbook step.
     NotReady(Fault),
 }
 
 /// Decides whether a planned failover, which must not lose data, can proceed.
-pub fn decide_planned_failover(state: &AvailabilityGroupState) -> Result<RoleChangeProgress, Fault> {
+pub fn decide_planned_failover(state: &AvailabilityGroupState) -> Result<ReplicaRoleChangeProgress, Fault> {
     if let Some(fault) = split_brain_error(state) {
         return Err(fault);
     }
@@ -135,12 +145,13 @@ pub fn decide_planned_failover(state: &AvailabilityGroupState) -> Result<RoleCha
     if let Some(progress) = promotion_progress(state, target) {
         return Ok(progress);
     }
-    if target.cluster == AgClusterType::External {
+    if target.cluster == AvailabilityGroupClusterType::External {
         return Err(pacemaker_managed_error(state));
     }
-    if target.cluster == AgClusterType::None {
+    if target.cluster == AvailabilityGroupClusterType::None {
         let message = format!(
-            "{} has CLUSTER_TYPE = NONE, for which SQL Server refuses a planned failover (47122); this action never forces one",
+            "availability group {} has CLUSTER_TYPE = NONE, for which SQL Server refuses a planned failover \
+             (47122); this action never forces one",
             state.group
         );
         return Err(Fault::new(
@@ -152,7 +163,7 @@ pub fn decide_planned_failover(state: &AvailabilityGroupState) -> Result<RoleCha
         ));
     }
     if let Err(fault) = database_names(state, state.primary().unwrap_or(target)) {
-        return Ok(RoleChangeProgress::NotReady(fault));
+        return Ok(ReplicaRoleChangeProgress::NotReady(fault));
     }
     let blockers = failover_blockers(state, target);
     if !blockers.is_empty() {
@@ -171,9 +182,13 @@ pub fn decide_planned_failover(state: &AvailabilityGroupState) -> Result<RoleCha
             }
         };
         let fault = Fault::new("BTN-0633", message, remedy);
-        return Ok(if behind { RoleChangeProgress::Behind(fault) } else { RoleChangeProgress::NotReady(fault) });
+        return Ok(if behind {
+            ReplicaRoleChangeProgress::Behind(fault)
+        } else {
+            ReplicaRoleChangeProgress::NotReady(fault)
+        });
     }
-    Ok(RoleChangeProgress::Ready(FailoverEndpoints {
+    Ok(ReplicaRoleChangeProgress::Ready(FailoverSourceAndTarget {
         target: target.name.clone(),
         from: state.primary().map(|primary| primary.name.clone()),
     }))
@@ -201,7 +216,7 @@ fn pacemaker_managed_error(state: &AvailabilityGroupState) -> Fault {
 }
 
 /// Decides whether a forced failover, which may lose data, can proceed.
-pub fn decide_forced_failover(state: &AvailabilityGroupState) -> Result<RoleChangeProgress, Fault> {
+pub fn decide_forced_failover(state: &AvailabilityGroupState) -> Result<ReplicaRoleChangeProgress, Fault> {
     if let Some(fault) = split_brain_error(state) {
         return Err(fault);
     }
@@ -209,10 +224,11 @@ pub fn decide_forced_failover(state: &AvailabilityGroupState) -> Result<RoleChan
     if let Some(progress) = promotion_progress(state, target) {
         return Ok(progress);
     }
-    if target.cluster == AgClusterType::External {
+    if target.cluster == AvailabilityGroupClusterType::External {
         return Err(pacemaker_managed_error(state));
     }
-    let planned_works = target.cluster != AgClusterType::None && failover_blockers(state, target).is_empty();
+    let planned_works =
+        target.cluster != AvailabilityGroupClusterType::None && failover_blockers(state, target).is_empty();
     if let Some(primary) = state.primary() {
         return Err(primary_alive_error(state, target, &primary.name, planned_works));
     }
@@ -256,27 +272,27 @@ pub fn decide_forced_failover(state: &AvailabilityGroupState) -> Result<RoleChan
         // A secondary still reports a connection to the primary. Either the primary died less than a session timeout
         // ago, or it is up and only this host cannot reach it.
         let planned_works = planned_works && same_name(&observer.name, &target.name);
-        return Ok(RoleChangeProgress::NotReady(primary_alive_error(state, observer, name, planned_works)));
+        return Ok(ReplicaRoleChangeProgress::NotReady(primary_alive_error(state, observer, name, planned_works)));
     }
-    Ok(RoleChangeProgress::Ready(FailoverEndpoints { target: target.name.clone(), from: None }))
+    Ok(ReplicaRoleChangeProgress::Ready(FailoverSourceAndTarget { target: target.name.clone(), from: None }))
 }
 
-/// For an availability group without a cluster manager, returns the primary if the target replica has all of its
-/// acknowledged commits. That primary can be demoted before the failover, so that no data is lost.
-pub fn demotable_primary(state: &AvailabilityGroupState) -> Option<&ReplicaState> {
-    let target = target_replica(state)
-        .ok()
-        .filter(|own| own.cluster == AgClusterType::None && own.role == AvailabilityReplicaRole::Secondary)?;
+/// Returns the current primary if it can be demoted before a failover without data loss. This requires an availability
+/// group without a cluster manager (CLUSTER_TYPE = NONE), and a target replica that has every acknowledged commit.
+pub fn demotable_primary(state: &AvailabilityGroupState) -> Option<&AvailabilityReplicaState> {
+    let target = target_replica(state).ok().filter(|own| {
+        own.cluster == AvailabilityGroupClusterType::None && own.role == AvailabilityReplicaRole::Secondary
+    })?;
     let primary = state.primary()?;
     (database_names(state, primary).is_ok() && failover_blockers(state, target).is_empty()).then_some(primary)
 }
 
-/// Finds a secondary that is connected to its primary, and that primary's name. Such a primary is still serving, even
-/// if this host cannot reach it.
+/// Finds a secondary that is still connected to its primary. Returns that secondary and the primary's name. The
+/// connection shows that the primary is still running, even if this host cannot reach it.
 fn connected_secondary<'a>(
     state: &'a AvailabilityGroupState,
-    target: &ReplicaState,
-) -> Option<(&'a ReplicaState, &'a str)> {
+    target: &AvailabilityReplicaState,
+) -> Option<(&'a AvailabilityReplicaState, &'a str)> {
     state
         .reporting_replicas()
         .filter(|replica| replica.role == AvailabilityReplicaRole::Secondary && replica.connected == Some(true))
@@ -289,13 +305,13 @@ fn connected_secondary<'a>(
 
 fn primary_alive_error(
     state: &AvailabilityGroupState,
-    observer: &ReplicaState,
+    observer: &AvailabilityReplicaState,
     primary: &str,
     planned_works: bool,
 ) -> Fault {
     if planned_works {
         let message = format!(
-            "{}: a forced failover is not needed: {} is connected to {primary} and synchronized, so a \
+            "availability group {}: a forced failover is not needed: {} is connected to {primary} and synchronized, so a \
              planned failover loses no data ({})",
             state.group,
             observer.name,
@@ -304,7 +320,8 @@ fn primary_alive_error(
         return Fault::new("BTN-0638", message, "Use the planned runbook (mssql.ag.failover).");
     }
     let message = format!(
-        "{}: {primary} is still the primary according to {} ({}); a forced failover would cause split brain",
+        "availability group {}: replica {primary} is still the primary according to {} ({}); a forced \
+         failover would cause split brain",
         state.group,
         observer.name,
         state.summary()
@@ -317,13 +334,16 @@ fn primary_alive_error(
 }
 
 /// Returns the failover's progress if the target replica is already primary or is becoming primary.
-fn promotion_progress(state: &AvailabilityGroupState, target: &ReplicaState) -> Option<RoleChangeProgress> {
+fn promotion_progress(
+    state: &AvailabilityGroupState,
+    target: &AvailabilityReplicaState,
+) -> Option<ReplicaRoleChangeProgress> {
     match target.role {
         AvailabilityReplicaRole::Primary => Some(match pending_databases(target).as_slice() {
             [] if target.operation.is_none_or(|operation| operation == ReplicaOperationalState::Online) => {
-                RoleChangeProgress::Complete(primary_summary(target))
+                ReplicaRoleChangeProgress::Complete(primary_summary(target))
             }
-            closed => RoleChangeProgress::InProgress(format!(
+            closed => ReplicaRoleChangeProgress::InProgress(format!(
                 "{} {}; {}",
                 target.name,
                 target.describe_role(),
@@ -331,7 +351,7 @@ fn promotion_progress(state: &AvailabilityGroupState, target: &ReplicaState) -> 
             )),
         }),
         AvailabilityReplicaRole::Resolving if target.operation == Some(ReplicaOperationalState::PendingFailover) => {
-            Some(RoleChangeProgress::InProgress(format!(
+            Some(ReplicaRoleChangeProgress::InProgress(format!(
                 "{} {} ({})",
                 target.name,
                 target.describe_role(),
@@ -342,7 +362,7 @@ fn promotion_progress(state: &AvailabilityGroupState, target: &ReplicaState) -> 
     }
 }
 
-fn format_databases(replica: &ReplicaState) -> String {
+fn format_databases(replica: &AvailabilityReplicaState) -> String {
     match replica.databases.as_slice() {
         [] => "no database".to_owned(),
         names => names.join(", "),
@@ -350,7 +370,7 @@ fn format_databases(replica: &ReplicaState) -> String {
 }
 
 /// Formats a summary such as `S2 is primary, with db1 open; not joined, and so unavailable: db2`.
-fn primary_summary(replica: &ReplicaState) -> String {
+fn primary_summary(replica: &AvailabilityReplicaState) -> String {
     let open: Vec<&str> = replica.local_databases().map(|copy| copy.database.as_str()).collect();
     let open = if open.is_empty() { "no database".to_owned() } else { open.join(", ") };
     let mut summary = format!("{} is primary, with {open} open", replica.name);
@@ -361,8 +381,9 @@ fn primary_summary(replica: &ReplicaState) -> String {
     summary
 }
 
-/// The databases that a new primary has yet to bring online. Unjoined databases never come online, so they are skipped.
-fn pending_databases(replica: &ReplicaState) -> Vec<String> {
+/// Lists the databases that a new primary has not brought online yet. Databases that have not joined the availability
+/// group are left out, because they will never come online.
+fn pending_databases(replica: &AvailabilityReplicaState) -> Vec<String> {
     let unknown =
         (replica.hidden_name_count > 0).then(|| format!("{} databases without a name", replica.hidden_name_count));
     replica
@@ -376,7 +397,8 @@ fn pending_databases(replica: &ReplicaState) -> Vec<String> {
 /// A reason why failing over to a replica would lose data.
 struct FailoverBlocker {
     text: String,
-    /// Whether the blocker clears automatically: the primary is up and is sending the missing log.
+    /// Whether the problem will clear by itself, because the primary is up and is still sending the missing transaction
+    /// log.
     is_transient: bool,
 }
 
@@ -387,7 +409,7 @@ impl FailoverBlocker {
 }
 
 /// Returns the reasons why failing over to the target would lose data; empty if there are none.
-fn failover_blockers(state: &AvailabilityGroupState, target: &ReplicaState) -> Vec<FailoverBlocker> {
+fn failover_blockers(state: &AvailabilityGroupState, target: &AvailabilityReplicaState) -> Vec<FailoverBlocker> {
     let mut reasons = Vec::new();
     let primary = state.primary();
     // Read the configuration from the primary's catalog if possible, because the catalog of a disconnected secondary is
@@ -409,7 +431,11 @@ fn failover_blockers(state: &AvailabilityGroupState, target: &ReplicaState) -> V
     reasons
 }
 
-fn database_blocker(primary: Option<&ReplicaState>, target: &ReplicaState, database: &str) -> Option<FailoverBlocker> {
+fn database_blocker(
+    primary: Option<&AvailabilityReplicaState>,
+    target: &AvailabilityReplicaState,
+    database: &str,
+) -> Option<FailoverBlocker> {
     let Some(copy) = target.local_database(database) else {
         return Some(FailoverBlocker::permanent(format!("{database} has not joined")));
     };
@@ -427,7 +453,7 @@ fn database_blocker(primary: Option<&ReplicaState>, target: &ReplicaState, datab
             // 41142).
             let unready = || {
                 let replica = primary.membership(&target.name, database)?;
-                (target.cluster == AgClusterType::Wsfc && replica.ready == Some(false))
+                (target.cluster == AvailabilityGroupClusterType::Wsfc && replica.ready == Some(false))
                     .then(|| format!("{database} is not ready for a failover yet"))
             };
             behind
@@ -446,9 +472,9 @@ fn database_blocker(primary: Option<&ReplicaState>, target: &ReplicaState, datab
     }
 }
 
-/// The failover's state after its statement was sent.
+/// The state of an availability group failover after the failover statement was sent.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum FailoverStatementEffect {
+pub enum FailoverStatementOutcome {
     Complete(String),
     InProgress(String),
     /// The statement has had no visible effect.
@@ -461,32 +487,32 @@ pub fn state_after_statement(
     state: &AvailabilityGroupState,
     target: &str,
     old: Option<&str>,
-) -> FailoverStatementEffect {
+) -> FailoverStatementOutcome {
     let summary = state.summary();
-    let Some(replica) = state.replica(target) else { return FailoverStatementEffect::InProgress(summary) };
+    let Some(replica) = state.replica(target) else { return FailoverStatementOutcome::InProgress(summary) };
     let before = old.and_then(|old| state.replica(old));
     match promotion_progress(state, replica) {
-        Some(RoleChangeProgress::Complete(note)) => {
+        Some(ReplicaRoleChangeProgress::Complete(note)) => {
             let other = state.primaries().into_iter().find(|candidate| !same_name(&candidate.name, target));
             match (other, before) {
                 (Some(other), _) => {
-                    FailoverStatementEffect::InProgress(format!("{} also still reports PRIMARY", other.name))
+                    FailoverStatementOutcome::InProgress(format!("{} also still reports PRIMARY", other.name))
                 }
                 (None, Some(before)) if before.role != AvailabilityReplicaRole::Secondary => {
-                    FailoverStatementEffect::InProgress(summary)
+                    FailoverStatementOutcome::InProgress(summary)
                 }
-                (None, _) => FailoverStatementEffect::Complete(note),
+                (None, _) => FailoverStatementOutcome::Complete(note),
             }
         }
-        Some(RoleChangeProgress::InProgress(reason)) if replica.role == AvailabilityReplicaRole::Primary => {
-            FailoverStatementEffect::InProgress(format!("{reason} ({summary})"))
+        Some(ReplicaRoleChangeProgress::InProgress(reason)) if replica.role == AvailabilityReplicaRole::Primary => {
+            FailoverStatementOutcome::InProgress(format!("{reason} ({summary})"))
         }
-        Some(_) => FailoverStatementEffect::InProgress(summary),
+        Some(_) => FailoverStatementOutcome::InProgress(summary),
         None => match before {
             Some(before) if before.role != AvailabilityReplicaRole::Primary => {
-                FailoverStatementEffect::InProgress(summary)
+                FailoverStatementOutcome::InProgress(summary)
             }
-            _ => FailoverStatementEffect::Unchanged(summary),
+            _ => FailoverStatementOutcome::Unchanged(summary),
         },
     }
 }

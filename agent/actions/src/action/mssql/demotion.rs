@@ -1,9 +1,11 @@
-//! Demotes a reachable primary in a clusterless availability group (CLUSTER_TYPE = NONE).
+//! Demotes a reachable primary in an availability group that has no cluster manager (CLUSTER_TYPE = NONE).
 //!
-//! The steps follow Microsoft's documentation on read-scale groups. First a synchronized secondary is required for
-//! commits, so that the next primary has them all; this is reverted if the demotion fails. Then the old primary is
-//! taken offline. It becomes a secondary only after the failover, because SQL Server 2019 refuses SET (ROLE =
-//! SECONDARY) on a primary with 41104.
+//! The steps follow Microsoft's documentation on read-scale groups. First, commits are made to wait for a synchronized
+//! secondary, so that the next primary has every commit. This setting is reverted if the demotion fails. Then the old
+//! primary is taken offline.
+//!
+//! The old primary becomes a secondary only after the failover, because SQL Server 2019 refuses SET (ROLE = SECONDARY)
+//! on a primary with error 41104.
 
 use std::time::Duration;
 
@@ -13,9 +15,11 @@ use tokio::time::Instant;
 use super::{
     commits::required_secondaries_clause,
     decide::{decide_forced_failover, demotable_primary},
-    replica_sessions::ReplicaSessions,
-    send::{StatementOutcome, StatementResendThrottle, alter_group_sql, classify_result, send, wait_for_next_poll},
-    state::{AgClusterType, AvailabilityGroupState, AvailabilityReplicaRole},
+    replica_sessions::AvailabilityGroupSessions,
+    send::{
+        SqlServerStatementOutcome, StatementResendThrottle, alter_group_sql, classify_result, send, wait_for_next_poll,
+    },
+    state::{AvailabilityGroupClusterType, AvailabilityGroupState, AvailabilityReplicaRole},
 };
 use crate::{
     action::{ActionContext, ActionFailure},
@@ -29,7 +33,8 @@ const OFFLINE: &str = "OFFLINE";
 /// Timeout for a cleanup statement whose failure does not affect the new primary. Such a statement is sent even if the
 /// task was cancelled.
 const BEST_EFFORT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Timeout for offline replicas to become secondaries. The new primary is already online, and its users are waiting.
+/// How long to wait for offline replicas to rejoin as secondaries after a failover. The wait is short, because the new
+/// primary is already online and its users are waiting.
 const REJOIN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Demotes the primary named `old`. On success it is offline, a secondary or unreachable. Returns whether the
@@ -37,7 +42,7 @@ const REJOIN_TIMEOUT: Duration = Duration::from_secs(15);
 pub async fn demote(
     group: &str,
     old: &str,
-    sessions: &mut ReplicaSessions,
+    sessions: &mut AvailabilityGroupSessions,
     context: &ActionContext,
 ) -> Result<bool, ActionFailure> {
     let state = sessions.read_state().await?;
@@ -62,9 +67,9 @@ async fn send_best_effort(target: &SqlServerConnectionTarget, sql: &str) -> Resu
     SqlServerSession::open(target, &limits).await?.batch(sql).await
 }
 
-/// Makes offline replicas secondaries of the new primary, which does not happen automatically without a cluster. A
-/// replica that does not follow in time is left as it is, and shows in the group's state.
-pub async fn rejoin_offline_replicas(group: &str, sessions: &mut ReplicaSessions, context: &ActionContext) {
+/// Makes offline replicas secondaries of the new primary. SQL Server does not do this by itself when there is no
+/// cluster manager. A replica that does not rejoin before the timeout is left as it is.
+pub async fn rejoin_offline_replicas(group: &str, sessions: &mut AvailabilityGroupSessions, context: &ActionContext) {
     let statement = alter_group_sql(group, "SET (ROLE = SECONDARY)");
     let end = Instant::now() + REJOIN_TIMEOUT;
     let mut sent_statements = StatementResendThrottle::default();
@@ -87,7 +92,7 @@ pub async fn rejoin_offline_replicas(group: &str, sessions: &mut ReplicaSessions
 }
 
 fn resolving_replicas(state: &AvailabilityGroupState) -> Vec<String> {
-    if state.primary().is_none_or(|primary| primary.cluster != AgClusterType::None) {
+    if state.primary().is_none_or(|primary| primary.cluster != AvailabilityGroupClusterType::None) {
         return Vec::new();
     }
     state
@@ -101,7 +106,7 @@ async fn take_primary_offline(
     group: &str,
     old: &str,
     target: &SqlServerConnectionTarget,
-    sessions: &mut ReplicaSessions,
+    sessions: &mut AvailabilityGroupSessions,
     context: &ActionContext,
 ) -> Result<(), ActionFailure> {
     let mut sent_statements = StatementResendThrottle::default();
@@ -128,15 +133,18 @@ async fn take_primary_offline(
             if sent_statements.try_send(&clause) {
                 sent |= is_safe;
                 match classify_result(&send(target, &alter_group_sql(group, &clause), context).await) {
-                    StatementOutcome::Accepted | StatementOutcome::AlreadyUnderway => accepted |= is_safe,
-                    StatementOutcome::Uncertain(fault) => context.progress(&fault.message, None),
-                    StatementOutcome::Refused(fault) => return Err(fault.into()),
+                    SqlServerStatementOutcome::Accepted | SqlServerStatementOutcome::AlreadyUnderway => {
+                        accepted |= is_safe
+                    }
+                    SqlServerStatementOutcome::Uncertain(fault) => context.progress(&fault.message, None),
+                    SqlServerStatementOutcome::Refused(fault) => return Err(fault.into()),
                 }
             }
         }
         context.progress(format!("demoting {old} ({})", state.summary()), None);
         if !wait_for_next_poll(context).await {
-            let message = format!("{group}: could not confirm that {old} was demoted ({})", state.summary());
+            let message =
+                format!("availability group {group}: could not confirm that {old} was demoted ({})", state.summary());
             return Err(ActionFailure::UnknownOutcome(Fault::new(
                 "BTN-0643",
                 message,

@@ -1,6 +1,8 @@
-//! `mssql.ag.failover`: makes the instance primary without data loss. No code path from this file can send the forced
-//! failover statement. SQL Server itself refuses FAILOVER if data would be lost (41142); the checks here detect that
-//! earlier and give the reason.
+//! The `mssql.ag.failover` action, which makes a SQL Server instance the primary without data loss. It never sends the
+//! forced failover statement.
+//!
+//! SQL Server itself refuses FAILOVER with error 41142 if data would be lost. The action checks for this first, so that
+//! it can report the reason.
 
 use std::time::Duration;
 
@@ -13,8 +15,8 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::{
-    decide::{RoleChangeProgress, decide_planned_failover},
-    replica_sessions::ReplicaSessions,
+    decide::{ReplicaRoleChangeProgress, decide_planned_failover},
+    replica_sessions::AvailabilityGroupSessions,
     role_change::ReplicaRoleChange,
     send::wait_for_next_poll,
     state::AvailabilityGroupState,
@@ -29,14 +31,15 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 #[async_trait]
 impl HostAction for AgFailoverParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
-        let mut sessions = ReplicaSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
+        let mut sessions =
+            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
         let state = sessions.read_state().await?;
         Ok(match decide_planned_failover(&state)? {
-            RoleChangeProgress::Complete(note) => DryRunObservation::InPlace { note },
-            RoleChangeProgress::InProgress(reason) => {
+            ReplicaRoleChangeProgress::Complete(note) => DryRunObservation::InPlace { note },
+            ReplicaRoleChangeProgress::InProgress(reason) => {
                 DryRunObservation::CannotTell { why: format!("a failover is in progress: {reason}") }
             }
-            RoleChangeProgress::Ready(start) => DryRunObservation::Differs {
+            ReplicaRoleChangeProgress::Ready(start) => DryRunObservation::Differs {
                 change: match &start.from {
                     Some(from) => {
                         format!("{}: fail over from {from} to {} without data loss", self.group, start.target)
@@ -47,26 +50,27 @@ impl HostAction for AgFailoverParams {
                     ),
                 },
             },
-            RoleChangeProgress::Behind(fault) => DryRunObservation::Differs {
+            ReplicaRoleChangeProgress::Behind(fault) => DryRunObservation::Differs {
                 change: format!("fail over once the target has caught up: {}", fault.message),
             },
-            RoleChangeProgress::NotReady(fault) => DryRunObservation::Differs {
+            ReplicaRoleChangeProgress::NotReady(fault) => DryRunObservation::Differs {
                 change: format!("fail over; this would currently be refused: {}", fault.message),
             },
         })
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
-        let mut sessions = ReplicaSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
+        let mut sessions =
+            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
         let mut deadline = None;
         loop {
             let state = sessions.read_state().await?;
             let start = match decide_planned_failover(&state)? {
-                RoleChangeProgress::Complete(note) => {
+                ReplicaRoleChangeProgress::Complete(note) => {
                     return Ok(ActionEffect { changed: Some(false), ..failover_effect(&state, note, None) });
                 }
-                RoleChangeProgress::NotReady(fault) => return Err(fault.into()),
-                RoleChangeProgress::Behind(fault) => {
+                ReplicaRoleChangeProgress::NotReady(fault) => return Err(fault.into()),
+                ReplicaRoleChangeProgress::Behind(fault) => {
                     let end = *deadline.get_or_insert_with(|| Instant::now() + CATCH_UP_TIMEOUT);
                     if Instant::now() >= end || !wait_for_next_poll(context).await {
                         return Err(fault.into());
@@ -74,13 +78,13 @@ impl HostAction for AgFailoverParams {
                     context.progress(fault.message, None);
                     continue;
                 }
-                RoleChangeProgress::InProgress(_) => {
+                ReplicaRoleChangeProgress::InProgress(_) => {
                     if let Some((state, note)) = self.role_change(&state).watch(&mut sessions, context).await? {
                         return Ok(failover_effect(&state, note, None));
                     }
                     continue;
                 }
-                RoleChangeProgress::Ready(start) => start,
+                ReplicaRoleChangeProgress::Ready(start) => start,
             };
             let from = start.from.clone();
             let role_change = ReplicaRoleChange {
@@ -95,7 +99,8 @@ impl HostAction for AgFailoverParams {
     }
 
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
-        let mut sessions = ReplicaSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
+        let mut sessions =
+            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
         let state = sessions.read_state().await?;
         Ok(failover_effect(&state, String::new(), None).data)
     }
@@ -111,11 +116,11 @@ impl HostAction for AgFailoverParams {
     }
 }
 
-trait RoleChangeMonitoring {
+trait FailoverMonitoring {
     fn role_change(&self, state: &AvailabilityGroupState) -> ReplicaRoleChange<'_>;
 }
 
-impl RoleChangeMonitoring for AgFailoverParams {
+impl FailoverMonitoring for AgFailoverParams {
     fn role_change(&self, state: &AvailabilityGroupState) -> ReplicaRoleChange<'_> {
         super::monitor_role_change(&self.group, state, FAILOVER_CLAUSE, decide_planned_failover)
     }

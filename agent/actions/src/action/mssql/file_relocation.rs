@@ -1,4 +1,5 @@
-//! Where to put the files of a restored database if the paths in the backup do not work on this instance.
+//! Chooses new paths for the files of a restored database when the paths in the backup do not work on this SQL Server
+//! instance.
 
 use baton_model::outcome::Fault;
 
@@ -8,8 +9,9 @@ use super::{
 };
 use crate::host::sqlserver::text::literal;
 
-/// Builds a `, MOVE … TO …` clause for each file that the restore creates, targeting the file's current path or the
-/// instance's default directories. Empty if the instance does not report those, as before SQL Server 2012.
+/// Builds a `, MOVE … TO …` clause for each file that the restore creates. An existing file keeps its current path, and
+/// a new file goes to the instance's default directory. Returns an empty string if the instance reports no default
+/// directory, as before SQL Server 2012.
 pub async fn move_clauses(
     instance: &mut SqlServerInstanceSession<'_>,
     database: &str,
@@ -29,7 +31,8 @@ pub async fn move_clauses(
         let current =
             present.iter().find(|row| row.text("name").is_some_and(|name| name.eq_ignore_ascii_case(&logical)));
         if current.is_some() && header.kind == BackupSetKind::Log {
-            // A log restore creates only newly added files.
+            // Skip files that already exist. Restoring a log backup creates only the files that were newly added to the
+            // database.
             continue;
         }
         let directory = defaults.text(if text("Type") == "L" { "log" } else { "data" });

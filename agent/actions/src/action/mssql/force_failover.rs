@@ -1,8 +1,10 @@
-//! `mssql.ag.force_failover`: makes the instance primary even if data is lost.
+//! The `mssql.ag.force_failover` action, which makes a SQL Server instance the primary even if data is lost.
 //!
-//! Only this file can send the forced failover statement. It requires an operator to accept data loss for this run, and
-//! is refused if a planned failover is possible or the old primary is known to be serving. In a clusterless group it is
-//! the only way to fail over; a reachable primary is then demoted first, so no data is lost.
+//! Only this file can send the forced failover statement. An operator must have accepted data loss for the run. The
+//! action is refused if a planned failover is possible, or if the old primary is known to be running.
+//!
+//! With CLUSTER_TYPE = NONE, this is the only way to fail over. A reachable primary is then demoted first, so no data
+//! is lost.
 
 use std::time::Duration;
 
@@ -16,12 +18,12 @@ use tokio::time::Instant;
 
 use super::{
     commits::{blocking_requirement, unblock_commits},
-    decide::{RoleChangeProgress, decide_forced_failover, demotable_primary, target_replica},
+    decide::{ReplicaRoleChangeProgress, decide_forced_failover, demotable_primary, target_replica},
     demotion::{demote, rejoin_offline_replicas},
-    replica_sessions::ReplicaSessions,
+    replica_sessions::AvailabilityGroupSessions,
     role_change::ReplicaRoleChange,
     send::wait_for_next_poll,
-    state::{AvailabilityGroupState, ReplicaState},
+    state::{AvailabilityGroupState, AvailabilityReplicaState},
 };
 use crate::action::{ActionContext, ActionEffect, ActionFailure, HostAction};
 
@@ -33,7 +35,8 @@ const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 #[async_trait]
 impl HostAction for AgForceFailoverParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
-        let mut sessions = ReplicaSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
+        let mut sessions =
+            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
         let state = sessions.read_state().await?;
         if let Some(old) = demotable_primary(&state) {
             let change = format!(
@@ -45,7 +48,7 @@ impl HostAction for AgForceFailoverParams {
             return Ok(DryRunObservation::Differs { change });
         }
         Ok(match decide_forced_failover(&state)? {
-            RoleChangeProgress::Complete(note) => match state.primary().and_then(blocking_requirement) {
+            ReplicaRoleChangeProgress::Complete(note) => match state.primary().and_then(blocking_requirement) {
                 None => DryRunObservation::InPlace { note },
                 Some(required) => DryRunObservation::Differs {
                     change: format!(
@@ -53,10 +56,10 @@ impl HostAction for AgForceFailoverParams {
                     ),
                 },
             },
-            RoleChangeProgress::InProgress(reason) => {
+            ReplicaRoleChangeProgress::InProgress(reason) => {
                 DryRunObservation::CannotTell { why: format!("a failover is in progress: {reason}") }
             }
-            RoleChangeProgress::Ready(start) => DryRunObservation::Differs {
+            ReplicaRoleChangeProgress::Ready(start) => DryRunObservation::Differs {
                 change: format!(
                     "{}: force failover to {}; data that it has not received is lost, and the other \
                      database replicas are suspended{}",
@@ -65,17 +68,20 @@ impl HostAction for AgForceFailoverParams {
                     describe_recovery_pending(&state)
                 ),
             },
-            RoleChangeProgress::Behind(fault) | RoleChangeProgress::NotReady(fault) => DryRunObservation::Differs {
-                change: format!("force a failover; this would currently be refused: {}", fault.message),
-            },
+            ReplicaRoleChangeProgress::Behind(fault) | ReplicaRoleChangeProgress::NotReady(fault) => {
+                DryRunObservation::Differs {
+                    change: format!("force a failover; this would currently be refused: {}", fault.message),
+                }
+            }
         })
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
-        let mut sessions = ReplicaSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
+        let mut sessions =
+            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
         let mut deadline = Instant::now() + DISCONNECT_TIMEOUT;
-        // Records whether this action raised the required number of synchronized secondaries while demoting the old
-        // primary, as opposed to the site having configured it.
+        // Track whether this action itself raised REQUIRED_SYNCHRONIZED_SECONDARIES_TO_COMMIT while demoting the old
+        // primary. The result reports the previous value only if an administrator had configured it.
         let mut required_by_demotion = false;
         loop {
             let state = sessions.read_state().await?;
@@ -86,13 +92,15 @@ impl HostAction for AgForceFailoverParams {
                 continue;
             }
             let start = match decide_forced_failover(&state)? {
-                RoleChangeProgress::Complete(note) if state.primary().and_then(blocking_requirement).is_none() => {
+                ReplicaRoleChangeProgress::Complete(note)
+                    if state.primary().and_then(blocking_requirement).is_none() =>
+                {
                     return Ok(ActionEffect {
                         changed: Some(false),
                         ..forced_failover_effect(&state, note, Value::Null, None)
                     });
                 }
-                RoleChangeProgress::Complete(note) => {
+                ReplicaRoleChangeProgress::Complete(note) => {
                     self.require_acceptance()?;
                     let previous_requirement = finish_failover(&self.group, &mut sessions, context).await?;
                     return Ok(forced_failover_effect(
@@ -102,14 +110,14 @@ impl HostAction for AgForceFailoverParams {
                         previous_requirement,
                     ));
                 }
-                RoleChangeProgress::Behind(fault) | RoleChangeProgress::NotReady(fault) => {
+                ReplicaRoleChangeProgress::Behind(fault) | ReplicaRoleChangeProgress::NotReady(fault) => {
                     if Instant::now() >= deadline || !wait_for_next_poll(context).await {
                         return Err(fault.into());
                     }
                     context.progress(fault.message, None);
                     continue;
                 }
-                RoleChangeProgress::InProgress(_) => {
+                ReplicaRoleChangeProgress::InProgress(_) => {
                     let watching =
                         super::monitor_role_change(&self.group, &state, FORCED_FAILOVER_CLAUSE, decide_forced_failover);
                     let Some((_, note)) = watching.watch(&mut sessions, context).await? else { continue };
@@ -121,7 +129,7 @@ impl HostAction for AgForceFailoverParams {
                         previous_requirement,
                     ));
                 }
-                RoleChangeProgress::Ready(start) => start,
+                ReplicaRoleChangeProgress::Ready(start) => start,
             };
             self.require_acceptance()?;
             context.output().line(format!("{}{}", state.summary(), describe_recovery_pending(&state)));
@@ -146,7 +154,8 @@ impl HostAction for AgForceFailoverParams {
     }
 
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
-        let mut sessions = ReplicaSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
+        let mut sessions =
+            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
         let state = sessions.read_state().await?;
         Ok(forced_failover_effect(&state, String::new(), Value::Null, None).data)
     }
@@ -166,7 +175,7 @@ impl HostAction for AgForceFailoverParams {
 /// offline. Returns the previously required number of synchronized secondaries.
 async fn finish_failover(
     group: &str,
-    sessions: &mut ReplicaSessions,
+    sessions: &mut AvailabilityGroupSessions,
     context: &ActionContext,
 ) -> Result<Option<i64>, ActionFailure> {
     let previous_requirement = unblock_commits(group, sessions, context).await?;
@@ -184,7 +193,8 @@ impl DataLossAcceptance for AgForceFailoverParams {
             return Ok(());
         }
         let message = format!(
-            "{}: forced failover refused: data loss was not accepted for this run; no statement was sent",
+            "availability group {}: forced failover refused: data loss was not accepted for this run; no \
+             statement was sent",
             self.group
         );
         Err(Fault::new(
@@ -199,7 +209,7 @@ impl DataLossAcceptance for AgForceFailoverParams {
 /// Describes the databases that have not run recovery since their instance started. SQL Server cannot tell whether
 /// their files are intact until the replica has a role.
 fn describe_recovery_pending(state: &AvailabilityGroupState) -> String {
-    let copies = target_replica(state).ok().into_iter().flat_map(ReplicaState::local_databases);
+    let copies = target_replica(state).ok().into_iter().flat_map(AvailabilityReplicaState::local_databases);
     let names: Vec<&str> =
         copies.filter(|copy| copy.is_recovery_pending()).map(|copy| copy.database.as_str()).collect();
     match names.is_empty() {
@@ -210,7 +220,7 @@ fn describe_recovery_pending(state: &AvailabilityGroupState) -> String {
 
 /// Returns the target replica's log positions at the time of the forced failover, as JSON. This record is kept after
 /// the run ends.
-fn log_positions_json(replica: &ReplicaState) -> Value {
+fn log_positions_json(replica: &AvailabilityReplicaState) -> Value {
     let entries = replica.local_databases().map(|copy| {
         let lsn = |lsn: Option<u128>| lsn.map(|lsn| lsn.to_string());
         (
@@ -253,7 +263,7 @@ fn forced_failover_effect(
         "primary": state.primary().map(|one| &one.name),
         "had": log_positions,
         "suspended": suspended,
-        "not_joined": state.primary().into_iter().flat_map(ReplicaState::unjoined).collect::<Vec<_>>(),
+        "not_joined": state.primary().into_iter().flat_map(AvailabilityReplicaState::unjoined).collect::<Vec<_>>(),
         "required_synchronized_secondaries": previous_requirement,
     });
     ActionEffect { summary, data, changed: None }

@@ -1,8 +1,8 @@
-//! A session with one instance, for operations on its databases and backup files. Long statements report progress
-//! through a second session.
+//! A session with one SQL Server instance, for operations on its databases and backup files. A second session polls the
+//! progress of long statements.
 //!
-//! Unlike availability group statements, BACKUP and RESTORE return only when finished. This module draws no conclusions
-//! from errors; callers read the state again.
+//! Unlike availability group statements, BACKUP and RESTORE return only when they have finished. An error does not
+//! prove that a statement had no effect, so callers read the database state again afterwards.
 
 use std::time::Duration;
 
@@ -47,8 +47,8 @@ pub struct StatementSeriesPosition {
 }
 
 impl<'a> SqlServerInstanceSession<'a> {
-    /// Opens a session in master, whatever database the connection names: a database that is being restored accepts no
-    /// connections.
+    /// Opens a session in the master database, even if the connection names another one. A database that is being
+    /// restored accepts no connections.
     pub async fn open(connection: &Connection, context: &'a ActionContext) -> Result<Self, Fault> {
         let target = SqlServerConnectionTarget { database: "master".to_owned(), ..target(connection, context).await? };
         let session = SqlServerSession::open(&target, &limits(context)).await.map_err(|error| fault(&error))?;
@@ -83,7 +83,8 @@ impl<'a> SqlServerInstanceSession<'a> {
         rows.map_err(|error| fault(&error))
     }
 
-    /// Executes one batch, and returns the server's own error.
+    /// Executes one T-SQL batch and logs it to the task's output. Returns the unconverted SQL Server error, so that
+    /// callers can check its number.
     pub async fn batch(&mut self, sql: &str) -> Result<(), SqlServerError> {
         self.context.output().line(format!("{}: {sql}", self.target));
         let result = async { self.session().await?.batch(sql).await }.await;
@@ -109,14 +110,15 @@ impl<'a> SqlServerInstanceSession<'a> {
         }
     }
 
-    /// The database files in a backup set, with their paths on the server that made it.
+    /// Lists the database files in a backup set, with their paths on the server that took the backup.
     pub async fn backup_file_list(&mut self, path: &str, position: i64) -> Result<Vec<SqlServerRow>, Fault> {
         let sql = format!("RESTORE FILELISTONLY FROM DISK = {} WITH FILE = {position}", literal(path));
         let sets = async { self.session().await?.result_sets(&sql).await }.await;
         sets.map(|sets| sets.into_iter().next().unwrap_or_default()).map_err(|error| fault(&error))
     }
 
-    /// The backup sets in a file. `Ok(None)` means that there is no such file, or the server may not open it.
+    /// Reads the headers of the backup sets in a file. Returns `Ok(None)` if the file does not exist or SQL Server may
+    /// not open it.
     pub async fn headers(&mut self, path: &str, file: &str) -> Result<Option<BackupFileContents>, Fault> {
         let sql = format!("RESTORE HEADERONLY FROM DISK = {}", literal(path));
         let sets = async { self.session().await?.result_sets(&sql).await }.await;
@@ -176,7 +178,7 @@ async fn poll_progress(
             let percent = rows.first()?.text("percent_complete")?.parse::<f64>().ok()?;
             Some(percent.clamp(0.0, 100.0))
         };
-        // A failed poll reports nothing and does not affect the statement.
+        // Ignore a failed progress poll, because it does not affect the running statement.
         if let Some(percent) = poll.await {
             let overall = match part.total {
                 0 => percent,
@@ -203,7 +205,8 @@ fn read_sets(file: &str, rows: &[SqlServerRow]) -> BackupFileContents {
     }
 }
 
-/// Reads columns by name, because their number differs between versions. `None` if the row has no LSNs.
+/// Parses one row of RESTORE HEADERONLY. Columns are read by name, because their number differs between SQL Server
+/// versions. Returns `None` if the row has no LSNs.
 fn parse_header(file: &str, row: &SqlServerRow) -> Option<BackupSetHeader> {
     let lsn = |name: &str| row.lsn(name).map(SqlServerLsn);
     Some(BackupSetHeader {
@@ -232,7 +235,8 @@ pub fn read_guid(row: &SqlServerRow, column: &str) -> Option<String> {
     text.bytes().any(|byte| !matches!(byte, b'0' | b'-')).then_some(text)
 }
 
-/// The path of a file in a directory, in the server's notation.
+/// Joins a directory and a file name with the path separator of the SQL Server host: `\` for a Windows path, and `/`
+/// otherwise.
 pub fn server_path(directory: &str, file: &str) -> String {
     let windows = directory.contains('\\') || directory.as_bytes().get(1) == Some(&b':');
     let separator = if windows { '\\' } else { '/' };
@@ -242,7 +246,7 @@ pub fn server_path(directory: &str, file: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::host::sqlserver::SqlServerCell;
+    use crate::host::sqlserver::SqlServerColumnValue;
 
     #[test]
     fn server_path_uses_separator_of_server_platform() {
@@ -261,14 +265,14 @@ mod tests {
     #[test]
     fn backup_header_parsing_requires_first_and_last_lsn() {
         let mut row = SqlServerRow(vec![
-            ("BackupType".into(), SqlServerCell::Int(2)),
-            ("Position".into(), SqlServerCell::Int(3)),
-            ("DatabaseName".into(), SqlServerCell::Text("mgc".into())),
-            ("FirstLSN".into(), SqlServerCell::Number("1234567890123456789012345".into())),
-            ("LastLSN".into(), SqlServerCell::Number("1234567890123456789012346".into())),
-            ("FamilyGUID".into(), SqlServerCell::Text("AB000000-0000-0000-0000-000000000000".into())),
-            ("RecoveryForkID".into(), SqlServerCell::Text("00000000-0000-0000-0000-000000000000".into())),
-            ("IsDamaged".into(), SqlServerCell::Bit(true)),
+            ("BackupType".into(), SqlServerColumnValue::Int(2)),
+            ("Position".into(), SqlServerColumnValue::Int(3)),
+            ("DatabaseName".into(), SqlServerColumnValue::Text("mgc".into())),
+            ("FirstLSN".into(), SqlServerColumnValue::Number("1234567890123456789012345".into())),
+            ("LastLSN".into(), SqlServerColumnValue::Number("1234567890123456789012346".into())),
+            ("FamilyGUID".into(), SqlServerColumnValue::Text("AB000000-0000-0000-0000-000000000000".into())),
+            ("RecoveryForkID".into(), SqlServerColumnValue::Text("00000000-0000-0000-0000-000000000000".into())),
+            ("IsDamaged".into(), SqlServerColumnValue::Bit(true)),
         ]);
         let parsed = parse_header("f.trn", &row).expect("read");
         assert_eq!(
@@ -283,9 +287,11 @@ mod tests {
 
     #[test]
     fn incomplete_backup_set_does_not_hide_complete_sets() {
-        let incomplete = SqlServerRow(vec![("BackupName".into(), SqlServerCell::Text("*** INCOMPLETE ***".into()))]);
-        let complete =
-            SqlServerRow(["FirstLSN", "LastLSN"].map(|name| (name.into(), SqlServerCell::Number("7".into()))).to_vec());
+        let incomplete =
+            SqlServerRow(vec![("BackupName".into(), SqlServerColumnValue::Text("*** INCOMPLETE ***".into()))]);
+        let complete = SqlServerRow(
+            ["FirstLSN", "LastLSN"].map(|name| (name.into(), SqlServerColumnValue::Number("7".into()))).to_vec(),
+        );
         assert!(matches!(read_sets("f.trn", std::slice::from_ref(&incomplete)), BackupFileContents::Unreadable { .. }));
         assert!(
             matches!(read_sets("f.trn", &[complete, incomplete]), BackupFileContents::Sets(sets) if sets.len() == 1)

@@ -1,6 +1,7 @@
-//! `mssql.kill_connections`: kills all sessions connected to the database. It repeats KILL instead of using
-//! SINGLE_USER, which can give the only connection to another client (924, 5064) and is refused on a database that is
-//! being restored.
+//! The `mssql.kill_connections` action, which kills all sessions connected to a database.
+//!
+//! The action repeats KILL instead of switching to SINGLE_USER mode. That mode can give the only connection to another
+//! client (errors 924 and 5064), and is refused on a database that is being restored.
 
 use async_trait::async_trait;
 use baton_model::{

@@ -23,7 +23,7 @@ use super::chain::SkippedBackup;
 /// all entries.
 const LISTED_MAX: usize = 40;
 
-/// The first entries of a list, and their total number.
+/// Builds a JSON object with the total number of items and the first `LISTED_MAX` of them.
 fn truncated_list_json(items: Vec<Value>) -> Value {
     let count = items.len();
     json!({ "count": count, "first": items.into_iter().take(LISTED_MAX).collect::<Vec<_>>() })

@@ -1,6 +1,8 @@
-//! `mssql.ag.add`, `join` and `leave`: manage an availability group's databases. A database is added on the primary; a
-//! secondary database joins and leaves on its own instance. The result is read from the catalog and the database
-//! replica's own row.
+//! The `mssql.ag.add`, `mssql.ag.join` and `mssql.ag.leave` actions, which manage the databases of an availability
+//! group.
+//!
+//! A database is added on the primary. A secondary database joins or leaves on its own instance. Each action confirms
+//! its effect by reading the system views.
 
 use async_trait::async_trait;
 use baton_model::{
@@ -11,8 +13,10 @@ use serde_json::json;
 
 use super::{
     decide::{primary, target_replica},
-    replica_sessions::ReplicaSessions,
-    send::{StatementOutcome, StatementResendThrottle, classify_result, send, set_hadr_sql, wait_for_next_poll},
+    replica_sessions::AvailabilityGroupSessions,
+    send::{
+        SqlServerStatementOutcome, StatementResendThrottle, classify_result, send, set_hadr_sql, wait_for_next_poll,
+    },
     state::{AvailabilityGroupState, AvailabilityReplicaRole, same_name},
 };
 use crate::{
@@ -20,21 +24,24 @@ use crate::{
     host::sqlserver::{SqlServerConnectionTarget, text::name},
 };
 
-/// `Ok` with a note if the desired state is reached, otherwise `Err` with the pending change.
+/// The result of checking a database's membership in an availability group. `Ok` holds a note if the desired state is
+/// reached, and `Err` describes the change that is still needed.
 type DatabaseMembershipCheck = Result<String, String>;
 
 #[async_trait]
 impl HostAction for AgAddParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
-        let mut sessions = ReplicaSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
+        let mut sessions =
+            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
         to_observation(check_added(&sessions.read_state().await?, &self.database)?)
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
-        let mut sessions = ReplicaSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
+        let mut sessions =
+            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
         let sql = format!("ALTER AVAILABILITY GROUP {} ADD DATABASE {};", name(&self.group), name(&self.database));
         let check = |state: &AvailabilityGroupState| check_added(state, &self.database);
-        let select_target = |sessions: &ReplicaSessions, state: &AvailabilityGroupState| {
+        let select_target = |sessions: &AvailabilityGroupSessions, state: &AvailabilityGroupState| {
             state.primary().and_then(|one| sessions.target_of(state, &one.name)).cloned()
         };
         send_until_applied(&mut sessions, check, select_target, &sql, context).await
@@ -48,12 +55,14 @@ impl HostAction for AgAddParams {
 #[async_trait]
 impl HostAction for AgJoinParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
-        let mut sessions = ReplicaSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
+        let mut sessions =
+            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
         to_observation(check_joined(&sessions.read_state().await?, &self.database)?)
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
-        let mut sessions = ReplicaSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
+        let mut sessions =
+            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
         let sql = set_hadr_sql(&self.database, &format!("AVAILABILITY GROUP = {}", name(&self.group)));
         let check = |state: &AvailabilityGroupState| check_joined(state, &self.database);
         send_until_applied(&mut sessions, check, |sessions, _| Some(sessions.action_target().clone()), &sql, context)
@@ -68,12 +77,14 @@ impl HostAction for AgJoinParams {
 #[async_trait]
 impl HostAction for AgLeaveParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
-        let mut sessions = ReplicaSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
+        let mut sessions =
+            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
         to_observation(check_left(&sessions.read_state().await?, &self.database)?)
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
-        let mut sessions = ReplicaSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
+        let mut sessions =
+            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
         let sql = set_hadr_sql(&self.database, "OFF");
         let check = |state: &AvailabilityGroupState| check_left(state, &self.database);
         send_until_applied(&mut sessions, check, |sessions, _| Some(sessions.action_target().clone()), &sql, context)
@@ -105,7 +116,7 @@ fn check_joined(state: &AvailabilityGroupState, database: &str) -> Result<Databa
     if let Some(primary) = state.primary()
         && !primary.databases.iter().any(|one| same_name(one, database))
     {
-        let message = format!("{database} is not in availability group {} on {}", state.group, primary.name);
+        let message = format!("database {database} is not in availability group {} on {}", state.group, primary.name);
         return Err(Fault::new("BTN-0648", message, "Add it on the primary first (mssql.ag.add)."));
     }
     let unjoined = replica.membership(&replica.name, database).and_then(|one| one.joined) == Some(false);
@@ -121,7 +132,8 @@ fn check_left(state: &AvailabilityGroupState, database: &str) -> Result<Database
     let replica = target_replica(state)?;
     if replica.role == AvailabilityReplicaRole::Primary && replica.local_database(database).is_some() {
         let message = format!(
-            "cannot remove the database from {1} on {0}, the primary replica (error 35240)",
+            "cannot remove the database from {1} on {0}, the primary replica of that availability group \
+             (error 35240)",
             replica.name, state.group
         );
         return Err(Fault::new("BTN-0648", message, "Run the step on a secondary."));
@@ -138,9 +150,9 @@ fn check_left(state: &AvailabilityGroupState, database: &str) -> Result<Database
 
 /// Sends the statement until the desired state is reached, the server refuses permanently, or the task is cancelled.
 async fn send_until_applied(
-    sessions: &mut ReplicaSessions,
+    sessions: &mut AvailabilityGroupSessions,
     check: impl Fn(&AvailabilityGroupState) -> Result<DatabaseMembershipCheck, Fault>,
-    select_target: impl Fn(&ReplicaSessions, &AvailabilityGroupState) -> Option<SqlServerConnectionTarget>,
+    select_target: impl Fn(&AvailabilityGroupSessions, &AvailabilityGroupState) -> Option<SqlServerConnectionTarget>,
     sql: &str,
     context: &ActionContext,
 ) -> Result<ActionEffect, ActionFailure> {
@@ -164,13 +176,13 @@ async fn send_until_applied(
         };
         if let Some(target) = select_target(sessions, &state).filter(|_| sent_statements.try_send(sql)) {
             match classify_result(&send(&target, sql, context).await) {
-                StatementOutcome::Accepted | StatementOutcome::AlreadyUnderway => sent = true,
-                StatementOutcome::Uncertain(fault) => {
+                SqlServerStatementOutcome::Accepted | SqlServerStatementOutcome::AlreadyUnderway => sent = true,
+                SqlServerStatementOutcome::Uncertain(fault) => {
                     sent = true;
                     context.progress(&fault.message, None);
                     last = Some(fault);
                 }
-                StatementOutcome::Refused(fault) => {
+                SqlServerStatementOutcome::Refused(fault) => {
                     // The server may refuse because the desired state is already reached, so check the catalog.
                     if let Ok(Ok(note)) = check(&sessions.read_state().await?) {
                         return Ok(ActionEffect { summary: note, data: json!({ "sent": sent }), changed: Some(sent) });

@@ -1,5 +1,5 @@
-//! Queries all instances of an availability group concurrently, each with its own timeout. Read-only, and the only
-//! source of the [`AvailabilityGroupState`] on which actions decide.
+//! Reads the state of an availability group by querying all its instances concurrently, each with its own timeout.
+//! Every availability group action gets its [`AvailabilityGroupState`] from this module.
 
 use futures::future::BoxFuture;
 use std::time::Duration;
@@ -64,25 +64,25 @@ const MEMBERSHIPS_SQL: &str = "SELECT cs.database_name, ar.replica_server_name, 
     JOIN sys.availability_replicas AS ar ON ar.replica_id = cs.replica_id \
     JOIN sys.availability_groups AS ag ON ag.group_id = ar.group_id \
     WHERE ag.name = @P1";
-/// Instances before SQL Server 2017 lack these columns. There, every group uses WSFC and no synchronized secondaries
-/// are required to commit.
+/// Columns that exist only in SQL Server 2017 and later. In older versions, every availability group uses a Windows
+/// failover cluster (WSFC), and commits require no synchronized secondaries.
 const COLUMNS_SINCE_2017: &str = "ag.cluster_type_desc, ag.required_synchronized_secondaries_to_commit";
 const INVALID_COLUMN: u32 = 207;
 
-/// A replica's instance and its cached session.
-struct ReplicaSession {
+/// The connection details of one replica's SQL Server instance, and the session with it if one is open.
+struct SqlServerReplicaSession {
     name: String,
     target: SqlServerConnectionTarget,
     session: Option<SqlServerSession>,
 }
 
 /// Sessions with all instances of an availability group, kept open between polls.
-pub struct ReplicaSessions {
+pub struct AvailabilityGroupSessions {
     group: String,
-    replicas: Vec<ReplicaSession>,
+    replicas: Vec<SqlServerReplicaSession>,
 }
 
-impl ReplicaSessions {
+impl AvailabilityGroupSessions {
     /// Creates the sessions. `connection` is the instance that the action targets; it may or may not be listed in
     /// `replicas`.
     pub async fn new(
@@ -91,12 +91,13 @@ impl ReplicaSessions {
         replicas: &[Connection],
         context: &ActionContext,
     ) -> Result<Self, Fault> {
-        let mut sessions: Vec<ReplicaSession> = Vec::new();
+        let mut sessions: Vec<SqlServerReplicaSession> = Vec::new();
         for connection in std::iter::once(connection).chain(replicas) {
             let target = target(connection, context).await?;
             if !target.database.eq_ignore_ascii_case("master") {
-                // Availability group DDL is allowed only in master (35208), and a session must use the database that
-                // the policy has checked.
+                // Require a connection to master, because SQL Server allows availability group DDL only in that
+                // database (error 35208). The session cannot switch to master by itself, because it must use the
+                // database that the host's policy has checked.
                 let message = format!(
                     "the connection to {target} uses database {}, but availability group statements must \
                      run in master",
@@ -106,7 +107,11 @@ impl ReplicaSessions {
             }
             if !sessions.iter().any(|session| session.target.host == target.host && session.target.port == target.port)
             {
-                sessions.push(ReplicaSession { name: connection.instance().to_owned(), target, session: None });
+                sessions.push(SqlServerReplicaSession {
+                    name: connection.instance().to_owned(),
+                    target,
+                    session: None,
+                });
             }
         }
         Ok(Self { group: group.to_owned(), replicas: sessions })
@@ -117,7 +122,8 @@ impl ReplicaSessions {
         &self.replicas[0].target
     }
 
-    /// The address of the replica with this name.
+    /// Returns the connection details of the replica with this name, or `None` if no reachable instance reports that
+    /// name.
     pub fn target_of(&self, state: &AvailabilityGroupState, name: &str) -> Option<&SqlServerConnectionTarget> {
         let at = state.reports.iter().position(|(_, reports)| match reports {
             SqlServerInstanceReport::Reported(replica) => super::state::same_name(&replica.name, name),
@@ -126,7 +132,8 @@ impl ReplicaSessions {
         self.replicas.get(at).map(|session| &session.target)
     }
 
-    /// Reads the state of all instances. Persistent split brain is an error for every action.
+    /// Reads the state of all instances. Fails with a split brain error if two of them still report the PRIMARY role
+    /// after a grace period.
     pub fn read_state(&mut self) -> BoxFuture<'_, Result<AvailabilityGroupState, Fault>> {
         Box::pin(async move {
             let grace_deadline = Instant::now() + SPLIT_BRAIN_GRACE_PERIOD;
@@ -154,7 +161,7 @@ impl ReplicaSessions {
     }
 }
 
-impl ReplicaSession {
+impl SqlServerReplicaSession {
     async fn query_state(&mut self, group: &str) -> SqlServerInstanceReport {
         let timeout = self.target.connect_timeout + QUERY_TIMEOUT;
         // Use a separate deadline and cancellation token, so that the state can still be read after the task has timed

@@ -1,8 +1,8 @@
-//! `mssql.restore`: restores a database from a full backup and the subsequent log backups.
+//! The `mssql.restore` action, which restores a database from a full backup and the log backups that follow it.
 //!
 //! The log chain is checked before anything is restored. A database that may be in use is replaced only if the runbook
-//! allows it and no session is connected, and never if it was restored from these same files and has been writable
-//! since.
+//! allows it and no session is connected. A database that was restored from these same files and then brought online is
+//! never replaced, because later writes would be lost.
 
 use async_trait::async_trait;
 use baton_model::{
@@ -16,7 +16,7 @@ use super::{
         BackupFileContents, BackupSetHeader, DatabaseRestorePosition, LogBackupChainStatus, SkippedBackup,
         SqlServerLsn, newest_full_backup, plan_log_restore,
     },
-    database_copy::{LocalDatabaseState, read_database_state, restore_state, restored_full_backup_id},
+    database_copy::{InstanceDatabaseState, read_database_state, restore_state, restored_full_backup_id},
     instance::{SqlServerInstanceSession, StatementSeriesPosition},
     log_shipping::{apply::gap_error, format_skipped, skipped_json},
     restoring,
@@ -27,7 +27,11 @@ use crate::action::{ActionContext, ActionEffect, ActionFailure, HostAction};
 /// Validates the parameters and creates the action.
 pub fn bind(restore: &MssqlRestoreParams) -> Result<Box<dyn HostAction>, Fault> {
     if restore.paths.is_empty() {
-        return Err(Fault::new("BTN-0498", "mssql.restore: \"paths\" is empty", "List the backup files in \"paths\"."));
+        return Err(Fault::new(
+            "BTN-0498",
+            "invalid parameters for mssql.restore: \"paths\" is empty",
+            "List the backup files in \"paths\".",
+        ));
     }
     if restore.leave_out_unproven && restore.then == RestoreRecoveryMode::Recovery {
         let message = "mssql.restore: leave_out_unproven cannot be combined with recovery, because missing data would go unnoticed";
@@ -49,11 +53,11 @@ impl std::ops::Deref for SqlServerRestoreAction {
 struct RestoreChainProgress {
     full: BackupSetHeader,
     logs: Vec<BackupSetHeader>,
-    /// Files that cannot be verified to continue the chain.
+    /// The log backups that are left out because they cannot be verified to continue the chain.
     skipped: Vec<SkippedBackup>,
-    copy: Option<LocalDatabaseState>,
+    copy: Option<InstanceDatabaseState>,
     restored: Option<DatabaseRestorePosition>,
-    /// Whether the database was restored from this same full backup.
+    /// Whether the existing database was restored from the backup set in the `full` field.
     from_same_backup: bool,
 }
 
@@ -97,7 +101,11 @@ impl SqlServerRestoreAction {
                 LogBackupChainStatus::Apply(headers) => break headers,
                 LogBackupChainStatus::Gap(gap) => gap,
                 LogBackupChainStatus::Damaged(header) => {
-                    let message = format!("{}: {} is damaged; nothing was restored", self.database, header.location());
+                    let message = format!(
+                        "cannot restore database {}: {} is damaged; nothing was restored",
+                        self.database,
+                        header.location()
+                    );
                     return Err(Fault::new("BTN-0669", message, "Use another copy of the backup file."));
                 }
             };
@@ -174,7 +182,8 @@ impl SqlServerRestoreAction {
         let complete = snapshot.applied().is_some_and(|applied| applied >= snapshot.end_lsn());
         complete
             && match self.then {
-                // A database that has since joined an availability group was restored as requested.
+                // A database that has joined an availability group after its restore also counts as restored, although
+                // it is no longer RESTORING.
                 RestoreRecoveryMode::Norecovery => copy.accepts_log_restores() || copy.in_group,
                 RestoreRecoveryMode::Recovery => copy.is_writable(),
             }
@@ -189,7 +198,9 @@ impl SqlServerRestoreAction {
         let Some(copy) = snapshot.copy.as_ref().filter(|_| !snapshot.can_continue()) else { return Ok(()) };
         let (label, database) = (instance.label(), &self.database);
         if copy.in_group {
-            let message = format!("{label}: cannot overwrite {database}: it has joined an availability group (3104)");
+            let message = format!(
+                "SQL Server instance {label}: cannot overwrite {database}: it has joined an availability group (3104)"
+            );
             return Err(Fault::new(
                 "BTN-0684",
                 message,
@@ -316,7 +327,7 @@ impl HostAction for SqlServerRestoreAction {
             }
             if context.is_cancelled() {
                 let message = format!(
-                    "{}: the step was interrupted after restoring {number} of {} log backups",
+                    "database {}: the step was interrupted after restoring {number} of {} log backups",
                     self.database,
                     snapshot.logs.len()
                 );

@@ -1,5 +1,5 @@
-//! Runs one RESTORE statement at a time. A restore is complete only when the server's state shows it, and the state is
-//! read again after an error. Callers must have checked the log chain.
+//! Runs individual RESTORE statements. A restore counts as complete only when the database's state shows it, so the
+//! state is read again even after an error. Callers must check the log backup chain first.
 
 use std::time::Duration;
 
@@ -20,7 +20,8 @@ use crate::{
 /// Poll interval while a database is recovering.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Applies one log backup. `path` is the server's path. Readers of a standby database are disconnected.
+/// Restores one log backup. `path` is the file's path as SQL Server sees it. Sessions that are reading a standby
+/// database are killed.
 pub async fn restore_log(
     instance: &mut SqlServerInstanceSession<'_>,
     database: &str,
@@ -68,7 +69,8 @@ pub async fn restore_log(
                 kill_for_exclusive_access(instance, database, refused, killed).await?;
                 refused += 1;
             }
-            // After a broken session the statement may still be running on the server, so msdb may still change.
+            // Report an unknown outcome if the task was cancelled or the connection broke, because the RESTORE may
+            // still be running on the server.
             Err(error) if instance.context().is_cancelled() || error.is_uncertain() => {
                 return Err(ActionFailure::UnknownOutcome(fault(&error)));
             }
@@ -126,7 +128,8 @@ pub async fn restore_full(
                 )
                 .into());
             }
-            // The restore may have happened. The state is read before it is tried again.
+            // The restore may have succeeded despite the error, so report an unknown outcome. A retry reads the
+            // database's state first.
             _ if error.is_uncertain() => return Err(ActionFailure::UnknownOutcome(fault(&error))),
             _ => return Err(ActionFailure::Failed(fault(&error))),
         }
@@ -140,7 +143,7 @@ pub fn in_use_error(label: &str, database: &str, sessions: &[String]) -> Fault {
     } else {
         sessions[..sessions.len().min(10)].join("; ")
     };
-    let message = format!("{label}: cannot replace {database} while it is in use: {session_list}");
+    let message = format!("SQL Server instance {label}: cannot replace {database} while it is in use: {session_list}");
     Fault::new("BTN-0686", message, "Identify the sessions, kill them with mssql.kill_connections, then retry.")
 }
 
@@ -182,8 +185,9 @@ pub async fn recover(
                         refused += 1;
                         continue;
                     }
-                    // The RESTORE statement's outcome is uncertain. Error 3153, in contrast, means that the database is
-                    // already online, which the next state check shows.
+                    // Report an unknown outcome if the RESTORE may have taken effect and no recovery is running. Error
+                    // 3153 is not a failure either: it means that the database is already online, which the next poll
+                    // confirms.
                     Err(error) if error.is_uncertain() && now.state != "RECOVERING" => {
                         return Err(ActionFailure::UnknownOutcome(fault(&error)));
                     }
@@ -194,14 +198,18 @@ pub async fn recover(
                 }
             }
             other => {
-                let message =
-                    format!("{}: {database} is {other} and cannot be brought online by a restore", instance.label());
+                let message = format!(
+                    "SQL Server instance {}: database {database} is {other} and cannot be brought online by \
+                     a restore",
+                    instance.label()
+                );
                 return Err(Fault::new("BTN-0665", message, "Check the SQL Server error log for the cause.").into());
             }
         }
         if !context.sleep(POLL_INTERVAL).await {
             let message = format!(
-                "{}: {database} did not come online before the step timed out or was cancelled",
+                "SQL Server instance {}: database {database} did not come online before the step timed out \
+                 or was cancelled",
                 instance.label()
             );
             return Err(ActionFailure::UnknownOutcome(Fault::new(

@@ -1,5 +1,5 @@
-//! `mssql.ag.role`: reports the state of all replicas, and optionally checks it. Operators and runbook expressions see
-//! the same state that the other actions decide on.
+//! The `mssql.ag.role` action, which reports the state of all replicas of an availability group and can check it
+//! against expectations. The other availability group actions base their decisions on the same state.
 
 use async_trait::async_trait;
 use baton_model::{
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::{
     decide::{has_diverged, target_replica},
-    replica_sessions::ReplicaSessions,
+    replica_sessions::AvailabilityGroupSessions,
     send::wait_for_next_poll,
     state::{AvailabilityGroupState, AvailabilityReplicaRole},
 };
@@ -22,7 +22,8 @@ const BYTES_MAX: usize = DATA_BYTES_MAX - 512;
 #[async_trait]
 impl HostAction for AgRoleParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
-        let mut sessions = ReplicaSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
+        let mut sessions =
+            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
         let state = sessions.read_state().await?;
         Ok(match check_conditions(self, &state)? {
             None => DryRunObservation::InPlace { note: state.summary() },
@@ -31,7 +32,8 @@ impl HostAction for AgRoleParams {
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
-        let mut sessions = ReplicaSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
+        let mut sessions =
+            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
         loop {
             let state = sessions.read_state().await?;
             let Some(unmet) = check_conditions(self, &state)? else {
@@ -58,7 +60,8 @@ impl HostAction for AgRoleParams {
     }
 }
 
-/// The group's state as JSON, with `diverged` on every suspended database replica.
+/// Returns the availability group's state as JSON. Each suspended database replica gets a `diverged` field, which is
+/// true if it has transaction log that the primary lacks.
 fn report(state: &AvailabilityGroupState) -> Value {
     let mut data = state.json();
     for (entry, (replica, database, _)) in data["paused"].as_array_mut().into_iter().flatten().zip(state.suspended()) {
@@ -67,7 +70,8 @@ fn report(state: &AvailabilityGroupState) -> Value {
     data
 }
 
-/// Returns why the check fails, if it does. The outer error means that the parameters are invalid.
+/// Checks the `is` and `expect` parameters against the availability group's state. Returns `Ok(Some(fault))` if a
+/// condition is not met, and `Err` if the parameters are invalid.
 fn check_conditions(params: &AgRoleParams, state: &AvailabilityGroupState) -> Result<Option<Fault>, Fault> {
     let mismatch = |message: String| {
         Ok(Some(Fault::new(
@@ -85,7 +89,7 @@ fn check_conditions(params: &AgRoleParams, state: &AvailabilityGroupState) -> Re
             Ok(replica) if replica.role == expected => {}
             Ok(replica) => {
                 return mismatch(format!(
-                    "{} is {}, expected {} ({})",
+                    "the role of replica {} is {}, expected {} ({})",
                     replica.name,
                     replica.role.description(),
                     expected.description(),
@@ -143,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn truncated_role_report_keeps_unhealthy_databases() {
+    fn oversized_availability_group_report_drops_healthy_databases_first() {
         let database = |suspended: bool| json!({ "suspended": suspended, "synchronization_state": if suspended { "NOT SYNCHRONIZING" } else { "SYNCHRONIZED" }, "hardened_lsn": "34000000025600001" });
         let databases: serde_json::Map<String, Value> =
             (0..200).map(|number| (format!("database-{number}"), database(number == 7))).collect();

@@ -10,28 +10,31 @@ use baton_model::outcome::Fault;
 use tokio::time::Instant;
 
 use super::{
-    decide::{FailoverEndpoints, FailoverStatementEffect, RoleChangeProgress, state_after_statement},
-    replica_sessions::ReplicaSessions,
-    send::{StatementOutcome, UnclassifiedSqlErrorCounter, alter_group_sql, classify_result, send, wait_for_next_poll},
+    decide::{FailoverSourceAndTarget, FailoverStatementOutcome, ReplicaRoleChangeProgress, state_after_statement},
+    replica_sessions::AvailabilityGroupSessions,
+    send::{
+        SqlServerStatementOutcome, UnclassifiedSqlErrorCounter, alter_group_sql, classify_result, send,
+        wait_for_next_poll,
+    },
     state::AvailabilityGroupState,
 };
 use crate::action::{ActionContext, ActionFailure};
 
-/// If a failover statement's result was ambiguous and no replica changes for this long, the statement is considered to
-/// have had no effect.
+/// How long to wait for any replica's state to change after a failover statement returned an ambiguous result. After
+/// that, the statement is considered to have had no effect.
 const NO_EFFECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// If a failover statement was accepted but no replica changes for this long, the instance is assumed to have stopped
-/// before the statement took effect.
+/// How long to wait for any replica's state to change after SQL Server accepted a failover statement. After that, the
+/// instance is assumed to have stopped before the statement took effect.
 const LOST_STATEMENT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A requested failover and its statement.
+/// A planned or forced failover of an availability group: the SQL statement to send, and the check that allows it.
 pub struct ReplicaRoleChange<'a> {
     pub group: &'a str,
-    pub start: FailoverEndpoints,
+    pub start: FailoverSourceAndTarget,
     /// The SQL keyword of the statement: `FAILOVER`, or the keyword for a forced failover.
     pub keyword: &'static str,
     /// Decides whether the statement may be sent. Called again before every resend.
-    pub decide: fn(&AvailabilityGroupState) -> Result<RoleChangeProgress, Fault>,
+    pub decide: fn(&AvailabilityGroupState) -> Result<ReplicaRoleChangeProgress, Fault>,
 }
 
 enum FailoverObservation {
@@ -44,7 +47,7 @@ impl ReplicaRoleChange<'_> {
     /// no effect.
     pub async fn run(
         &self,
-        sessions: &mut ReplicaSessions,
+        sessions: &mut AvailabilityGroupSessions,
         context: &ActionContext,
     ) -> Result<(AvailabilityGroupState, String), ActionFailure> {
         let target = sessions.action_target().clone();
@@ -53,7 +56,7 @@ impl ReplicaRoleChange<'_> {
         let mut unlisted_errors = UnclassifiedSqlErrorCounter::default();
         loop {
             let mut sending = Box::pin(send(&target, &sql, context));
-            let mut outcome: Option<StatementOutcome> = None;
+            let mut outcome: Option<SqlServerStatementOutcome> = None;
             let mut unchanged_since: Option<Instant> = None;
             loop {
                 // Poll the replicas while the statement runs instead of waiting for it to return, because one replica
@@ -81,21 +84,27 @@ impl ReplicaRoleChange<'_> {
                     Some(FailoverObservation::Complete(state, note)) => return Ok((state, note)),
                     Some(FailoverObservation::Unchanged) => match &outcome {
                         // The statement was refused and nothing has changed, so the failure is certain.
-                        Some(StatementOutcome::Refused(fault)) => return Err(ActionFailure::Failed(fault.clone())),
-                        Some(answer @ (StatementOutcome::Uncertain(_) | StatementOutcome::Accepted)) => {
+                        Some(SqlServerStatementOutcome::Refused(fault)) => {
+                            return Err(ActionFailure::Failed(fault.clone()));
+                        }
+                        Some(
+                            answer @ (SqlServerStatementOutcome::Uncertain(_) | SqlServerStatementOutcome::Accepted),
+                        ) => {
                             let (timeout, detail) = match answer {
-                                StatementOutcome::Uncertain(fault) => (NO_EFFECT_TIMEOUT, fault.message.as_str()),
+                                SqlServerStatementOutcome::Uncertain(fault) => {
+                                    (NO_EFFECT_TIMEOUT, fault.message.as_str())
+                                }
                                 _ => (LOST_STATEMENT_TIMEOUT, "the statement was accepted but had no effect"),
                             };
                             if unchanged_since.get_or_insert_with(Instant::now).elapsed() > timeout {
                                 unchanged_since = None;
-                                if let (StatementOutcome::Uncertain(fault), true) =
+                                if let (SqlServerStatementOutcome::Uncertain(fault), true) =
                                     (answer, unlisted_errors.is_exhausted())
                                 {
                                     return Err(ActionFailure::Failed(fault.clone()));
                                 }
                                 match (self.decide)(&sessions.read_state().await?)? {
-                                    RoleChangeProgress::Ready(_) => {
+                                    ReplicaRoleChangeProgress::Ready(_) => {
                                         context.progress(
                                             format!(
                                                 "{detail}; the roles are unchanged, so the statement is sent again"
@@ -104,14 +113,16 @@ impl ReplicaRoleChange<'_> {
                                         );
                                         break;
                                     }
-                                    RoleChangeProgress::Behind(fault) | RoleChangeProgress::NotReady(fault) => {
+                                    ReplicaRoleChangeProgress::Behind(fault)
+                                    | ReplicaRoleChangeProgress::NotReady(fault) => {
                                         context.progress(fault.message, None)
                                     }
-                                    RoleChangeProgress::Complete(_) | RoleChangeProgress::InProgress(_) => {}
+                                    ReplicaRoleChangeProgress::Complete(_)
+                                    | ReplicaRoleChangeProgress::InProgress(_) => {}
                                 }
                             }
                         }
-                        Some(StatementOutcome::AlreadyUnderway) | None => {}
+                        Some(SqlServerStatementOutcome::AlreadyUnderway) | None => {}
                     },
                     None => unchanged_since = None,
                 }
@@ -122,7 +133,7 @@ impl ReplicaRoleChange<'_> {
     /// Monitors a failover started by an operator or an earlier agent process. Returns `None` if none is in progress.
     pub async fn watch(
         &self,
-        sessions: &mut ReplicaSessions,
+        sessions: &mut AvailabilityGroupSessions,
         context: &ActionContext,
     ) -> Result<Option<(AvailabilityGroupState, String)>, ActionFailure> {
         let mut last_note = String::new();
@@ -150,19 +161,19 @@ impl ReplicaRoleChange<'_> {
 
     async fn poll_state(
         &self,
-        sessions: &mut ReplicaSessions,
+        sessions: &mut AvailabilityGroupSessions,
         context: &ActionContext,
         last_note: &mut String,
     ) -> Option<FailoverObservation> {
         let state = sessions.read_state_unchecked().await;
         let old = self.start.from.as_deref();
         match state_after_statement(&state, &self.start.target, old) {
-            FailoverStatementEffect::Complete(note) => Some(FailoverObservation::Complete(state, note)),
-            FailoverStatementEffect::Unchanged(note) => {
+            FailoverStatementOutcome::Complete(note) => Some(FailoverObservation::Complete(state, note)),
+            FailoverStatementOutcome::Unchanged(note) => {
                 *last_note = note;
                 Some(FailoverObservation::Unchanged)
             }
-            FailoverStatementEffect::InProgress(note) => {
+            FailoverStatementOutcome::InProgress(note) => {
                 if *last_note != note {
                     context.progress(&note, None);
                     *last_note = note;
@@ -172,17 +183,19 @@ impl ReplicaRoleChange<'_> {
         }
     }
 
-    /// The error for a task that stopped before all replicas showed the change. It reports the last state; the outcome
-    /// is unknown.
-    fn unconfirmed_failure(&self, last: &str, outcome: Option<StatementOutcome>) -> ActionFailure {
+    /// Builds the error for a task that was cancelled or timed out before all replicas showed the new primary. The
+    /// outcome is unknown, and the message includes the last observed state.
+    fn unconfirmed_failure(&self, last: &str, outcome: Option<SqlServerStatementOutcome>) -> ActionFailure {
         let detail = match outcome {
-            Some(StatementOutcome::Uncertain(fault) | StatementOutcome::Refused(fault)) => {
+            Some(SqlServerStatementOutcome::Uncertain(fault) | SqlServerStatementOutcome::Refused(fault)) => {
                 format!(" Last error from the instance: {}", fault.message)
             }
-            Some(StatementOutcome::Accepted | StatementOutcome::AlreadyUnderway) | None => String::new(),
+            Some(SqlServerStatementOutcome::Accepted | SqlServerStatementOutcome::AlreadyUnderway) | None => {
+                String::new()
+            }
         };
         let message = format!(
-            "{}: could not confirm on all replicas that {} is primary before the step timed out or was \
+            "availability group {}: could not confirm on all replicas that {} is primary before the step timed out or was \
              cancelled: {last}.{detail}",
             self.group, self.start.target,
         );

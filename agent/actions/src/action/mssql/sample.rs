@@ -1,6 +1,8 @@
-//! `mssql.ag.sample`: the replication state of one instance, for the standby assessment and the data-loss estimate. It
-//! runs regularly, so that figures exist after the primary has failed. It queries only its own instance, and also works
-//! during a split brain.
+//! The `mssql.ag.sample` action, which reads the replication status of one SQL Server instance. Baton uses the result
+//! to assess standbys and to estimate data loss.
+//!
+//! The action runs regularly, so that recent figures exist when the primary fails. It queries only its own instance, so
+//! it also works during a split brain.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -13,10 +15,10 @@ use serde_json::{Value, json};
 
 use super::{
     decide::target_replica,
-    replica_sessions::ReplicaSessions,
+    replica_sessions::AvailabilityGroupSessions,
     state::{
-        AvailabilityReplicaRole, DatabaseReplicaState, DatabaseSynchronizationState, ReplicaAvailabilityMode,
-        ReplicaState,
+        AvailabilityReplicaRole, AvailabilityReplicaState, DatabaseReplicaState, DatabaseSynchronizationState,
+        ReplicaAvailabilityMode,
     },
 };
 use crate::action::{ActionContext, ActionEffect, ActionFailure, HostAction};
@@ -43,7 +45,7 @@ impl HostAction for AgSampleParams {
 }
 
 async fn take_sample(params: &AgSampleParams, context: &ActionContext) -> Result<(String, Value), Fault> {
-    let mut sessions = ReplicaSessions::new(&params.group, &params.connection, &[], context).await?;
+    let mut sessions = AvailabilityGroupSessions::new(&params.group, &params.connection, &[], context).await?;
     // Take the timestamp before the query, so that the replication figures are never older than their timestamp.
     let taken_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |age| age.as_millis() as u64);
     let state = sessions.read_state_unchecked().await;
@@ -51,7 +53,7 @@ async fn take_sample(params: &AgSampleParams, context: &ActionContext) -> Result
     Ok((summarize(replica), sample_json(replica, taken_ms)))
 }
 
-fn summarize(replica: &ReplicaState) -> String {
+fn summarize(replica: &AvailabilityReplicaState) -> String {
     let copies = replica.local_databases().map(|copy| {
         let lsn = copy.end_of_log.or(copy.hardened).map_or("unknown".to_owned(), |lsn| lsn.to_string());
         format!("{}, log to {lsn}", copy.describe())
@@ -60,7 +62,7 @@ fn summarize(replica: &ReplicaState) -> String {
     format!("{} {}: {}", replica.name, replica.describe_role(), copies.collect::<Vec<_>>().join("; "))
 }
 
-fn sample_json(replica: &ReplicaState, taken_ms: u64) -> Value {
+fn sample_json(replica: &AvailabilityReplicaState, taken_ms: u64) -> Value {
     let lsn = |lsn: Option<u128>| lsn.map(|lsn| lsn.to_string());
     let row = |copy: &DatabaseReplicaState| {
         let membership = replica.membership(&copy.replica, &copy.database);
@@ -79,8 +81,8 @@ fn sample_json(replica: &ReplicaState, taken_ms: u64) -> Value {
             "log_send_queue_kb": copy.send_queue_kb,
             "database_state": copy.state,
         });
-        // A replication sample's size is limited, so add the extra fields only for this instance's own databases, for
-        // which they are used.
+        // Add the remaining fields only for this instance's own databases. They are not used for other replicas, and a
+        // replication status sample has a size limit.
         if copy.local {
             row["last_commit_lsn"] = json!(lsn(copy.last_commit_lsn));
             if let Some(reason) = &copy.reason {

@@ -1,7 +1,9 @@
-//! Sends a statement that changes an availability group, on a new session and limited only by the task's timeout.
+//! Sends SQL statements that change an availability group. Each statement uses a new session, and only the task's
+//! timeout limits it.
 //!
-//! Such a statement may return before it takes effect, never return, or fail although it worked, so callers always read
-//! the state afterwards. The forced failover keyword appears only in `force_failover`.
+//! Such a statement may return before it takes effect, never return, or report an error although it worked. Callers
+//! therefore always read the availability group's state afterwards. The forced failover keyword appears only in
+//! `force_failover`.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -52,14 +54,14 @@ pub async fn send(
     answer
 }
 
-/// What a statement's result implies about its effect.
+/// Whether a statement that changes an availability group took effect, as far as SQL Server's response shows.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum StatementOutcome {
+pub enum SqlServerStatementOutcome {
     /// The statement was accepted; wait for its effect.
     Accepted,
     /// The requested change is in progress or already complete, so the statement is not resent.
     AlreadyUnderway,
-    /// The change may have happened. Resend only if it definitely had no effect.
+    /// The statement may have taken effect. It may be sent again only once the state shows that it had none.
     Uncertain(Fault),
     /// The change did not happen, and retrying does not help.
     Refused(Fault),
@@ -67,24 +69,27 @@ pub enum StatementOutcome {
 
 /// Classifies a statement's result. Two SQL Server errors are not failures: 41122 means that the requested state is
 /// already reached, and 41113 that the change is in progress.
-pub fn classify_result(result: &Result<(), SqlServerError>) -> StatementOutcome {
+pub fn classify_result(result: &Result<(), SqlServerError>) -> SqlServerStatementOutcome {
     let error = match result {
-        Ok(()) => return StatementOutcome::Accepted,
+        Ok(()) => return SqlServerStatementOutcome::Accepted,
         Err(error) => error,
     };
     match (error.number(), error.class()) {
-        (Some(41113), _) | (_, SqlServerErrorClass::Information) => StatementOutcome::AlreadyUnderway,
-        (Some(47104), _) => StatementOutcome::Refused(pacemaker_managed_error(error)),
-        (_, SqlServerErrorClass::Retry | SqlServerErrorClass::Ended) => StatementOutcome::Uncertain(fault(error)),
-        _ if error.is_uncertain() => StatementOutcome::Uncertain(fault(error)),
-        (Some(number), _) if number::class(number) == SqlServerErrorClass::Unlisted => {
-            StatementOutcome::Uncertain(fault(error))
+        (Some(41113), _) | (_, SqlServerErrorClass::Information) => SqlServerStatementOutcome::AlreadyUnderway,
+        (Some(47104), _) => SqlServerStatementOutcome::Refused(pacemaker_managed_error(error)),
+        (_, SqlServerErrorClass::Retry | SqlServerErrorClass::Ended) => {
+            SqlServerStatementOutcome::Uncertain(fault(error))
         }
-        _ => StatementOutcome::Refused(fault(error)),
+        _ if error.is_uncertain() => SqlServerStatementOutcome::Uncertain(fault(error)),
+        (Some(number), _) if number::class(number) == SqlServerErrorClass::Unlisted => {
+            SqlServerStatementOutcome::Uncertain(fault(error))
+        }
+        _ => SqlServerStatementOutcome::Refused(fault(error)),
     }
 }
 
-/// Counts consecutive errors with unclassified numbers, which may be permanent.
+/// Counts how many times in a row a statement failed with a SQL Server error number that Baton does not know. Such an
+/// error may be permanent, so retries are limited.
 #[derive(Debug, Default)]
 pub struct UnclassifiedSqlErrorCounter(u32);
 
@@ -145,27 +150,28 @@ mod tests {
     use crate::host::sqlserver::{SqlServerErrorMessage, SqlServerSessionLabel};
 
     fn refused(number: u32) -> Result<(), SqlServerError> {
-        let who = SqlServerSessionLabel { target: "SQL2 at 10.0.0.2:1433".to_owned(), login: "baton".to_owned() };
+        let session_label =
+            SqlServerSessionLabel { target: "SQL2 at 10.0.0.2:1433".to_owned(), login: "baton".to_owned() };
         Err(SqlServerError::Statement {
-            who,
-            said: SqlServerErrorMessage { number, state: 1, level: 16, message: "no".to_owned() },
+            who: session_label,
+            server_error: SqlServerErrorMessage { number, state: 1, level: 16, message: "no".to_owned() },
         })
     }
 
     #[test]
     fn only_transient_sql_server_errors_are_retried() {
         for number in [41122, 41113, 41185] {
-            assert_eq!(classify_result(&refused(number)), StatementOutcome::AlreadyUnderway, "{number}");
+            assert_eq!(classify_result(&refused(number)), SqlServerStatementOutcome::AlreadyUnderway, "{number}");
         }
         for number in [41131, 41149, 41104, 35256, 41138, 41190, 41123, 50000] {
-            assert!(matches!(classify_result(&refused(number)), StatementOutcome::Uncertain(_)), "{number}");
+            assert!(matches!(classify_result(&refused(number)), SqlServerStatementOutcome::Uncertain(_)), "{number}");
         }
         for number in [41142, 41140, 15151, 47122, 41125, 41134, 35208, 41160, 41146, 41161, 41162] {
-            assert!(matches!(classify_result(&refused(number)), StatementOutcome::Refused(_)), "{number}");
+            assert!(matches!(classify_result(&refused(number)), SqlServerStatementOutcome::Refused(_)), "{number}");
         }
         for (number, code) in [(47104, "BTN-0641"), (41105, "BTN-0610")] {
             assert!(
-                matches!(classify_result(&refused(number)), StatementOutcome::Refused(fault) if fault.code == code),
+                matches!(classify_result(&refused(number)), SqlServerStatementOutcome::Refused(fault) if fault.code == code),
                 "{number}"
             );
         }

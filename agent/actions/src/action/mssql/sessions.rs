@@ -1,6 +1,7 @@
-//! Finds and kills the sessions that use a database. KILL takes no parameters, so the session id is interpolated into
-//! the statement, only here. System sessions and the caller's own are never killed, and a session that is already gone
-//! is not an error.
+//! Finds and kills the SQL Server sessions that use a database. System sessions and the agent's own session are never
+//! killed, and a session that has already ended is not an error.
+//!
+//! KILL does not accept query parameters, so this module formats the session id into the statement.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -12,7 +13,7 @@ use crate::{action::sql::sqlserver::fault, host::sqlserver::SqlServerParameter};
 
 /// Delay between KILL rounds: pooled clients reconnect immediately, and a rollback takes time.
 const KILL_ROUND_INTERVAL: Duration = Duration::from_millis(200);
-/// Delays before each KILL when a statement needs exclusive access.
+/// The delays to cycle through before each KILL, when a statement needs exclusive access to a database.
 const KILL_DELAYS: [Duration; 5] = [
     Duration::ZERO,
     Duration::from_millis(2),
@@ -20,20 +21,20 @@ const KILL_DELAYS: [Duration; 5] = [
     Duration::from_millis(32),
     Duration::from_millis(128),
 ];
-/// After the server has refused exclusive access this many times, each cycle of KILL delays starts with the long
-/// backoff delay.
+/// The number of times SQL Server may refuse exclusive access before retries slow down. From then on, each pass through
+/// `KILL_DELAYS` starts with `BACKOFF_DELAY`.
 const BACKOFF_AFTER_REFUSALS: usize = 50;
 const BACKOFF_DELAY: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub struct ConnectedSession {
+pub struct SqlServerClientSession {
     pub session: i64,
     pub login: String,
     pub host: String,
     pub program: String,
 }
 
-impl ConnectedSession {
+impl SqlServerClientSession {
     /// Formats the session for display, for example `sql\app on WEB1 (POM), session 57`.
     pub fn describe(&self) -> String {
         let host = if self.host.is_empty() { "an unnamed host" } else { &self.host };
@@ -47,14 +48,14 @@ impl ConnectedSession {
 pub async fn connected_sessions(
     instance: &mut SqlServerInstanceSession<'_>,
     database: &str,
-) -> Result<Vec<ConnectedSession>, Fault> {
+) -> Result<Vec<SqlServerClientSession>, Fault> {
     const SQL: &str = "SELECT session_id, login_name, host_name, program_name FROM sys.dm_exec_sessions \
                        WHERE database_id = DB_ID(@P1) AND is_user_process = 1 AND session_id <> @@SPID ORDER BY session_id";
     let rows = instance.rows(SQL, &[SqlServerParameter::Text(database)]).await?;
     let text =
         |row: &crate::host::sqlserver::SqlServerRow, name: &str| row.text(name).unwrap_or_default().trim().to_owned();
     let read = |row: &crate::host::sqlserver::SqlServerRow| {
-        Some(ConnectedSession {
+        Some(SqlServerClientSession {
             session: row.int("session_id")?,
             login: text(row, "login_name"),
             host: text(row, "host_name"),
@@ -78,8 +79,10 @@ pub async fn require_session_visibility(
     if rows.iter().any(|row| row.int("state") == Some(1) || row.int("performance") == Some(1)) {
         return Ok(());
     }
-    let message =
-        format!("{}: the login lacks permission to see the sessions connected to {database}", instance.label());
+    let message = format!(
+        "SQL Server instance {}: the login lacks permission to see the sessions connected to {database}",
+        instance.label()
+    );
     Err(Fault::new(
         "BTN-0606",
         message,
@@ -101,7 +104,8 @@ pub async fn kill_sessions_once(
     let kills: Vec<String> = found.iter().map(|one| format!("KILL {}", one.session)).collect();
     match instance.batch(&kills.join("; ")).await {
         Ok(()) => {}
-        // One session is already gone, is a system session, or is our own. The others were killed.
+        // Ignore errors for a session that has already ended, is a system session, or is the agent's own. SQL Server
+        // still kills the other sessions in the batch.
         Err(error) if matches!(error.number(), Some(6101 | 6106 | 6107 | 6104)) => {}
         Err(error) => return Err(fault(&error)),
     }
@@ -109,12 +113,12 @@ pub async fn kill_sessions_once(
     Ok(found.len())
 }
 
-/// Kills all sessions in the database so that a statement can get exclusive access. `refused` is how often that
-/// statement has failed with error 3101.
+/// Kills all sessions in the database so that a statement can get exclusive access. `refused` is the number of times
+/// that statement has failed with error 3101.
 ///
-/// The caller must retry immediately, because a disconnected client reconnects within milliseconds. This function
-/// therefore sleeps before the KILL instead of after it, for a time that varies by round, which gives slow sessions
-/// time to exit.
+/// The caller must retry its statement immediately, because a disconnected client reconnects within milliseconds. This
+/// function therefore sleeps before the KILL instead of after it. The delay varies between attempts, which gives slow
+/// sessions time to exit.
 pub async fn kill_for_exclusive_access(
     instance: &mut SqlServerInstanceSession<'_>,
     database: &str,
@@ -122,7 +126,7 @@ pub async fn kill_for_exclusive_access(
     killed: &mut KilledSessions,
 ) -> Result<(), Fault> {
     let round = refused % KILL_DELAYS.len();
-    // Back off after many refusals: SQL Server logs each one.
+    // Slow down after many failed attempts, because SQL Server writes each refusal of exclusive access to its log.
     let pause = if refused >= BACKOFF_AFTER_REFUSALS && round == 0 { BACKOFF_DELAY } else { KILL_DELAYS[round] };
     let cancelled = tokio::select! {
         biased;
@@ -160,24 +164,29 @@ pub async fn kill_all_sessions(
 fn still_in_use_error(instance: &SqlServerInstanceSession<'_>, database: &str, killed: &KilledSessions) -> Fault {
     let label = instance.label();
     if killed.count() == 0 {
-        let message = format!("{label}: {database} is in use, but no session has it as its current database");
+        let message = format!(
+            "SQL Server instance {label}: database {database} is in use, but no session has it as its current database"
+        );
         let remedy = "Find the lock holder (sys.dm_tran_locks, resource_type DATABASE), or check whether an earlier \
          RESTORE is still running, then retry.";
         return Fault::new("BTN-0663", message, remedy);
     }
-    let message =
-        format!("{label}: sessions in {database} keep reconnecting or do not terminate: {}", killed.describe());
+    let message = format!(
+        "SQL Server instance {label}: sessions in {database} keep reconnecting or do not terminate: {}",
+        killed.describe()
+    );
     let remedy = "Stop the connecting services and pools, check KILL … WITH STATUSONLY for a session that is rolling \
          back, then retry.";
     Fault::new("BTN-0663", message, remedy)
 }
 
-/// The sessions that a task killed, counted by login, host and program, because pooled sessions return under new ids.
+/// Counts the sessions that a task killed, grouped by login, host and program. Session ids are not used, because a
+/// connection pool reconnects under new ids.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KilledSessions(BTreeMap<(String, String, String), u32>);
 
 impl KilledSessions {
-    fn add(&mut self, session: &ConnectedSession) {
+    fn add(&mut self, session: &SqlServerClientSession) {
         *self.0.entry((session.login.clone(), session.host.clone(), session.program.clone())).or_default() += 1;
     }
 

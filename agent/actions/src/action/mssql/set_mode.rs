@@ -1,6 +1,8 @@
-//! `mssql.ag.set_mode`: sets a replica's availability and failover modes through the current primary. The order
-//! matters: an asynchronous replica cannot fail over automatically (35211), so MANUAL is set before ASYNCHRONOUS, and
-//! AUTOMATIC after SYNCHRONOUS. Each statement sets one property.
+//! The `mssql.ag.set_mode` action, which sets a replica's availability mode and failover mode through the current
+//! primary.
+//!
+//! Each statement sets one property. An asynchronous replica cannot have automatic failover (error 35211), so MANUAL is
+//! set before ASYNCHRONOUS, and AUTOMATIC after SYNCHRONOUS.
 
 use async_trait::async_trait;
 use baton_model::{
@@ -11,10 +13,11 @@ use serde_json::{Value, json};
 
 use super::{
     decide::{NO_PRIMARY, primary, split_brain_error},
-    replica_sessions::ReplicaSessions,
-    send::{StatementOutcome, StatementResendThrottle, classify_result, send, wait_for_next_poll},
+    replica_sessions::AvailabilityGroupSessions,
+    send::{SqlServerStatementOutcome, StatementResendThrottle, classify_result, send, wait_for_next_poll},
     state::{
-        AgClusterType, AvailabilityGroupState, AvailabilityReplicaModes, ReplicaAvailabilityMode, ReplicaFailoverMode,
+        AvailabilityGroupClusterType, AvailabilityGroupState, AvailabilityReplicaModes, ReplicaAvailabilityMode,
+        ReplicaFailoverMode,
     },
 };
 use crate::{
@@ -28,7 +31,8 @@ use crate::{
 #[async_trait]
 impl HostAction for AgSetModeParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
-        let mut sessions = ReplicaSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
+        let mut sessions =
+            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
         let state = sessions.read_state().await?;
         let steps = pending_settings(self, &state)?;
         let replica = self.replica_name(&state);
@@ -39,7 +43,8 @@ impl HostAction for AgSetModeParams {
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
-        let mut sessions = ReplicaSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
+        let mut sessions =
+            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
         let mut sent: Vec<String> = Vec::new();
         let mut last: Option<Fault> = None;
         let mut throttle = StatementResendThrottle::default();
@@ -69,15 +74,17 @@ impl HostAction for AgSetModeParams {
                 );
                 let result = send(&target, &sql, context).await;
                 match classify_result(&result) {
-                    StatementOutcome::Accepted | StatementOutcome::AlreadyUnderway => record_sent(&mut sent, next),
+                    SqlServerStatementOutcome::Accepted | SqlServerStatementOutcome::AlreadyUnderway => {
+                        record_sent(&mut sent, next)
+                    }
                     // Error 41140 means that the primary moved between the state check and the statement.
-                    StatementOutcome::Refused(fault)
+                    SqlServerStatementOutcome::Refused(fault)
                         if result.as_ref().err().and_then(|error| error.number()).map(class)
                             != Some(SqlServerErrorClass::WrongInstanceOrState) =>
                     {
                         return Err(fault.into());
                     }
-                    StatementOutcome::Uncertain(fault) | StatementOutcome::Refused(fault) => {
+                    SqlServerStatementOutcome::Uncertain(fault) | SqlServerStatementOutcome::Refused(fault) => {
                         context.progress(&fault.message, None);
                         record_sent(&mut sent, next);
                         last = Some(fault);
@@ -88,7 +95,8 @@ impl HostAction for AgSetModeParams {
                 let last_error =
                     last.map(|fault| format!(" Last error from the instance: {}", fault.message)).unwrap_or_default();
                 let message = format!(
-                    "{replica}: could not confirm {} before the step timed out or was cancelled.{last_error}",
+                    "replica {replica}: could not confirm {} before the step timed out or was \
+                     cancelled.{last_error}",
                     self.describe_modes()
                 );
                 return Err(ActionFailure::UnknownOutcome(Fault::new(
@@ -101,7 +109,8 @@ impl HostAction for AgSetModeParams {
     }
 
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
-        let mut sessions = ReplicaSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
+        let mut sessions =
+            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
         let state = sessions.read_state().await?;
         let primary = state.primary().map(|one| &one.name);
         Ok(json!({ "replica": self.replica_name(&state), "primary": primary, "set": [] }))
@@ -118,12 +127,12 @@ fn record_sent(sent: &mut Vec<String>, step: &str) {
     }
 }
 
-trait SetModeDescription {
+trait ReplicaModeDescription {
     fn replica_name(&self, state: &AvailabilityGroupState) -> String;
     fn describe_modes(&self) -> String;
 }
 
-impl SetModeDescription for AgSetModeParams {
+impl ReplicaModeDescription for AgSetModeParams {
     /// The replica's name in the group. For a connection without `server_name`, uses the name that the instance
     /// reports.
     fn replica_name(&self, state: &AvailabilityGroupState) -> String {
@@ -160,19 +169,20 @@ fn pending_settings(params: &AgSetModeParams, state: &AvailabilityGroupState) ->
     let replica = params.replica_name(state);
     let Some(current) = primary.mode(&replica) else {
         let known = primary.modes.keys().cloned().collect::<Vec<_>>().join(", ");
-        let message = format!("{} has no replica {replica:?} (replicas: {known})", state.group);
+        let message = format!("availability group {} has no replica {replica:?} (replicas: {known})", state.group);
         return Err(Fault::new("BTN-0631", message, "Use the name that SELECT @@SERVERNAME returns on that instance."));
     };
     if let Some(mode) = params.failover {
         let allowed = match primary.cluster {
-            AgClusterType::Wsfc => None,
-            AgClusterType::None if mode == AgFailoverMode::Manual => None,
-            AgClusterType::None => Some("only MANUAL"),
-            AgClusterType::External => Some("only EXTERNAL, which Pacemaker set"),
+            AvailabilityGroupClusterType::Wsfc => None,
+            AvailabilityGroupClusterType::None if mode == AgFailoverMode::Manual => None,
+            AvailabilityGroupClusterType::None => Some("only MANUAL"),
+            AvailabilityGroupClusterType::External => Some("only EXTERNAL, which Pacemaker set"),
         };
         if let Some(only) = allowed {
             let message = format!(
-                "cannot set the failover mode: {} has cluster type {}, and the supported mode is {only}",
+                "cannot set the failover mode: availability group {} has cluster type {}, and the supported \
+                 mode is {only}",
                 state.group,
                 primary.cluster.keyword()
             );
@@ -180,7 +190,9 @@ fn pending_settings(params: &AgSetModeParams, state: &AvailabilityGroupState) ->
         }
     }
     if params.availability == DesiredMode::Asynchronous && params.failover == Some(AgFailoverMode::Automatic) {
-        let message = format!("{replica}: an asynchronous replica cannot fail over automatically (35211)");
+        let message = format!(
+            "cannot set the modes of replica {replica}: an asynchronous replica cannot fail over automatically (35211)"
+        );
         return Err(Fault::new("BTN-0646", message, "Set \"failover: manual\"."));
     }
     Ok(mode_transitions(current, availability(params.availability), params.failover))

@@ -1,9 +1,9 @@
-//! A snapshot of the state that each replica of an availability group reports. Plain values, without connections or
-//! clocks.
+//! A snapshot of the state that each replica of an availability group reports. These types are plain data, without
+//! connections or clocks.
 //!
-//! A secondary knows only its own state, and a former primary may still report PRIMARY, so no decision rests on a
-//! single instance. Unreported values stay `None`. Names and numbers follow Microsoft's documentation of the
-//! `sys.dm_hadr_*` views.
+//! The reports of all instances are needed, because a secondary knows only its own state and a former primary may still
+//! report PRIMARY. Values that an instance does not report are `None`. Names and numbers follow Microsoft's
+//! documentation of the `sys.dm_hadr_*` views.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::host::sqlserver::SqlServerRow;
 
-/// `role` of `sys.dm_hadr_availability_replica_states`.
+/// The role of an availability replica, from the `role` column of `sys.dm_hadr_availability_replica_states`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AvailabilityReplicaRole {
     Resolving,
@@ -33,7 +33,7 @@ pub enum ReplicaOperationalState {
 
 /// The cluster manager that controls the group's failover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum AgClusterType {
+pub enum AvailabilityGroupClusterType {
     /// Windows Server Failover Clustering, the only type before SQL Server 2017.
     Wsfc,
     /// The availability group is managed by Pacemaker.
@@ -42,7 +42,7 @@ pub enum AgClusterType {
     None,
 }
 
-impl AgClusterType {
+impl AvailabilityGroupClusterType {
     /// Parses `cluster_type_desc`, which servers report in lower case. The numeric column is not used, because
     /// Microsoft's documentation has been inconsistent about which number means which type.
     fn parse(description: &str) -> Option<Self> {
@@ -58,7 +58,8 @@ impl AgClusterType {
     }
 }
 
-/// `availability_mode` of `sys.availability_replicas`.
+/// Whether a replica commits synchronously or asynchronously, from the `availability_mode` column of
+/// `sys.availability_replicas`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReplicaAvailabilityMode {
     Asynchronous,
@@ -66,7 +67,7 @@ pub enum ReplicaAvailabilityMode {
     ConfigurationOnly,
 }
 
-/// `failover_mode` of `sys.availability_replicas`.
+/// How failover to a replica is triggered, from the `failover_mode` column of `sys.availability_replicas`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReplicaFailoverMode {
     Automatic,
@@ -74,7 +75,7 @@ pub enum ReplicaFailoverMode {
     External,
 }
 
-/// `synchronization_state` of a database replica.
+/// Whether a database replica is in sync with the primary, from SQL Server's `synchronization_state` column.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DatabaseSynchronizationState {
     NotSynchronizing,
@@ -187,9 +188,10 @@ impl DatabaseReplicaState {
     }
 }
 
-/// A row of `sys.dm_hadr_database_replica_cluster_states`: the cluster's own record, which every instance can read.
+/// Whether a database replica has joined the availability group and is ready for failover. The values come from
+/// `sys.dm_hadr_database_replica_cluster_states`, which every instance can read.
 #[derive(Debug, Clone, PartialEq)]
-pub struct DatabaseClusterState {
+pub struct DatabaseReplicaClusterState {
     pub database: String,
     pub replica: String,
     pub ready: Option<bool>,
@@ -204,9 +206,9 @@ pub struct AvailabilityReplicaModes {
 
 /// The state of an availability replica, as its own SQL Server instance reports it.
 #[derive(Debug, Clone, PartialEq)]
-pub struct ReplicaState {
+pub struct AvailabilityReplicaState {
     pub name: String,
-    pub cluster: AgClusterType,
+    pub cluster: AvailabilityGroupClusterType,
     pub role: AvailabilityReplicaRole,
     pub operation: Option<ReplicaOperationalState>,
     pub connected: Option<bool>,
@@ -222,10 +224,10 @@ pub struct ReplicaState {
     /// The number of synchronized secondaries required to commit; `None` before SQL Server 2017.
     pub required_secondaries: Option<i64>,
     pub copies: Vec<DatabaseReplicaState>,
-    pub memberships: Vec<DatabaseClusterState>,
+    pub memberships: Vec<DatabaseReplicaClusterState>,
 }
 
-impl ReplicaState {
+impl AvailabilityReplicaState {
     pub fn local_databases(&self) -> impl Iterator<Item = &DatabaseReplicaState> {
         self.copies.iter().filter(|copy| copy.local)
     }
@@ -242,12 +244,12 @@ impl ReplicaState {
             .filter(|name| self.hidden_name_count == 0 && self.local_database(name).is_none())
     }
 
-    /// A database on another replica, as this instance reports it.
+    /// Returns this instance's view of a database on the named replica.
     pub fn database_on(&self, replica: &str, database: &str) -> Option<&DatabaseReplicaState> {
         self.copies.iter().find(|copy| same_name(&copy.replica, replica) && same_name(&copy.database, database))
     }
 
-    pub fn membership(&self, replica: &str, database: &str) -> Option<&DatabaseClusterState> {
+    pub fn membership(&self, replica: &str, database: &str) -> Option<&DatabaseReplicaClusterState> {
         self.memberships.iter().find(|one| same_name(&one.replica, replica) && same_name(&one.database, database))
     }
 
@@ -264,10 +266,10 @@ impl ReplicaState {
     }
 }
 
-/// The result of querying one instance.
+/// The result of asking one SQL Server instance for the state of its availability replica.
 #[derive(Debug, Clone, PartialEq)]
 pub enum SqlServerInstanceReport {
-    Reported(Box<ReplicaState>),
+    Reported(Box<AvailabilityReplicaState>),
     /// The instance responds, but has no such group or the login cannot see it.
     Absent,
     Unreachable(Fault),
@@ -277,31 +279,31 @@ pub enum SqlServerInstanceReport {
 #[derive(Debug, Clone, PartialEq)]
 pub struct AvailabilityGroupState {
     pub group: String,
-    /// Each instance's report, with the name from its connection.
+    /// The report of each instance, paired with the instance name from its connection settings.
     pub reports: Vec<(String, SqlServerInstanceReport)>,
 }
 
 impl AvailabilityGroupState {
-    pub fn reporting_replicas(&self) -> impl Iterator<Item = &ReplicaState> {
+    pub fn reporting_replicas(&self) -> impl Iterator<Item = &AvailabilityReplicaState> {
         self.reports.iter().filter_map(|(_, report)| match report {
             SqlServerInstanceReport::Reported(replica) => Some(replica.as_ref()),
             SqlServerInstanceReport::Absent | SqlServerInstanceReport::Unreachable(_) => None,
         })
     }
 
-    pub fn primaries(&self) -> Vec<&ReplicaState> {
+    pub fn primaries(&self) -> Vec<&AvailabilityReplicaState> {
         self.reporting_replicas().filter(|replica| replica.role == AvailabilityReplicaRole::Primary).collect()
     }
 
     /// The replica that reports PRIMARY, if there is exactly one.
-    pub fn primary(&self) -> Option<&ReplicaState> {
+    pub fn primary(&self) -> Option<&AvailabilityReplicaState> {
         match self.primaries().as_slice() {
             [one] => Some(one),
             _ => None,
         }
     }
 
-    pub fn replica(&self, name: &str) -> Option<&ReplicaState> {
+    pub fn replica(&self, name: &str) -> Option<&AvailabilityReplicaState> {
         self.reporting_replicas().find(|replica| same_name(&replica.name, name))
     }
 
@@ -319,7 +321,7 @@ impl AvailabilityGroupState {
     /// primary.
     pub fn suspended(&self) -> Vec<(String, String, Option<String>)> {
         let mut suspended_databases: Vec<(String, String, Option<String>)> = Vec::new();
-        let views = self.reporting_replicas().flat_map(ReplicaState::local_databases).chain(
+        let views = self.reporting_replicas().flat_map(AvailabilityReplicaState::local_databases).chain(
             self.primary()
                 .into_iter()
                 .flat_map(|primary| &primary.copies)
@@ -343,7 +345,8 @@ impl AvailabilityGroupState {
             .collect()
     }
 
-    /// The data for `register`: the primary, the cluster type and the state of every replica.
+    /// Returns the result data that a runbook step can save with `register`: the primary, the cluster type and the
+    /// state of every replica.
     pub fn json(&self) -> Value {
         let mut replicas = serde_json::Map::new();
         for (name, report) in &self.reports {
@@ -368,7 +371,7 @@ impl AvailabilityGroupState {
     }
 }
 
-fn replica_json(replica: &ReplicaState) -> Value {
+fn replica_json(replica: &AvailabilityReplicaState) -> Value {
     let mode = replica.mode(&replica.name);
     let databases: serde_json::Map<String, Value> =
         replica.local_databases().map(|copy| (copy.database.clone(), copy_json(copy))).collect();
@@ -415,7 +418,7 @@ pub struct AvailabilityGroupViewRows {
 impl AvailabilityGroupViewRows {
     /// Builds the replica's state from the rows. Returns `None` if the instance has no replica of the availability
     /// group. An unknown role number is treated as RESOLVING, which triggers no action.
-    pub fn read(&self) -> Option<ReplicaState> {
+    pub fn read(&self) -> Option<AvailabilityReplicaState> {
         let own = self.own.first()?;
         let modes = self.modes.iter().filter_map(|row| {
             let mode = AvailabilityReplicaModes {
@@ -425,7 +428,8 @@ impl AvailabilityGroupViewRows {
             Some((row.text("replica_server_name")?, mode))
         });
         let copies: Vec<DatabaseReplicaState> = self.copies.iter().filter_map(parse_database_replica).collect();
-        let memberships: Vec<DatabaseClusterState> = self.memberships.iter().filter_map(parse_cluster_state).collect();
+        let memberships: Vec<DatabaseReplicaClusterState> =
+            self.memberships.iter().filter_map(parse_cluster_state).collect();
         let mut databases: Vec<String> = self.databases.iter().filter_map(|row| row.text("database_name")).collect();
         // Also collect database names from the replica views, which list all databases. The catalog lists only those
         // that the login may see.
@@ -435,13 +439,13 @@ impl AvailabilityGroupViewRows {
                 databases.push(database.clone());
             }
         }
-        Some(ReplicaState {
+        Some(AvailabilityReplicaState {
             name: own.text("replica_server_name")?,
             cluster: own
                 .text("cluster_type_desc")
                 .as_deref()
-                .and_then(AgClusterType::parse)
-                .unwrap_or(AgClusterType::Wsfc),
+                .and_then(AvailabilityGroupClusterType::parse)
+                .unwrap_or(AvailabilityGroupClusterType::Wsfc),
             role: own
                 .int("role")
                 .and_then(AvailabilityReplicaRole::from_number)
@@ -460,7 +464,8 @@ impl AvailabilityGroupViewRows {
     }
 }
 
-/// The database's name, from whichever view has it.
+/// Returns the database name from a database replica row. The query reads the name from two system views, because one
+/// of them may be hidden from the login.
 fn database_of(copy: &SqlServerRow) -> Option<String> {
     copy.text("database_name").or_else(|| copy.text("listed_name"))
 }
@@ -485,8 +490,8 @@ fn parse_database_replica(row: &SqlServerRow) -> Option<DatabaseReplicaState> {
     })
 }
 
-fn parse_cluster_state(row: &SqlServerRow) -> Option<DatabaseClusterState> {
-    Some(DatabaseClusterState {
+fn parse_cluster_state(row: &SqlServerRow) -> Option<DatabaseReplicaClusterState> {
+    Some(DatabaseReplicaClusterState {
         database: row.text("database_name")?,
         replica: row.text("replica_server_name")?,
         ready: row.flag("is_failover_ready"),

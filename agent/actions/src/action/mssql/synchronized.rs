@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::{
     decide::{ReplicaSynchronizationProgress, check_synchronization},
-    replica_sessions::ReplicaSessions,
+    replica_sessions::AvailabilityGroupSessions,
     send::wait_for_next_poll,
 };
 use crate::action::{ActionContext, ActionEffect, ActionFailure, HostAction};
@@ -18,7 +18,8 @@ use crate::action::{ActionContext, ActionEffect, ActionFailure, HostAction};
 #[async_trait]
 impl HostAction for AgSynchronizedParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
-        let mut sessions = ReplicaSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
+        let mut sessions =
+            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
         Ok(match check_synchronization(&sessions.read_state().await?, self.is_strict())? {
             ReplicaSynchronizationProgress::Reached(note) => DryRunObservation::InPlace { note },
             ReplicaSynchronizationProgress::CatchingUp { note, .. } => DryRunObservation::Differs { change: note },
@@ -27,7 +28,8 @@ impl HostAction for AgSynchronizedParams {
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
-        let mut sessions = ReplicaSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
+        let mut sessions =
+            AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
         // The largest send queue seen so far. Progress is reported as a percentage of this size.
         let mut max_queue_kb = 0_i64;
         loop {
@@ -48,8 +50,8 @@ impl HostAction for AgSynchronizedParams {
                         "Set \"wait: true\" to wait for the replica, or investigate why it is lagging.",
                     )
                 }
-                // Keep waiting after this error, because the instance may be restarting. Split brain does abort the
-                // wait, but it is reported earlier, when the state is read.
+                // An error here may only mean that the instance is restarting, so keep waiting. Split brain does end
+                // the wait, but `read_state` above has already reported it.
                 Err(fault) => {
                     // Show the reason to the operator, since the wait may take hours.
                     context.progress(&fault.message, None);
@@ -75,11 +77,11 @@ impl HostAction for AgSynchronizedParams {
     }
 }
 
-trait SynchronizationStrictness {
+trait RequiredSynchronizationState {
     fn is_strict(&self) -> bool;
 }
 
-impl SynchronizationStrictness for AgSynchronizedParams {
+impl RequiredSynchronizationState for AgSynchronizedParams {
     fn is_strict(&self) -> bool {
         self.state == AgSynchronizationState::Synchronized
     }
@@ -103,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn catch_up_estimate_omits_unknown_values() {
+    fn replica_catch_up_estimate_omits_unknown_queue_size_and_rate() {
         assert_eq!(estimate(None, Some(3), 10), (String::new(), None));
         assert_eq!(estimate(Some(10), None, 40), (", 10 KB to send".to_owned(), Some(75)));
         assert_eq!(estimate(Some(10), Some(0), 0), (", 10 KB to send".to_owned(), None));

@@ -1,5 +1,5 @@
-//! Simulated SQL Server instances for tests. Each is a separate process, started from the test binary, so that it can
-//! die in the middle of a statement.
+//! Simulated SQL Server instances for tests. Each instance is a separate process started from the test binary, so that
+//! a test can kill it in the middle of a statement.
 
 use std::{
     net::TcpListener as StdListener,
@@ -14,14 +14,14 @@ use std::{
 
 use baton_sqlserver::{
     control::{
-        AvailabilityGroupSpec, AvailabilityReplicaSpec, SqlServerInstanceSpec as Plan, SqlServerSimulationController,
+        AvailabilityGroupSpec, AvailabilityReplicaSpec, SqlServerInstanceSpec, SqlServerSimulationController,
         StatementFault, StatementFaultKind,
     },
     instance::{SimulatedSqlServerProcess, system_clock},
     listening, tds,
     world::{
         SimulationState, SimulationTimings, UnconfirmedSqlServerBehavior,
-        group::{ClusterType, FailoverMode, ReplicaRole},
+        group::{AvailabilityGroupClusterType, ReplicaFailoverMode, ReplicaRole},
         server::SqlLoginAccount,
     },
 };
@@ -33,18 +33,18 @@ use crate::action::test_support::ActionTestFixture;
 pub const PASSWORD: &str = "Geheim-1";
 const DIRECTORY_VARIABLE: &str = "BATON_TRIAL_DIRECTORY";
 const INSTANCE_VARIABLE: &str = "BATON_TRIAL_INSTANCE";
-static NEXT_LAB_NUMBER: AtomicU32 = AtomicU32::new(0);
+static NEXT_FIXTURE_NUMBER: AtomicU32 = AtomicU32::new(0);
 const WAIT_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Configuration of a simulated availability group: S1 is primary, S2 synchronous and S3 asynchronous.
 pub struct SqlServerFixtureConfig {
-    pub cluster: ClusterType,
+    pub cluster: AvailabilityGroupClusterType,
     pub doubts: UnconfirmedSqlServerBehavior,
     pub accounts: Vec<SqlLoginAccount>,
 }
 
 impl SqlServerFixtureConfig {
-    pub fn new(cluster: ClusterType) -> Self {
+    pub fn new(cluster: AvailabilityGroupClusterType) -> Self {
         Self { cluster, doubts: UnconfirmedSqlServerBehavior::default(), accounts: Vec::new() }
     }
     pub fn doubts(mut self, doubts: UnconfirmedSqlServerBehavior) -> Self {
@@ -78,13 +78,13 @@ impl Drop for SqlServerFixture {
 /// Not a test: the entry point of a simulated instance's process.
 #[tokio::test]
 #[ignore = "started by other tests as a process"]
-async fn instance_process() {
+async fn child_process_runs_simulated_sql_server_instance() {
     let (Ok(directory), Ok(name)) = (std::env::var(DIRECTORY_VARIABLE), std::env::var(INSTANCE_VARIABLE)) else {
         return;
     };
     let stopping = CancellationToken::new();
     let instance = SimulatedSqlServerProcess::start(&PathBuf::from(directory), &name, system_clock(), stopping.clone())
-        .expect("it starts");
+        .expect("start the simulated instance");
     let address = instance.address().expect("an address");
     let listener = tokio::net::TcpListener::bind(address).await.expect("the port is free");
     tokio::spawn(Arc::clone(&instance).tick());
@@ -99,7 +99,7 @@ impl SqlServerFixture {
         let directory = fixture.path("world");
         // Derive a unique loopback address from the process id. Each test runs in its own process, so no other test can
         // take the ports on that address.
-        let number = std::process::id() * 16 + NEXT_LAB_NUMBER.fetch_add(1, Ordering::Relaxed);
+        let number = std::process::id() * 16 + NEXT_FIXTURE_NUMBER.fetch_add(1, Ordering::Relaxed);
         let host = format!("127.{}.{}.{}", 10 + (number >> 16) % 200, (number >> 8) & 0xff, 1 + (number & 0xff) % 254);
         let ports = INSTANCE_NAMES.map(|_| StdListener::bind((host.as_str(), 0)).expect("a port"));
         let addresses: Vec<(String, u16)> = INSTANCE_NAMES
@@ -107,17 +107,25 @@ impl SqlServerFixture {
             .zip(&ports)
             .map(|(name, port)| ((*name).to_owned(), port.local_addr().expect("an address").port()))
             .collect();
-        let mut builder = baton_sqlserver::control::SimulationBuilder::new()
+        let mut builder = baton_sqlserver::control::SqlServerSimulationBuilder::new()
             .options(SimulationTimings::quick())
             .doubts(config.doubts);
         for (name, port) in &addresses {
             let mut logins = config.accounts.clone();
             logins.push(SqlLoginAccount::administrator("baton", PASSWORD));
             let address = format!("{host}:{port}");
-            builder = builder.instance_with(Plan { name: name.clone(), address, logins, ..Plan::default() });
+            builder = builder.instance_with(SqlServerInstanceSpec {
+                name: name.clone(),
+                address,
+                logins,
+                ..SqlServerInstanceSpec::default()
+            });
         }
-        let failover =
-            if config.cluster == ClusterType::External { FailoverMode::External } else { FailoverMode::Manual };
+        let failover = if config.cluster == AvailabilityGroupClusterType::External {
+            ReplicaFailoverMode::External
+        } else {
+            ReplicaFailoverMode::Manual
+        };
         let replicas = INSTANCE_NAMES.map(|name| match name {
             "S3" => AvailabilityReplicaSpec {
                 failover,
@@ -138,24 +146,24 @@ impl SqlServerFixture {
             listener: None,
             required_synchronized: 0,
         });
-        let control = builder.create(&directory, system_clock()()).expect("a world");
+        let control = builder.create(&directory, system_clock()()).expect("create the simulation");
         control.set_load("db1", 20).expect("a load");
         drop(ports);
-        let lab =
+        let servers =
             Self { fixture, control, directory, host, connect_timeout: "15s", processes: Mutex::default(), addresses };
         for name in INSTANCE_NAMES {
-            lab.start_instance(name);
+            servers.start_instance(name);
         }
-        lab.wait_until_healthy().await;
-        lab
+        servers.wait_until_healthy().await;
+        servers
     }
 
     /// Waits until S1 is primary and the secondaries are replicating.
     pub async fn wait_until_healthy(&self) {
-        self.wait_until("the availability group is healthy", |world| {
-            let group = &world.groups["ag1"];
+        self.wait_until("the availability group is healthy", |simulation| {
+            let group = &simulation.groups["ag1"];
             let moves = |name: &str| {
-                let copies = ["db1", "db2"].map(|database| world.copy(name, "ag1", database));
+                let copies = ["db1", "db2"].map(|database| simulation.copy(name, "ag1", database));
                 copies.iter().all(|copy| {
                     copy.and_then(|copy| copy.hadr.as_ref()).is_some_and(|hadr| hadr.movement.is_receiving_log())
                 })
@@ -174,7 +182,7 @@ impl SqlServerFixture {
     }
 
     fn port(&self, name: &str) -> u16 {
-        self.addresses.iter().find(|(other, _)| other == name).expect("an instance of this lab").1
+        self.addresses.iter().find(|(other, _)| other == name).expect("a known instance name").1
     }
 
     /// Starts an instance's process.
@@ -187,7 +195,12 @@ impl SqlServerFixture {
         // Compute this module's path at run time, because it differs between the test binaries that include the module.
         let (_, here) = module_path!().split_once("::").expect("below a crate");
         let process = Command::new(program)
-            .args([&format!("{here}::instance_process"), "--exact", "--ignored", "--nocapture"])
+            .args([
+                &format!("{here}::child_process_runs_simulated_sql_server_instance"),
+                "--exact",
+                "--ignored",
+                "--nocapture",
+            ])
             .env(DIRECTORY_VARIABLE, &self.directory)
             .env(INSTANCE_VARIABLE, name)
             .stdin(Stdio::null())
@@ -221,7 +234,7 @@ impl SqlServerFixture {
         self.start_instance(name);
     }
 
-    /// Injects a one-time fault for statements containing this text on this instance.
+    /// Makes the named instance fail once, on the next statement that contains the text `statement`.
     pub fn inject_fault(&self, instance: &str, statement: &str, kind: StatementFaultKind) {
         let fault = StatementFault {
             instance: Some(instance.to_owned()),
@@ -235,17 +248,21 @@ impl SqlServerFixture {
     pub async fn wait_until(&self, description: &str, condition: impl Fn(&SimulationState) -> bool) {
         let end = tokio::time::Instant::now() + WAIT_TIMEOUT;
         loop {
-            let world = self.control.world().expect("a world");
-            if condition(&world) {
+            let simulation = self.control.world().expect("read the simulation state");
+            if condition(&simulation) {
                 return;
             }
-            assert!(tokio::time::Instant::now() < end, "timed out waiting until {description}: {:?}", world.groups);
+            assert!(
+                tokio::time::Instant::now() < end,
+                "timed out waiting until {description}: {:?}",
+                simulation.groups
+            );
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
 
     pub fn role(&self, name: &str) -> ReplicaRole {
-        self.control.world().expect("a world").groups["ag1"].replicas[name].role
+        self.control.world().expect("read the simulation state").groups["ag1"].replicas[name].role
     }
 
     /// Counts the statements containing this text that all instances received.
@@ -263,7 +280,8 @@ impl SqlServerFixture {
             "password": PASSWORD, "server_name": name, "connect_timeout": self.connect_timeout })
     }
 
-    /// Builds the parameters of an availability group action that targets this instance, with extra fields.
+    /// Builds the parameters of an availability group action that targets the instance `name`, and adds the fields in
+    /// `extra_params`.
     pub fn params_for(&self, name: &str, extra_params: Value) -> Value {
         let replicas: Vec<Value> = self.addresses.iter().map(|(name, _)| self.connection(name)).collect();
         let mut params = json!({ "group": "ag1", "connection": self.connection(name), "replicas": replicas });

@@ -7,7 +7,7 @@ use baton_sqlserver::{
     control::StatementFaultKind,
     world::{
         UnconfirmedSqlServerBehavior,
-        group::{ClusterType, ReplicaRole},
+        group::{AvailabilityGroupClusterType, ReplicaRole},
         server::{ServerPermission, SqlLoginAccount},
     },
 };
@@ -87,48 +87,48 @@ fn outcome_label(result: Result<ActionEffect, ActionFailure>) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn availability_group_role_action_reports_all_replicas() {
-    let lab = SqlServerFixture::start(SqlServerFixtureConfig::new(ClusterType::Wsfc)).await;
-    let effect = lab.act("mssql.ag.role", "S1", json!({ "is": "primary" }), 30).await.expect("read");
+    let servers = SqlServerFixture::start(SqlServerFixtureConfig::new(AvailabilityGroupClusterType::Wsfc)).await;
+    let effect = servers.act("mssql.ag.role", "S1", json!({ "is": "primary" }), 30).await.expect("read");
     let data = &effect.data;
     assert_eq!((&data["primary"], &data["cluster_type"]), (&json!("S1"), &json!("WSFC")), "{data}");
     assert_eq!(data["replicas"]["S2"]["role"], json!("SECONDARY"));
     assert_eq!(data["replicas"]["S2"]["databases"]["db1"]["synchronization_state"], json!("SYNCHRONIZED"));
     assert_eq!(data["replicas"]["S3"]["availability_mode"], json!("ASYNCHRONOUS_COMMIT"));
     assert_eq!(data["paused"], json!([]));
-    assert_eq!(outcome_label(lab.act("mssql.ag.role", "S2", json!({ "is": "primary" }), 30).await), "BTN-0647");
+    assert_eq!(outcome_label(servers.act("mssql.ag.role", "S2", json!({ "is": "primary" }), 30).await), "BTN-0647");
     let expect = json!({ "expect": "primary == 'S1' && size(paused) == 0 && replicas.S3.role == 'SECONDARY'" });
-    assert!(lab.act("mssql.ag.role", "S2", expect, 30).await.is_ok());
-    lab.kill("S3");
-    let effect = lab.act("mssql.ag.role", "S1", json!({}), 30).await.expect("the others answer");
+    assert!(servers.act("mssql.ag.role", "S2", expect, 30).await.is_ok());
+    servers.kill("S3");
+    let effect = servers.act("mssql.ag.role", "S1", json!({}), 30).await.expect("the others answer");
     let error = effect.data["replicas"]["S3"]["error"].as_str().unwrap_or_default();
     assert!(error.contains("BTN-0601") && error.contains("S3 at 127."), "{error}");
-    let gone = lab.act("mssql.ag.role", "S3", json!({ "is": "secondary" }), 30).await;
+    let gone = servers.act("mssql.ag.role", "S3", json!({ "is": "secondary" }), 30).await;
     assert_eq!(outcome_label(gone), "BTN-0601", "an unreachable instance does not count as a secondary");
 }
 
-/// Every login has VIEW ANY DATABASE by default, but hardened sites revoke it.
+/// Every login has the VIEW ANY DATABASE permission by default, but hardened installations revoke it.
 #[tokio::test(flavor = "multi_thread")]
 async fn databases_are_found_without_view_any_database_permission() {
-    let mut shape = SqlServerFixtureConfig::new(ClusterType::Wsfc);
+    let mut config = SqlServerFixtureConfig::new(AvailabilityGroupClusterType::Wsfc);
     let permissions = [ServerPermission::ViewServerState, ServerPermission::ViewAnyDefinition];
-    shape.accounts.push(SqlLoginAccount {
+    config.accounts.push(SqlLoginAccount {
         sees_no_databases: true,
         ..SqlLoginAccount::with_permissions("watcher", PASSWORD, &permissions)
     });
-    let lab = SqlServerFixture::start(shape).await;
-    let mut params = lab.params_for("S2", json!({}));
+    let servers = SqlServerFixture::start(config).await;
+    let mut params = servers.params_for("S2", json!({}));
     params["connection"]["user"] = json!("watcher");
     for replica in params["replicas"].as_array_mut().expect("a list") {
         replica["user"] = json!("watcher");
     }
-    let effect = action("mssql.ag.synchronized", params).act(&lab.context("look", 30)).await.expect("synchronized");
+    let effect = action("mssql.ag.synchronized", params).act(&servers.context("look", 30)).await.expect("synchronized");
     assert!(effect.summary.contains("db1, db2 synchronized"), "{effect:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn availability_group_sample_includes_fields_for_estimating_data_loss() {
-    let lab = SqlServerFixture::start(SqlServerFixtureConfig::new(ClusterType::Wsfc)).await;
-    let data = lab.act("mssql.ag.sample", "S1", json!({}), 30).await.expect("taken").data;
+async fn availability_group_status_sample_has_fields_needed_to_estimate_data_loss() {
+    let servers = SqlServerFixture::start(SqlServerFixtureConfig::new(AvailabilityGroupClusterType::Wsfc)).await;
+    let data = servers.act("mssql.ag.sample", "S1", json!({}), 30).await.expect("taken").data;
     assert_eq!((&data["replica"], &data["role"]), (&json!("S1"), &json!("PRIMARY")));
     let rows = data["databases"].as_array().expect("rows");
     assert_eq!(rows.len(), 6, "{data}");
@@ -166,24 +166,26 @@ async fn availability_group_sample_includes_fields_for_estimating_data_loss() {
     let mut keys = keys;
     keys.sort_unstable();
     assert_eq!(keys, expected);
-    let data = lab.act("mssql.ag.sample", "S2", json!({}), 30).await.expect("taken").data;
+    let data = servers.act("mssql.ag.sample", "S2", json!({}), 30).await.expect("taken").data;
     assert_eq!(data["databases"].as_array().map(Vec::len), Some(2), "a secondary knows only itself");
     assert_eq!((&data["availability_mode"], &data["connected"]), (&json!("SYNCHRONOUS_COMMIT"), &json!(true)));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn split_brain_blocks_availability_group_actions_except_replication_sampling() {
-    let lab = SqlServerFixture::start(SqlServerFixtureConfig::new(ClusterType::None)).await;
-    lab.control
-        .change(|world| {
-            world.groups.get_mut("ag1").expect("the group").replicas.get_mut("S2").expect("S2").role =
+async fn split_brain_blocks_all_availability_group_actions_except_status_sampling() {
+    let servers = SqlServerFixture::start(SqlServerFixtureConfig::new(AvailabilityGroupClusterType::None)).await;
+    servers
+        .control
+        .change(|simulation| {
+            simulation.groups.get_mut("ag1").expect("the group").replicas.get_mut("S2").expect("S2").role =
                 ReplicaRole::Primary
         })
         .expect("changed");
-    lab.wait_until("both lead", |world| {
-        ["S1", "S2"].iter().all(|name| world.groups["ag1"].replicas[*name].is_primary())
-    })
-    .await;
+    servers
+        .wait_until("both lead", |simulation| {
+            ["S1", "S2"].iter().all(|name| simulation.groups["ag1"].replicas[*name].is_primary())
+        })
+        .await;
     let actions = [
         ("mssql.ag.failover", json!({})),
         ("mssql.ag.force_failover", json!({ "accept_data_loss": true })),
@@ -196,10 +198,10 @@ async fn split_brain_blocks_availability_group_actions_except_replication_sampli
         ("mssql.ag.join", json!({ "database": "db1" })),
         ("mssql.ag.leave", json!({ "database": "db1" })),
     ];
-    let lab = &lab;
+    let servers = &servers;
     let all = actions.map(|(name, extra_params)| async move {
-        let observation = lab.observe(name, "S3", extra_params.clone()).await;
-        let done = lab.act(name, "S3", extra_params, 30).await;
+        let observation = servers.observe(name, "S3", extra_params.clone()).await;
+        let done = servers.act(name, "S3", extra_params, 30).await;
         let fault = match done {
             Err(ActionFailure::Failed(fault)) => fault,
             other => panic!("{name}: {other:?}"),
@@ -208,72 +210,80 @@ async fn split_brain_blocks_availability_group_actions_except_replication_sampli
         assert!(fault.message.contains("S1") && fault.message.contains("S2"), "{name}: {fault}");
     });
     futures::future::join_all(all).await;
-    assert_eq!(lab.statement_count("ALTER "), 0);
-    assert!(lab.act("mssql.ag.sample", "S2", json!({}), 30).await.is_ok(), "sampling must work during split brain");
+    assert_eq!(servers.statement_count("ALTER "), 0);
+    assert!(servers.act("mssql.ag.sample", "S2", json!({}), 30).await.is_ok(), "sampling must work during split brain");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn replica_mode_settings_are_applied_in_order_on_primary() {
-    let lab = SqlServerFixture::start(SqlServerFixtureConfig::new(ClusterType::Wsfc)).await;
-    lab.act_and_assert_idempotent(
-        "mssql.ag.set_mode",
-        "S3",
-        json!({ "availability": "synchronous", "failover": "automatic" }),
-        "MODIFY REPLICA",
-    )
-    .await;
-    assert!(lab.act("mssql.ag.synchronized", "S3", json!({ "wait": true }), 30).await.is_ok());
+async fn set_mode_changes_replica_through_primary_in_valid_order() {
+    let servers = SqlServerFixture::start(SqlServerFixtureConfig::new(AvailabilityGroupClusterType::Wsfc)).await;
+    servers
+        .act_and_assert_idempotent(
+            "mssql.ag.set_mode",
+            "S3",
+            json!({ "availability": "synchronous", "failover": "automatic" }),
+            "MODIFY REPLICA",
+        )
+        .await;
+    assert!(servers.act("mssql.ag.synchronized", "S3", json!({ "wait": true }), 30).await.is_ok());
     let back = json!({ "availability": "asynchronous", "failover": "manual" });
-    let effect =
-        lab.act_and_assert_idempotent("mssql.ag.set_mode", "S3", back, "AVAILABILITY_MODE = ASYNCHRONOUS_COMMIT").await;
+    let effect = servers
+        .act_and_assert_idempotent("mssql.ag.set_mode", "S3", back, "AVAILABILITY_MODE = ASYNCHRONOUS_COMMIT")
+        .await;
     assert_eq!(effect.data["set"], json!(["FAILOVER_MODE = MANUAL", "AVAILABILITY_MODE = ASYNCHRONOUS_COMMIT"]));
     assert_eq!(effect.data["primary"], json!("S1"));
-    assert_eq!(outcome_label(lab.act("mssql.ag.synchronized", "S3", json!({ "wait": true }), 30).await), "BTN-0644");
+    assert_eq!(
+        outcome_label(servers.act("mssql.ag.synchronized", "S3", json!({ "wait": true }), 30).await),
+        "BTN-0644"
+    );
     let unknown =
-        lab.act("mssql.ag.set_mode", "S3", json!({ "replica": "S9", "availability": "synchronous" }), 30).await;
+        servers.act("mssql.ag.set_mode", "S3", json!({ "replica": "S9", "availability": "synchronous" }), 30).await;
     assert_eq!(outcome_label(unknown), "BTN-0631");
     for fault_kind in [
         StatementFaultKind::DropAfter,
         StatementFaultKind::FailAfterEffect { number: 41183, text: None },
         StatementFaultKind::DropBefore,
     ] {
-        lab.inject_fault("S1", "MODIFY REPLICA", fault_kind);
-        let other = match lab.observe("mssql.ag.set_mode", "S3", json!({ "availability": "synchronous" })).await {
+        servers.inject_fault("S1", "MODIFY REPLICA", fault_kind);
+        let other = match servers.observe("mssql.ag.set_mode", "S3", json!({ "availability": "synchronous" })).await {
             observation if observation.starts_with("in place") => "asynchronous",
             _ => "synchronous",
         };
-        let set = lab.act("mssql.ag.set_mode", "S3", json!({ "availability": other }), 30).await;
+        let set = servers.act("mssql.ag.set_mode", "S3", json!({ "availability": other }), 30).await;
         assert!(set.is_ok(), "{set:?}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn data_movement_can_be_suspended_and_resumed() {
-    let lab = SqlServerFixture::start(SqlServerFixtureConfig::new(ClusterType::Wsfc)).await;
-    lab.act_and_assert_idempotent("mssql.ag.suspend", "S2", json!({ "databases": ["db1"] }), "SET HADR SUSPEND").await;
-    let role = lab.act("mssql.ag.role", "S1", json!({}), 30).await.expect("read");
+    let servers = SqlServerFixture::start(SqlServerFixtureConfig::new(AvailabilityGroupClusterType::Wsfc)).await;
+    servers
+        .act_and_assert_idempotent("mssql.ag.suspend", "S2", json!({ "databases": ["db1"] }), "SET HADR SUSPEND")
+        .await;
+    let role = servers.act("mssql.ag.role", "S1", json!({}), 30).await.expect("read");
     let paused = json!({ "replica": "S2", "database": "db1", "reason": "SUSPEND_FROM_USER", "diverged": false });
     assert_eq!(role.data["paused"], json!([paused]));
-    assert_eq!(outcome_label(lab.act("mssql.ag.failover", "S2", json!({}), 30).await), "BTN-0633");
-    assert_eq!(lab.statement_count("] FAILOVER"), 0);
-    lab.inject_fault("S2", "SET HADR RESUME", StatementFaultKind::DropAfter);
+    assert_eq!(outcome_label(servers.act("mssql.ag.failover", "S2", json!({}), 30).await), "BTN-0633");
+    assert_eq!(servers.statement_count("] FAILOVER"), 0);
+    servers.inject_fault("S2", "SET HADR RESUME", StatementFaultKind::DropAfter);
     let nothing_paused = json!({ "expect": "size(paused) == 0", "wait": true });
     let (waited, _) = tokio::join!(
-        lab.act("mssql.ag.role", "S1", nothing_paused, 60),
-        lab.act_and_assert_idempotent("mssql.ag.resume", "S2", json!({ "databases": ["db1"] }), "SET HADR RESUME"),
+        servers.act("mssql.ag.role", "S1", nothing_paused, 60),
+        servers.act_and_assert_idempotent("mssql.ag.resume", "S2", json!({ "databases": ["db1"] }), "SET HADR RESUME"),
     );
     assert!(waited.is_ok(), "{waited:?}");
-    assert!(lab.act("mssql.ag.synchronized", "S2", json!({ "wait": true }), 30).await.is_ok());
-    let end =
-        |world: &baton_sqlserver::world::SimulationState| world.copy("S1", "ag1", "db1").expect("the primary's").end.0;
-    let before = end(&lab.control.world().expect("a world"));
-    assert!(lab.act("mssql.ag.suspend", "S2", json!({}), 30).await.is_ok());
-    lab.control.set_load("db1", 2000).expect("set");
-    lab.wait_until("there is something to send", |world| end(world) > before + 2000).await;
-    lab.control.set_send_limit("S2", Some(1)).expect("set");
-    assert!(lab.act("mssql.ag.resume", "S2", json!({}), 30).await.is_ok());
-    let (context, mut notes) = lab.fixture.context_with_notes("wait", Duration::from_secs(2));
-    let waited = lab.bind_action("mssql.ag.synchronized", "S2", json!({ "wait": true })).act(&context).await;
+    assert!(servers.act("mssql.ag.synchronized", "S2", json!({ "wait": true }), 30).await.is_ok());
+    let end = |simulation: &baton_sqlserver::world::SimulationState| {
+        simulation.copy("S1", "ag1", "db1").expect("the primary's").end.0
+    };
+    let before = end(&servers.control.world().expect("read the simulation state"));
+    assert!(servers.act("mssql.ag.suspend", "S2", json!({}), 30).await.is_ok());
+    servers.control.set_load("db1", 2000).expect("set");
+    servers.wait_until("there is something to send", |simulation| end(simulation) > before + 2000).await;
+    servers.control.set_send_limit("S2", Some(1)).expect("set");
+    assert!(servers.act("mssql.ag.resume", "S2", json!({}), 30).await.is_ok());
+    let (context, mut notes) = servers.fixture.context_with_notes("wait", Duration::from_secs(2));
+    let waited = servers.bind_action("mssql.ag.synchronized", "S2", json!({ "wait": true })).act(&context).await;
     let fault = match waited {
         Err(ActionFailure::Failed(fault)) => fault,
         other => panic!("{other:?}"),
@@ -284,19 +294,21 @@ async fn data_movement_can_be_suspended_and_resumed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn databases_leave_and_join_availability_group() {
-    let lab = SqlServerFixture::start(SqlServerFixtureConfig::new(ClusterType::Wsfc)).await;
-    assert_eq!(outcome_label(lab.act("mssql.ag.leave", "S1", json!({ "database": "db2" }), 30).await), "BTN-0648");
-    lab.act_and_assert_idempotent("mssql.ag.leave", "S3", json!({ "database": "db2" }), "SET HADR OFF").await;
-    lab.inject_fault("S3", "SET HADR AVAILABILITY GROUP", StatementFaultKind::Refuse { number: 35250, text: None });
-    lab.act_and_assert_idempotent("mssql.ag.join", "S3", json!({ "database": "db2" }), "SET HADR AVAILABILITY GROUP")
+    let servers = SqlServerFixture::start(SqlServerFixtureConfig::new(AvailabilityGroupClusterType::Wsfc)).await;
+    assert_eq!(outcome_label(servers.act("mssql.ag.leave", "S1", json!({ "database": "db2" }), 30).await), "BTN-0648");
+    servers.act_and_assert_idempotent("mssql.ag.leave", "S3", json!({ "database": "db2" }), "SET HADR OFF").await;
+    servers.inject_fault("S3", "SET HADR AVAILABILITY GROUP", StatementFaultKind::Refuse { number: 35250, text: None });
+    servers
+        .act_and_assert_idempotent("mssql.ag.join", "S3", json!({ "database": "db2" }), "SET HADR AVAILABILITY GROUP")
         .await;
-    lab.control
-        .change(|world| {
-            world.create_database("S1", "db3");
-            let database = world.database_mut("S1", "db3").expect("made just now");
+    servers
+        .control
+        .change(|simulation| {
+            simulation.create_database("S1", "db3");
+            let database = simulation.database_mut("S1", "db3").expect("made just now");
             database.last_full_backup = Some(database.end);
         })
         .expect("changed");
-    assert_eq!(outcome_label(lab.act("mssql.ag.join", "S3", json!({ "database": "db3" }), 30).await), "BTN-0648");
-    lab.act_and_assert_idempotent("mssql.ag.add", "S2", json!({ "database": "db3" }), "ADD DATABASE").await;
+    assert_eq!(outcome_label(servers.act("mssql.ag.join", "S3", json!({ "database": "db3" }), 30).await), "BTN-0648");
+    servers.act_and_assert_idempotent("mssql.ag.add", "S2", json!({ "database": "db3" }), "ADD DATABASE").await;
 }

@@ -14,8 +14,8 @@ use crate::{
 /// Maximum interval between polls of the archiver.
 const ARCHIVER_POLL_INTERVAL_MAX: Duration = Duration::from_millis(500);
 
-/// Waits while `archive_command` is processing a file, since the stop would wait for it too. Clients are still served
-/// meanwhile.
+/// Waits until `archive_command` has finished its current WAL file, because a shutdown would have to wait for it too.
+/// Waiting before the shutdown lets the server keep serving clients.
 pub(super) async fn wait_for_archiver(
     server: &LocalPgServer,
     within: Duration,
@@ -28,7 +28,10 @@ pub(super) async fn wait_for_archiver(
     let mut backoff = PollBackoff::up_to(ARCHIVER_POLL_INTERVAL_MAX);
     while file_being_archived(&server.inspect(context.lookup_timeout()).await?.processes) == first {
         if Instant::now() >= until || !backoff.pause(context).await {
-            let message = format!("{} was not stopped: archive_command is still processing {file}", server.name);
+            let message = format!(
+                "PostgreSQL server {} was not stopped: archive_command is still processing {file}",
+                server.name
+            );
             let remedy = "Stopping now would block clients until archiving finishes. Find out why archive_command is \
                  slow, then retry the step.";
             return Err(Fault::new("BTN-0836", message, remedy).into());
@@ -52,7 +55,7 @@ mod tests {
     /// Regression: a server with a hung archiver was stopped for a switchover, and writes were blocked until the step
     /// timed out.
     #[test]
-    fn archiver_process_title_reveals_current_wal_file() {
+    fn wal_file_being_archived_is_parsed_from_archiver_process_title() {
         let titled = |title: &str| {
             let (parent, group, started_ticks, uid) = (1, 1, 1, 100);
             let arguments = vec![title.to_owned()];

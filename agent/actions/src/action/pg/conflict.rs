@@ -51,7 +51,7 @@ impl RecoveryConflictKind {
     }
 }
 
-/// The conflict that the startup process waits for.
+/// A recovery conflict that currently blocks WAL replay on a standby.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct RecoveryConflict {
     kind: RecoveryConflictKind,
@@ -80,7 +80,7 @@ impl fmt::Display for RecoveryConflict {
     }
 }
 
-/// The conflict that blocks replay at this moment.
+/// Returns the recovery conflict that is blocking WAL replay right now, if there is one.
 pub(super) async fn current_conflict(session: &PgSession) -> Result<Option<RecoveryConflict>, Fault> {
     let rows = session.rows(STARTUP_WAIT, &[]).await.map_err(|error| statement_error(&error))?;
     let Some(startup) = rows.first() else { return Ok(None) };
@@ -90,7 +90,8 @@ pub(super) async fn current_conflict(session: &PgSession) -> Result<Option<Recov
     Ok(Some(RecoveryConflict { kind, session: rows.first().map(|row| (row.get(0), row.get(1))) }))
 }
 
-/// The conflict that blocks replay for [`CONFLICT_THRESHOLD`] or longer. Returns at once if there is none.
+/// Returns the current recovery conflict if it blocks WAL replay for at least [`CONFLICT_THRESHOLD`]. Returns `None`
+/// immediately if there is no conflict.
 pub(super) async fn lasting_conflict(session: &PgSession) -> Result<Option<RecoveryConflict>, Fault> {
     let Some(conflict) = current_conflict(session).await? else { return Ok(None) };
     let (position, until) = (read_replay_lsn(session).await?, Instant::now() + CONFLICT_THRESHOLD);
@@ -110,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn recovery_conflict_shows_truncated_single_line_query() {
+    fn recovery_conflict_message_shortens_blocking_query_to_one_line() {
         let query = format!("SELECT *\n  FROM {}", "é".repeat(100));
         let text = RecoveryConflict { kind: RecoveryConflictKind::Lock, session: Some((7, query)) }.to_string();
         assert_eq!(text, format!("a lock held by pid 7 (SELECT * FROM {})", "é".repeat(66)));

@@ -1,7 +1,8 @@
-//! The libpq connection string with which a standby connects to its upstream.
+//! Builds the libpq connection string (`primary_conninfo`) with which a standby connects to its upstream server.
 //!
-//! The step supplies the upstream and the role. All other options (TLS, certificates, timeouts) are site-specific and
-//! come from the server's existing `primary_conninfo`, which a primary may also have without using it.
+//! The runbook step supplies the upstream's address and the replication user. All other options, such as TLS settings
+//! and timeouts, are copied from the server's existing `primary_conninfo`. A primary may have that setting too,
+//! although it does not use it.
 
 use baton_model::{action::pg::PgUpstream, outcome::Fault};
 
@@ -38,7 +39,7 @@ pub(super) struct UpstreamConninfo<'a> {
     pub upstream: &'a PgUpstream,
     password: Option<Secret>,
     options: Vec<ConninfoParameter>,
-    /// Whether the server had no existing connection options.
+    /// Whether the server had no existing `primary_conninfo` to copy options such as `sslmode` from.
     pub has_no_site_options: bool,
 }
 
@@ -124,8 +125,8 @@ async fn read_primary_conninfo(server: &LocalPgServer, context: &ActionContext) 
     }
     let file = server.configuration();
     let directory = file.as_ref().and_then(|file| file.parent()).unwrap_or(&server.data);
-    // Pass the directory in `PGDATA` instead of as an argument. Otherwise the component's probe, which looks for the
-    // data directory in process arguments, would mistake this command for a running server.
+    // Pass the directory in `PGDATA` instead of as an argument. Baton's health probe looks for the data directory in
+    // process arguments, so it would otherwise mistake this command for a running server.
     let location = ("PGDATA".to_owned(), Secret::new(directory.display().to_string()));
     let arguments = ["postgres", "-C", PRIMARY_CONNINFO].map(str::to_owned);
     let stdout = run_pg_program(server, arguments.into(), vec![location], context).await?;
@@ -137,7 +138,8 @@ pub(super) fn application_name(conninfo: &str) -> Option<String> {
     parameter_value(&parse_conninfo(conninfo)?, "application_name").map(str::to_owned)
 }
 
-/// The name that a primary shows for a standby with these settings.
+/// Returns the name under which the primary lists a standby: the `application_name` in `conninfo`, else `cluster_name`,
+/// else `walreceiver`.
 pub(super) fn standby_name(conninfo: &str, cluster_name: &str) -> String {
     let fallback = if cluster_name.is_empty() { "walreceiver" } else { cluster_name };
     application_name(conninfo).filter(|name| !name.is_empty()).unwrap_or_else(|| fallback.to_owned())

@@ -1,8 +1,11 @@
-//! `pg.follow`: makes a server a standby of another, by the least invasive method that works.
+//! The `pg.follow` action, which makes a PostgreSQL server a standby of another server by the least invasive method
+//! that works.
 //!
-//! The action does not predict whether a server can follow: `pg_control` may be stale, and `pg_rewind` has reported "no
-//! rewind required" for a diverged server. It starts the server as a standby, and only streaming counts as success.
-//! Otherwise it uses `pg_rewind` or a new base backup, if the step allows that.
+//! The action first starts the server as a standby and checks whether it streams WAL. If it does not, the action uses
+//! `pg_rewind` or a new base backup, provided the step allows that.
+//!
+//! The action does not try to predict which method is needed, because `pg_control` may be stale, and `pg_rewind` has
+//! been seen to report "no rewind required" for a diverged server.
 
 use std::{
     fs, io,
@@ -37,23 +40,24 @@ use crate::{
     action::{ActionContext, ActionEffect, ActionFailure, HostAction, PollBackoff, context::is_valid_file_name},
     host::{
         postgres::PgSession,
-        postmaster::{LocalPgServer, Lsn, PgControlState, PgServerMode, PgServerSnapshot, PgSetting},
+        postmaster::{LocalPgServer, LocalPgServerStatus, Lsn, PgControlState, PgServerMode, PgSetting},
     },
 };
 
 mod copy;
 mod forecast;
-mod held;
+mod stalled_replay;
 
-use held::{ReplayStallReason, replay_hold};
+use stalled_replay::{WalReplayStallReason, replay_hold};
 
 /// How long to wait for a standby to start streaming after it has replayed its local WAL. A standby that is able to
 /// follow its upstream starts well within this time.
 const STREAMING_TIMEOUT: Duration = Duration::from_secs(20);
 /// The action stops waiting this long before the step's timeout, so that it can report a definite outcome.
 const REPORT_MARGIN: Duration = Duration::from_secs(2);
-/// The value set for the standby's `wal_retrieve_retry_interval`. It must be shorter than [`RECEIVER_STABLE_TIME`], so
-/// that a standby that its upstream rejects is detected by its restarting WAL receiver.
+/// The value that the action sets for the standby's `wal_retrieve_retry_interval`. If the upstream rejects the standby,
+/// the WAL receiver restarts at this interval. The value must be shorter than [`RECEIVER_STABLE_TIME`], so that the
+/// action notices the restart.
 const WAL_RETRY_INTERVAL: &str = "100ms";
 const RECEIVER_STABLE_TIME: Duration = Duration::from_millis(150);
 /// `pg_rewind` prints this before it changes anything. Most of its refusals come earlier.
@@ -66,8 +70,8 @@ const REWIND_CONFIG_FILE_VERSION: u32 = 15;
 const LOCAL_REPLAY_SETTINGS: [PgSetting<'static>; 3] =
     [("primary_conninfo", ""), ("restore_command", ""), ("recovery_target_timeline", "current")];
 
-/// The server and the upstream that it is to follow.
-struct PgFollowTarget<'a> {
+/// A local PostgreSQL server, together with the upstream server from which `pg.follow` should make it replicate.
+struct PgStandbySetup<'a> {
     params: &'a PgFollowParams,
     login: UpstreamConninfo<'a>,
     server: &'a LocalPgServer,
@@ -78,18 +82,18 @@ struct PgFollowTarget<'a> {
 enum StandbyStartOutcome {
     Streaming,
     /// The standby is configured for the upstream, and will stream once WAL replay continues.
-    ReplayHeld(ReplayStallReason),
-    /// The standby cannot follow with its current data, for the given reason.
+    ReplayHeld(WalReplayStallReason),
+    /// The standby cannot replicate from the upstream with its current data. The string gives the reason.
     Impossible(String),
 }
 
-impl PgFollowTarget<'_> {
+impl PgStandbySetup<'_> {
     fn address(&self) -> String {
         format!("{}:{}", self.params.upstream.host, self.params.upstream.port)
     }
 
-    /// Whether the standby streams from the upstream on the given timeline. Its WAL receiver must stay up for a short
-    /// time to count.
+    /// Whether the standby is streaming from the upstream on the given timeline. The same WAL receiver process must
+    /// stay up for `RECEIVER_STABLE_TIME`.
     async fn is_streaming(&self, session: &PgSession, timeline: u32) -> Result<bool, Fault> {
         let first = read_confirmed_standby_state(session).await?;
         let is_ready = first.timeline.and_then(|own| u32::try_from(own).ok()).is_some_and(|own| own >= timeline);
@@ -162,8 +166,8 @@ impl PgFollowTarget<'_> {
             if replayed != std::mem::replace(&mut before, replayed) {
                 last_progress = Instant::now();
             }
-            // WAL beyond the fork point shows divergence only while the standby is on an older timeline. Once it is on
-            // the upstream's timeline, that WAL came from the upstream.
+            // Treat WAL beyond the fork point as divergence only while the standby is still on an older timeline. Once
+            // the standby is on the upstream's timeline, such WAL came from the upstream.
             let is_own = server.timeline(&status.control) < upstream_identity.timeline;
             if let Some(fork) = fork.filter(|fork| is_own && replayed > *fork) {
                 return Ok(StandbyStartOutcome::Impossible(format!(
@@ -172,14 +176,14 @@ impl PgFollowTarget<'_> {
                 )));
             }
             match replay_hold(&session, &now, (own, fork), upstream_identity).await? {
-                // Report delayed replay only once the WAL receiver is gone. A standby that still has one is about to
-                // reconnect or to lose its old upstream.
-                Some(hold @ ReplayStallReason::Delayed) if now.upstream.is_none() => {
+                // Report delayed replay only after the standby's WAL receiver has exited. A standby that still has a
+                // WAL receiver is about to reconnect, or to lose its connection to the old upstream.
+                Some(hold @ WalReplayStallReason::Delayed) if now.upstream.is_none() => {
                     return Ok(StandbyStartOutcome::ReplayHeld(hold));
                 }
                 // Keep waiting if a query blocks replay, because PostgreSQL cancels that query after
                 // `max_standby_streaming_delay`.
-                Some(hold @ ReplayStallReason::Blocked(_)) if context.time_left() > REPORT_MARGIN => {
+                Some(hold @ WalReplayStallReason::Blocked(_)) if context.time_left() > REPORT_MARGIN => {
                     context.progress(self.describe_hold(&hold), None);
                     last_progress = Instant::now();
                 }
@@ -215,7 +219,7 @@ impl PgFollowTarget<'_> {
         }
         let (data, source) = (path_text(&server.data), self.login.format_argument("dbname=postgres"));
         let mut arguments = ["pg_rewind", "-D", &data, "--source-server", &source].map(str::to_owned).to_vec();
-        // A dry run finds most problems before anything has changed.
+        // Run `pg_rewind --dry-run` first, which finds most problems without changing the data directory.
         if let Err(fault) = run_pg_program(server, with_dry_run(&arguments), self.login.environment(), context).await {
             if !fault.message.contains(MISSING_WAL_TEXT) {
                 return Err(fault.into());
@@ -251,7 +255,7 @@ impl PgFollowTarget<'_> {
     /// archive has the new timeline and its checkpoint is past the fork point.
     async fn replay_local_wal(
         &self,
-        status: &PgServerSnapshot,
+        status: &LocalPgServerStatus,
         saved_files: &Path,
     ) -> Result<Option<Lsn>, ActionFailure> {
         let (server, context) = (self.server, self.context);
@@ -270,10 +274,10 @@ impl PgFollowTarget<'_> {
     /// status.
     async fn clear_torn_record(
         &self,
-        status: PgServerSnapshot,
+        status: LocalPgServerStatus,
         timeline: u32,
         fork: Lsn,
-    ) -> Result<PgServerSnapshot, ActionFailure> {
+    ) -> Result<LocalPgServerStatus, ActionFailure> {
         let (server, context) = (self.server, self.context);
         let unusable = |error: io::Error| file_error(&server.data.join("pg_wal"), &error);
         let Some(record) = WalRecordLocation::crossing_segment_boundary(server, timeline, fork).map_err(unusable)?
@@ -301,14 +305,16 @@ impl PgFollowTarget<'_> {
             let new = saved_files.with_extension("new");
             fs::create_dir_all(&new).map_err(|error| file_error(&new, &error))?;
             server.copy_host_specific_files(&server.data, &new)?;
-            // The rename makes all files appear atomically.
+            // Rename the finished directory into place, so that an interrupted attempt never leaves an incomplete set
+            // of saved files.
             fs::rename(&new, &saved_files).map_err(|error| file_error(&saved_files, &error))?;
         }
         Ok(saved_files)
     }
 }
 
-/// The directory that holds the server's host-specific files during a rewind and after an interrupted one.
+/// Returns the directory in which the server's host-specific files are saved while `pg_rewind` runs. A retry after an
+/// interrupted rewind finds them there.
 pub(super) fn saved_files_directory(context: &ActionContext) -> Option<PathBuf> {
     context.run_directory().map(|run| run.join("postgresql"))
 }
@@ -357,7 +363,8 @@ fn next_method(method: PgRejoinMethod) -> PgRejoinMethod {
 
 #[async_trait]
 impl HostAction for PgFollowParams {
-    /// Refuses a name that would break the connection string.
+    /// Rejects a standby name with characters that would break the connection string, in which it is used as
+    /// `application_name`.
     fn validate(&self) -> Result<(), Fault> {
         if is_valid_file_name(&self.name) {
             return Ok(());
@@ -370,7 +377,7 @@ impl HostAction for PgFollowParams {
         let server = LocalPgServer::find(&self.server, context.lookup_timeout()).await?;
         let status = server.inspect(context.lookup_timeout()).await?;
         let login = UpstreamConninfo::load(&server, &self.upstream, context).await?;
-        let target = PgFollowTarget { params: self, login, server: &server, context };
+        let target = PgStandbySetup { params: self, login, server: &server, context };
         // Read the standby's `application_name`, because synchronous replication identifies a standby only by that
         // name.
         let name = server.auto_conf_value("primary_conninfo").and_then(|conninfo| application_name(&conninfo));
@@ -384,7 +391,8 @@ impl HostAction for PgFollowParams {
                 });
             }
         }
-        // Detect an unreachable upstream here, during planning, instead of after the role has moved.
+        // Connect to the upstream now, so that a dry run detects an unreachable upstream before the primary role has
+        // moved.
         let upstream_identity = identify_system(&server, &target.login, context).await?;
         let is_configured =
             server.auto_conf_value("primary_conninfo") == Some(target.login.format_primary_conninfo(&self.name));
@@ -393,7 +401,7 @@ impl HostAction for PgFollowParams {
             let fork = find_fork_point(&server, &target.login, &upstream_identity, own, context).await?;
             let hold =
                 replay_hold(&session, &read_standby_state(&session).await?, (own, fork), &upstream_identity).await?;
-            if let Some(hold @ ReplayStallReason::Delayed) = hold {
+            if let Some(hold @ WalReplayStallReason::Delayed) = hold {
                 return Ok(DryRunObservation::InPlace { note: target.describe_hold(&hold) });
             }
         }
@@ -407,8 +415,8 @@ impl HostAction for PgFollowParams {
             PgRejoinMethod::Rewind => "; changes that only it has may be discarded",
             PgRejoinMethod::Copy => "; all of its data may be replaced",
         };
-        // Warn if the server has no `primary_conninfo` to take options from, so that operators who rely on TLS learn
-        // now that the connection is not verified.
+        // Warn if the server has no `primary_conninfo` to copy options from. The new connection then has no `sslmode`,
+        // which matters to operators who rely on TLS verification.
         let bare = if target.login.has_no_site_options {
             "; without a primary_conninfo it has no options such as sslmode"
         } else {
@@ -425,7 +433,7 @@ impl HostAction for PgFollowParams {
         let server = LocalPgServer::find(&self.server, context.lookup_timeout()).await?;
         let status = server.inspect(context.lookup_timeout()).await?;
         let login = UpstreamConninfo::load(&server, &self.upstream, context).await?;
-        let target = PgFollowTarget { params: self, login, server: &server, context };
+        let target = PgStandbySetup { params: self, login, server: &server, context };
         if status.mode() == PgServerMode::Writable && !status.is_starting() {
             let message =
                 format!("cannot make {} a standby while it accepts writes: {}", server.name, status.describe());
@@ -461,7 +469,7 @@ impl HostAction for PgFollowParams {
                 Ok(StandbyStartOutcome::Streaming) => {
                     return Ok(done(format!("{} follows {} {how}", server.name, target.address())));
                 }
-                Ok(StandbyStartOutcome::ReplayHeld(hold @ ReplayStallReason::Delayed)) => {
+                Ok(StandbyStartOutcome::ReplayHeld(hold @ WalReplayStallReason::Delayed)) => {
                     return Ok(done(target.describe_hold(&hold)));
                 }
                 Ok(StandbyStartOutcome::ReplayHeld(hold)) => return Err(target.hold_fault(&hold).into()),
@@ -477,7 +485,7 @@ impl HostAction for PgFollowParams {
             }
             method = next_method(method);
         }
-        let message = format!("{} cannot follow {}: {reason}", server.name, target.address());
+        let message = format!("PostgreSQL server {} cannot follow {}: {reason}", server.name, target.address());
         let remedy = "If data that only this server has may be discarded, set at_worst to rewind or copy in the \
              step, or run the rejoin runbook.";
         Err(Fault::new("BTN-0843", message, remedy).into())
@@ -499,7 +507,7 @@ mod tests {
     /// Regression test: `pg_rewind` refused a crashed server without checksums, and Baton then blocked that server from
     /// starting although its data had not changed.
     #[test]
-    fn refused_pg_rewind_is_not_treated_as_data_change() {
+    fn pg_rewind_that_refuses_to_start_is_not_considered_destructive() {
         assert!(is_data_intact(Some(1), b"pg_rewind: fatal: target server needs to use either data checksums"));
         let progress = b"pg_rewind: rewinding from last common checkpoint at 0/2000060 on timeline 1";
         assert!(is_data_intact(Some(0), progress));

@@ -1,7 +1,7 @@
-//! `pg.logical.state`: the replication status of one database that takes part in logical replication.
+//! The `pg.logical.state` action, which reads the replication status of one database that uses logical replication.
 //!
-//! A database that has the subscription is a standby, and any other is a primary. Both accept writes, so this role says
-//! nothing about which side an application uses. Only catalogs and statistics views are read.
+//! The subscriber is reported as a standby, and any other database as a primary. Both accept writes, so the role does
+//! not show which one applications use. The action reads only catalogs and statistics views.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +29,7 @@ mod subscriber;
 /// The key under which the WAL position is reported in `positions`. It is a constant because publisher and subscriber
 /// must use the same key, and their database names may differ.
 const STREAM: &str = "wal";
-/// Maximum size of the list of replicated objects. It keeps the result below the 16 KiB limit of a replication sample.
+/// Maximum size of the list of replicated objects. It keeps a replication status sample below its 16 KiB limit.
 const OBJECTS_BYTES_MAX: usize = 8 * 1024;
 const LISTED_MAX: usize = 12;
 

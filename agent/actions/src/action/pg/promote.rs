@@ -1,6 +1,8 @@
-//! `pg.promote` and `pg.force_promote`: promote a standby. This runs during the outage, so it adds no waits of its own.
-//! Without proof that no commit is missing, only the forced action promotes, after an operator has accepted the data
-//! loss.
+//! The `pg.promote` and `pg.force_promote` actions, which promote a PostgreSQL standby. They run during the outage, so
+//! they avoid unnecessary waits.
+//!
+//! `pg.promote` requires proof that the standby has every acknowledged commit. `pg.force_promote` needs no proof, but
+//! an operator must have accepted data loss.
 
 use std::time::Duration;
 
@@ -20,7 +22,7 @@ use crate::{
     action::{ActionContext, ActionEffect, ActionFailure, HostAction, PollBackoff},
     host::{
         postgres::PgSession,
-        postmaster::{LocalPgServer, PgControlState, PgServerMode, PgServerSnapshot},
+        postmaster::{LocalPgServer, LocalPgServerStatus, PgControlState, PgServerMode},
         processes::Signal,
     },
 };
@@ -44,7 +46,7 @@ async fn resolve_conflict(session: &PgSession, since: Instant, context: &ActionC
     if since.elapsed() < CONFLICT_GRACE {
         return since;
     }
-    // Errors are ignored here: the promotion simply keeps waiting.
+    // Ignore errors from finding or terminating the blocking session. The promotion then simply keeps waiting.
     if let Ok(Some(conflict)) = current_conflict(session).await
         && let Some(pid) = conflict.pid()
         && session.rows("SELECT pg_terminate_backend($1)", &[&pid]).await.is_ok()
@@ -64,11 +66,12 @@ async fn observe_promotion(location: &PgServer, context: &ActionContext) -> Resu
     })
 }
 
-/// Returns the no-data-loss proof, or `None` if an earlier attempt has already checked it and requested the promotion.
+/// Returns the no-data-loss proof that still has to be checked. Returns `None` if an earlier attempt has already
+/// checked it and requested the promotion.
 ///
-/// The proof must not be checked again in that case: the server may already be on a new timeline that the proof does
-/// not cover, and only a shutdown could stop the promotion.
-fn proof_to_check<'a>(proof: Option<&'a Value>, status: &PgServerSnapshot) -> Option<&'a Value> {
+/// Checking the proof again would be wrong: the server may already be on a new timeline that the proof does not cover.
+/// Also, only a shutdown could stop the promotion at that point.
+fn proof_to_check<'a>(proof: Option<&'a Value>, status: &LocalPgServerStatus) -> Option<&'a Value> {
     proof.filter(|_| !status.is_promotion_requested())
 }
 
@@ -93,7 +96,7 @@ async fn promote(
         let message = format!("cannot promote {}: it is not a running standby ({})", server.name, status.describe());
         return Err(Fault::new("BTN-0837", message, "Start it with pg.start and role: standby.").into());
     }
-    // Connect before the promotion, because connecting takes time.
+    // Open the SQL session before requesting the promotion, because connecting takes time.
     let session = open_session(&server, &status, context).await?;
     let mut reason =
         if proof.is_some() { "an earlier attempt had requested the promotion" } else { "data loss was accepted" }
@@ -121,8 +124,9 @@ async fn promote(
         }
         reason = proof.describe();
     }
-    // Clear `synchronous_standby_names`, except when an undo restores the old primary. An undo cannot update the
-    // group's record that replication is synchronous, so the setting must stay in effect.
+    // Clear `synchronous_standby_names`, unless this is an undo that promotes the old primary again. Baton's record of
+    // the group still says that replication is synchronous, and an undo cannot change that record, so the setting must
+    // stay.
     if !context.is_undo() && server.auto_conf_value(SYNCHRONOUS_STANDBY_NAMES).is_some_and(|names| !names.is_empty()) {
         server.write_settings(&status, &[(SYNCHRONOUS_STANDBY_NAMES, "")])?;
     }
@@ -147,8 +151,8 @@ async fn promote(
     let took = started.elapsed().as_millis();
     server.clear_promotion_marker();
     context.output().line(format!("promoted {} in {took} ms; {reason}", server.name));
-    // Clients can already write. Until this checkpoint completes, `pg_control` shows the old timeline, which would
-    // mislead `pg_rewind`.
+    // Run a checkpoint so that `pg_control` shows the new timeline; the old value would mislead `pg_rewind`. Clients
+    // can already write at this point.
     if let Err(error) = session.batch("CHECKPOINT").await {
         context.output().line(format!("checkpoint after the promotion failed: {}", statement_error(&error)));
     }

@@ -1,7 +1,8 @@
-//! Proves that a standby has every acknowledged commit before it is promoted. No I/O.
+//! Checks that a standby has every acknowledged commit before it is promoted. This module does no I/O.
 //!
-//! There are two proofs: the old primary has stopped writing and the standby has replayed to its end-of-WAL LSN, or
-//! replication to this standby was synchronous. Nothing else counts, including the null that a skipped step registers.
+//! Two kinds of proof are accepted. Either the old primary has stopped writing and the standby has replayed all of its
+//! WAL, or replication to this standby was synchronous. Nothing else is accepted, including the null result of a
+//! skipped runbook step.
 
 use baton_model::outcome::Fault;
 use serde_json::Value;
@@ -51,7 +52,8 @@ impl NoDataLossProof {
                 standby.timeline
             ));
         }
-        // `pg.state` reports the role `primary` for a running server, whose WAL has no final position yet.
+        // Reject a WAL position that was read from a running primary or a streaming standby, because that position may
+        // still advance.
         let is_primary = registered.get("role").and_then(Value::as_str) == Some("primary");
         if is_primary || registered.get("streaming").and_then(Value::as_bool) == Some(true) {
             return reject("the WAL position was read from a server that kept running".to_owned());

@@ -24,7 +24,7 @@ use crate::{
     host::{
         blocking::{self, BlockingCallHandle},
         postgres::PgSession,
-        postmaster::{LocalPgServer, PgServerMode, PgServerSnapshot},
+        postmaster::{LocalPgServer, LocalPgServerStatus, PgServerMode},
         resources::DiskSpace,
     },
 };
@@ -32,21 +32,23 @@ use crate::{
 /// Free disk space required for a promotion, which immediately writes a new WAL segment while clients resume writing.
 const MIN_FREE_DISK_SPACE: ByteSize = ByteSize(64 << 20);
 
-/// The reasons why a standby cannot take over, and whether waiting will resolve them.
-struct TakeoverBlockers {
+/// The reasons why a standby cannot be promoted, and whether waiting will resolve them.
+struct StandbyPromotionBlockers {
     replication: StandbyReplicationState,
     reasons: Vec<String>,
-    /// The only blocker is WAL that the standby is still receiving or replaying.
+    /// Whether the only problem is that the standby is still receiving or replaying WAL, so that waiting may resolve
+    /// it.
     is_catching_up: bool,
     /// The session with the standby, or `None` if the server is not running.
     session: Option<PgSession>,
 }
 
-/// Reads the standby's identity as its primary sees it. Patroni and many DBAs set `primary_conninfo` in
-/// `postgresql.conf` or an included file, so only the running server can report it reliably.
+/// Reads the standby's system identifier, timeline, and the name under which its primary lists it. The name may have to
+/// be queried from the running server, because Patroni and many DBAs set `primary_conninfo` in `postgresql.conf` or an
+/// included file.
 pub(super) async fn read_promotion_candidate(
     server: &LocalPgServer,
-    status: &PgServerSnapshot,
+    status: &LocalPgServerStatus,
     session: &PgSession,
 ) -> Result<PromotionCandidate, Fault> {
     let conninfo = match server.auto_conf_value("primary_conninfo") {
@@ -72,18 +74,18 @@ fn describe_conflict(conflict: RecoveryConflict) -> String {
     format!("its WAL replay is blocked by {conflict}{}", remedy.unwrap_or_default())
 }
 
-/// Collects the reasons why the standby cannot take over. `is_slow` means that WAL replay is overdue; only then is its
-/// cause queried, because every query extends the outage.
+/// Collects the reasons why the standby cannot be promoted. `is_slow` is true if WAL replay is taking longer than
+/// expected. Only then does this function look for the cause, because every extra query extends the outage.
 async fn check_takeover_blockers(
     ready: &PgReadyParams,
     is_slow: bool,
     context: &ActionContext,
-) -> Result<TakeoverBlockers, Fault> {
+) -> Result<StandbyPromotionBlockers, Fault> {
     let server = LocalPgServer::find(&ready.server, context.lookup_timeout()).await?;
     let status = server.inspect(context.lookup_timeout()).await?;
     if status.mode() != PgServerMode::ReadOnly {
         let reasons = vec![format!("it is not a running standby: {}", status.describe())];
-        return Ok(TakeoverBlockers {
+        return Ok(StandbyPromotionBlockers {
             replication: StandbyReplicationState::default(),
             reasons,
             is_catching_up: false,
@@ -169,7 +171,7 @@ async fn check_takeover_blockers(
             reasons.extend(lasting_conflict(&session).await?.map(describe_conflict));
         }
     }
-    Ok(TakeoverBlockers {
+    Ok(StandbyPromotionBlockers {
         replication,
         is_catching_up: is_healthy && !reasons.is_empty() && may_catch_up,
         reasons,
@@ -215,7 +217,7 @@ impl HostAction for PgReadyParams {
             };
         }
         if !found.reasons.is_empty() {
-            let message = format!("{} cannot take over: {}", self.server.name(), found.reasons.join("; "));
+            let message = format!("standby {} cannot take over: {}", self.server.name(), found.reasons.join("; "));
             return Err(Fault::new("BTN-0835", message, "Fix these problems, then retry the step.").into());
         }
         let summary = format!("the standby is ready to take over at {}", found.replication.replayed);

@@ -1,7 +1,7 @@
-//! Unused replication slots, which retain WAL until the disk is full.
+//! Finds unused replication slots, which retain WAL until the disk is full.
 //!
-//! An unused slot may belong to a backup tool that will reconnect. So after a role change only one is dropped: that of
-//! the former standby, which is now the upstream. The others are reported to the operator.
+//! After a role change, Baton drops only the slot of the former standby, which is now the upstream. Other unused slots
+//! are reported to the operator, because they may belong to a backup tool that will reconnect.
 
 use baton_model::{outcome::Fault, size::ByteSize};
 
@@ -19,7 +19,7 @@ const UNUSED_SLOTS_QUERY: &str = "SELECT slot_name::text, slot_type = 'logical',
 /// A slot's name and the bytes of WAL that it retains.
 type UnusedReplicationSlot = (String, i64);
 
-/// The unused physical slots, and a warning for each logical slot.
+/// Returns the server's unused physical replication slots, and a warning for each logical slot.
 async fn read_slots(server: &str, session: &PgSession) -> Result<(Vec<UnusedReplicationSlot>, Vec<String>), Fault> {
     let rows = session.rows(UNUSED_SLOTS_QUERY, &[]).await.map_err(|error| statement_error(&error))?;
     let (logical, physical): (Vec<_>, Vec<_>) = rows.iter().partition(|row| row.get(1));
@@ -56,7 +56,8 @@ pub(super) async fn format_slot_warnings(server: &str, session: &PgSession) -> S
     warnings.map(|warning| format!("; {warning}")).collect()
 }
 
-/// Drops the slot that the new upstream used as a standby, and reports the remaining unused slots.
+/// Drops the replication slot that the new upstream used while it was this server's standby, and warns about the other
+/// unused slots.
 pub(super) async fn drop_unneeded(
     server: &LocalPgServer,
     conninfo: &UpstreamConninfo<'_>,
@@ -103,12 +104,12 @@ mod tests {
             |names: &[&str]| names.iter().map(|name| ((*name).to_owned(), 1)).collect::<Vec<UnusedReplicationSlot>>();
         let unused = || named(&["barman", "pg2", "pg3"]);
         assert_eq!(partition_slots(unused(), "pg2"), (named(&["pg2"]), named(&["barman", "pg3"])));
-        assert_eq!(partition_slots(unused(), ""), (vec![], unused()), "its former standby had used none");
+        assert_eq!(partition_slots(unused(), ""), (vec![], unused()), "the former standby used no slot");
     }
 
     #[test]
     fn unused_slot_warning_shows_size_and_drop_command() {
-        let warning = unused_slot_warning("15/main", "patroni_b", 3 << 30).expect("it keeps log");
+        let warning = unused_slot_warning("15/main", "patroni_b", 3 << 30).expect("the slot retains WAL");
         for part in
             ["slot patroni_b", "retains 3.0 GiB of WAL on 15/main", "SELECT pg_drop_replication_slot('patroni_b')"]
         {

@@ -1,7 +1,8 @@
-//! Determines a standby's end-of-WAL LSN, which is known once it has replayed all local WAL.
+//! Determines the LSN at which a standby's WAL ends. That LSN is known only once the standby has replayed all its local
+//! WAL.
 //!
-//! Most standbys accept connections only at that point. A server that was promoted and crashed before its first
-//! checkpoint accepts them much earlier.
+//! Most standbys accept connections only after that replay. A server that crashed between its promotion and its first
+//! checkpoint accepts them much earlier, so this module waits for the replay to finish.
 
 use std::time::Duration;
 
@@ -14,18 +15,19 @@ use super::{
 };
 use crate::{
     action::{ActionContext, PollBackoff},
-    host::postmaster::{LocalPgServer, Lsn, PgServerSnapshot},
+    host::postmaster::{LocalPgServer, LocalPgServerStatus, Lsn},
 };
 
-/// If a standby's replay is not blocked and its replay LSN has not advanced for this long, it is considered to be at
-/// the end of its WAL. This covers a slow `restore_command`, which is called repeatedly with no wait event in between.
+/// A standby is considered to have reached the end of its WAL if replay is not blocked and the replay LSN has not
+/// advanced for this long. The timeout is needed for a slow `restore_command`, during which PostgreSQL shows no wait
+/// event that marks the end.
 const REPLAY_IDLE_THRESHOLD: Duration = Duration::from_secs(5);
 
 /// Returns the LSN at which the standby's WAL ends. If that is uncertain, returns `None` and writes the reason to the
 /// task output.
 pub(super) async fn read_standby_wal_end(
     server: &LocalPgServer,
-    status: &PgServerSnapshot,
+    status: &LocalPgServerStatus,
     context: &ActionContext,
 ) -> Result<Option<Lsn>, Fault> {
     let session = open_session(server, status, context).await?;
@@ -76,7 +78,7 @@ mod tests {
     /// Regression test: a replay LSN that stalled for a millisecond, waiting for the disk, was taken as the end of WAL.
     /// A standby that lacked the remaining WAL could then be promoted.
     #[test]
-    fn end_of_wal_is_detected_from_wait_event() {
+    fn end_of_standby_wal_replay_is_detected_from_wait_event() {
         let briefly = Duration::from_millis(50);
         for (wait_event, is_streaming, idle_time, expected) in [
             ("DataFileRead", false, briefly, None),

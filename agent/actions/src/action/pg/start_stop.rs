@@ -1,8 +1,8 @@
-//! `pg.stop` and `pg.start`: shut down a primary cleanly, and start a server in the requested role.
+//! The `pg.stop` and `pg.start` actions, which shut down a primary cleanly and start a server in a given role.
 //!
-//! The agent's guard also uses this stop on hosts that must not be primary. Standbys keep running, since they may run
-//! on any host. A server stopped here is marked as a standby, so any later start is read-only until a step makes it
-//! primary.
+//! The agent also uses `pg.stop` to fence a host that must not be primary. The action leaves standbys running, because
+//! a standby may run on any host. A stopped server is marked as a standby, so it stays read-only after a restart until
+//! a runbook step makes it primary.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -27,22 +27,22 @@ use crate::{
     host::{
         ownership,
         postmaster::{
-            LocalPgServer, Lsn, PgControlData, PgControlState, PgServerMode, PgServerSnapshot, SERVER_PROGRAM_NAMES,
+            LocalPgServer, LocalPgServerStatus, Lsn, PgControlData, PgControlState, PgServerMode, SERVER_PROGRAM_NAMES,
         },
         processes::{self, ProcessHandle, ProcessInfo, ProcessMatcher, ProcessMatches, Signal},
         services,
     },
 };
 
-/// During shutdown, a walsender with pending WAL that makes no progress for this long is terminated. Its standby is
-/// hung and would delay the shutdown by a minute. If that standby then lacks WAL, this is detected before any
-/// promotion.
+/// How long a walsender with pending WAL may make no progress during a shutdown before it is terminated. A hung standby
+/// would otherwise delay the shutdown by a minute. If that standby then lacks WAL, the check before promotion detects
+/// it.
 const WALSENDER_STALL_TIMEOUT: Duration = Duration::from_secs(1);
-/// The stall timeout for a walsender that may have no WAL left to send.
+/// How long a walsender that may have nothing left to send can be idle during a shutdown before it is terminated.
 const WALSENDER_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The part of a step's timeout reserved for the shutdown, so that the preceding checkpoint cannot use it up.
 const SHUTDOWN_TIME_RESERVE: Duration = Duration::from_secs(15);
-/// A start has failed if the server has no process for this long. Until then it may still be launching.
+/// How long to wait for a server process to appear before the start counts as failed.
 const NO_PROCESS_TIMEOUT: Duration = Duration::from_secs(10);
 /// A postmaster terminates its children within 5 s of SIGQUIT. If it takes longer than this, it is hung.
 const IMMEDIATE_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -60,9 +60,9 @@ impl HostAction for PgStopParams {
         let description = format!("{}: {}", server.name, status.describe());
         Ok(match status.mode() {
             PgServerMode::Writable => DryRunObservation::Differs { change: format!("stop {description}") },
-            // A runbook step must also mark the stopped server to start as a standby. The agent's fencing guard, which
-            // has no task, only needs the server to be down; the host may start it again if it is allowed to be
-            // primary.
+            // In a runbook step, a server that is already down must still be marked to start as a standby. When the
+            // agent fences the host outside a run, it is enough that the server is down, because the host may later be
+            // allowed to start it as primary.
             PgServerMode::Down if context.task().is_some() && would_restart_as_primary(&status) => {
                 DryRunObservation::Differs { change: format!("mark to start as a standby: {description}") }
             }
@@ -89,11 +89,12 @@ impl HostAction for PgStopParams {
                 Ok(Err(fault)) if !context.is_cancelled() => {
                     context.output().line(format!("checkpoint before the shutdown failed: {fault}"));
                 }
-                // The checkpoint used up its time. Fail while the server still serves clients, because a shutdown
-                // started now would not finish before the timeout.
+                // The checkpoint timed out. Fail now, while the server is still serving clients, because a shutdown
+                // would not finish before the step's timeout.
                 Ok(Err(_)) | Err(_) => {
                     let message = format!(
-                        "{} was not stopped: the checkpoint before the shutdown did not finish in time",
+                        "PostgreSQL server {} was not stopped: the checkpoint before the shutdown did not \
+                         finish in time",
                         server.name
                     );
                     let remedy = "Retry the step, which will have less data to flush, or increase its timeout.";
@@ -107,8 +108,9 @@ impl HostAction for PgStopParams {
             }
         }
         let started = Instant::now();
-        // A step that skips the checkpoint kills the server after a third of its time, which leaves the rest for
-        // reading the WAL. Fencing by the agent has its own deadline, `stop_within`.
+        // If a runbook step skips the checkpoint, kill the server once a third of the remaining time has passed. The
+        // rest of the time is needed to read the WAL. When the agent fences a server, the `stop_within` deadline
+        // applies instead.
         let kill_at = (!self.checkpoint && context.task().is_some()).then(|| started + context.time_left() / 3);
         loop {
             shut_down_cleanly(&server, status, kill_at, context).await?;
@@ -151,7 +153,7 @@ impl HostAction for PgStopParams {
 async fn find_and_inspect_server(
     location: &PgServer,
     context: &ActionContext,
-) -> Result<(LocalPgServer, PgServerSnapshot), Fault> {
+) -> Result<(LocalPgServer, LocalPgServerStatus), Fault> {
     let server = LocalPgServer::find(location, context.lookup_timeout()).await?;
     let status = server.inspect(context.lookup_timeout()).await?;
     Ok((server, status))
@@ -172,9 +174,9 @@ async fn find_server_processes() -> Option<ProcessMatches> {
     Some(ProcessMatches::default())
 }
 
-/// Determines the state of a server whose files are unreadable, for example after a disk failure. It counts as down if
-/// no PostgreSQL server runs on this host. Otherwise a failover away from a host with a failed disk would be
-/// impossible.
+/// Determines the state of a server whose files are unreadable, for example after a disk failure. The server counts as
+/// down if no PostgreSQL process runs on this host. Without this rule, Baton could not fail over from a host with a
+/// failed disk.
 fn observe_unreadable_server(fault: Fault, servers: Option<&ProcessMatches>) -> Result<DryRunObservation, Fault> {
     if servers == Some(&ProcessMatches::default()) {
         return Ok(DryRunObservation::InPlace {
@@ -187,13 +189,13 @@ fn observe_unreadable_server(fault: Fault, servers: Option<&ProcessMatches>) -> 
 /// Requests a fast shutdown, and waits until all processes have exited. Those that still run at `kill_at` are killed.
 async fn shut_down_cleanly(
     server: &LocalPgServer,
-    mut status: PgServerSnapshot,
+    mut status: LocalPgServerStatus,
     mut kill_at: Option<Instant>,
     context: &ActionContext,
 ) -> Result<(), ActionFailure> {
     match status.postmaster() {
         Some(postmaster) => server.signal_process(postmaster, Signal::INT)?,
-        // These processes have outlived their postmaster, so nothing else would terminate them.
+        // The postmaster is gone but some of its children remain. Kill them, because nothing else would.
         None => status.processes.iter().try_for_each(|left| server.signal_process(left, Signal::KILL))?,
     }
     let (mut backoff, mut senders) = (PollBackoff::up_to(POLL_INTERVAL_MAX), WalSenderTracker::default());
@@ -212,7 +214,7 @@ async fn shut_down_cleanly(
         }
         if !wait_for_exit_or_poll(&status, &mut backoff, context).await {
             let message = format!(
-                "{} did not shut down in time: {}",
+                "PostgreSQL server {} did not shut down in time: {}",
                 server.name,
                 describe_shutdown_delay(status.control.state, &status.describe())
             );
@@ -232,7 +234,8 @@ async fn shut_down_cleanly(
     Ok(())
 }
 
-/// Describes what delays a shutdown. After the shutdown checkpoint, only WAL archiving can.
+/// Describes why a shutdown has not finished. Once the shutdown checkpoint is complete, the only possible cause is WAL
+/// archiving.
 fn describe_shutdown_delay(state: PgControlState, description: &str) -> String {
     match state {
         PgControlState::Stopped => {
@@ -243,11 +246,15 @@ fn describe_shutdown_delay(state: PgControlState, description: &str) -> String {
 }
 
 /// Waits until the server exits or one poll interval passes. Returns false on timeout.
-async fn wait_for_exit_or_poll(status: &PgServerSnapshot, backoff: &mut PollBackoff, context: &ActionContext) -> bool {
+async fn wait_for_exit_or_poll(
+    status: &LocalPgServerStatus,
+    backoff: &mut PollBackoff,
+    context: &ActionContext,
+) -> bool {
     let handle = status.postmaster().and_then(|postmaster| ProcessHandle::open(postmaster).ok().flatten());
     match handle.map(|handle| handle.exit_waiter()) {
-        // The kernel reports the exit. Polling is only needed to detect hung standbys, and it takes CPU time from the
-        // shutdown.
+        // The kernel notifies the agent when the postmaster exits, so poll slowly. Polling is only needed to detect
+        // hung standbys, and it takes CPU time from the shutdown.
         Some(exit) if exit.is_event_driven() => tokio::select! {
             () = exit.wait() => !context.is_cancelled(),
             () = context.cancelled() => false,
@@ -265,7 +272,7 @@ async fn wait_for_exit_or_poll(status: &PgServerSnapshot, backoff: &mut PollBack
 /// end-of-WAL LSN from the WAL files.
 async fn build_stop_result(
     server: &LocalPgServer,
-    status: &PgServerSnapshot,
+    status: &LocalPgServerStatus,
     read_wal: bool,
     context: &ActionContext,
 ) -> Value {
@@ -278,25 +285,27 @@ async fn build_stop_result(
 
 /// Whether the server is down and would start as a primary. Its end-of-WAL LSN then cannot be relied on, because the
 /// server may restart and write more WAL at any moment.
-fn would_restart_as_primary(status: &PgServerSnapshot) -> bool {
+fn would_restart_as_primary(status: &LocalPgServerStatus) -> bool {
     status.mode() == PgServerMode::Down && !status.was_standby() && !status.has_standby_signal
 }
 
 pub(super) async fn checkpoint(
     server: &LocalPgServer,
-    status: &PgServerSnapshot,
+    status: &LocalPgServerStatus,
     context: &ActionContext,
 ) -> Result<(), Fault> {
     context.progress(format!("running a checkpoint on {}", server.name), None);
     open_session(server, status, context).await?.batch("CHECKPOINT").await.map_err(|error| statement_error(&error))
 }
 
-/// The timeout of the checkpoint before a shutdown, given the time left for both.
+/// Returns the timeout for the checkpoint before a shutdown. `left` is the time available for the checkpoint and the
+/// shutdown together.
 fn checkpoint_timeout(left: Duration) -> Duration {
     left.saturating_sub(SHUTDOWN_TIME_RESERVE).max(left / 2)
 }
 
-/// Walsender processes, each with its last LSN (from the process title) and the time when that last changed.
+/// Tracks the progress of walsender processes to detect hung ones. For each pid, it stores the process title, which
+/// contains the last sent LSN, and the time when that title last changed.
 #[derive(Default)]
 struct WalSenderTracker(BTreeMap<i32, (String, Instant)>);
 
@@ -364,7 +373,7 @@ impl HostAction for PgStartParams {
     }
 }
 
-fn is_running_as(role: PgRole, status: &PgServerSnapshot) -> bool {
+fn is_running_as(role: PgRole, status: &LocalPgServerStatus) -> bool {
     match role {
         PgRole::Primary => status.accepts_writes(),
         PgRole::Standby => status.accepts_connections() && status.mode() == PgServerMode::ReadOnly,
@@ -373,7 +382,7 @@ fn is_running_as(role: PgRole, status: &PgServerSnapshot) -> bool {
 
 async fn build_start_result(
     server: &LocalPgServer,
-    status: &PgServerSnapshot,
+    status: &LocalPgServerStatus,
     context: &ActionContext,
 ) -> Result<Value, Fault> {
     if status.mode() != PgServerMode::ReadOnly {
@@ -396,7 +405,7 @@ pub async fn kill(location: &PgServer, context: &ActionContext) -> Result<String
     Ok(format!("killed {} processes of {}", status.processes.len(), server.name))
 }
 
-fn kill_processes(server: &LocalPgServer, status: &PgServerSnapshot) -> Result<(), Fault> {
+fn kill_processes(server: &LocalPgServer, status: &LocalPgServerStatus) -> Result<(), Fault> {
     // Kill the postmaster first, so that it starts no new processes.
     server.signal(status, Signal::KILL)?;
     status.processes.iter().try_for_each(|process| server.signal_process(process, Signal::KILL))
@@ -406,7 +415,7 @@ fn kill_processes(server: &LocalPgServer, status: &PgServerSnapshot) -> Result<(
 pub(super) async fn stop_standby(
     server: &LocalPgServer,
     context: &ActionContext,
-) -> Result<PgServerSnapshot, ActionFailure> {
+) -> Result<LocalPgServerStatus, ActionFailure> {
     let mut status = server.inspect(context.lookup_timeout()).await?;
     match status.postmaster() {
         Some(postmaster) => server.signal_process(postmaster, Signal::INT)?,
@@ -427,7 +436,7 @@ pub(super) async fn start(
     server: &LocalPgServer,
     role: PgRole,
     context: &ActionContext,
-) -> Result<PgServerSnapshot, ActionFailure> {
+) -> Result<LocalPgServerStatus, ActionFailure> {
     let mut status = server.inspect(context.lookup_timeout()).await?;
     if is_running_as(role, &status) {
         return Ok(status);
@@ -437,16 +446,17 @@ pub(super) async fn start(
         return Err(Fault::new("BTN-0837", message, "Run the rejoin runbook to take a new base backup.").into());
     }
     if let Some(other) = start_blocker(role, &status) {
-        let message = format!("{} {other}", server.name);
+        let message = format!("cannot start PostgreSQL server {}: it {other}", server.name);
         return Err(Fault::new("BTN-0837", message, start_blocker_remedy(role)).into());
     }
     let mut backoff = PollBackoff::up_to(POLL_INTERVAL_MAX);
-    // The server is hung in shutdown, or its processes have outlived the postmaster. An immediate shutdown loses
-    // nothing, because the next start replays the WAL.
+    // The loop below forces an immediate shutdown if the server is stuck shutting down, or if its processes have
+    // outlived the postmaster. No data is lost, because the next start replays the WAL.
     let (mut is_signalled, kill_at) = (false, Instant::now() + IMMEDIATE_SHUTDOWN_TIMEOUT);
-    // The server is already becoming primary: it is in crash recovery or has been promoted.
-    let is_becoming_primary =
-        |status: &PgServerSnapshot| role == PgRole::Primary && (status.is_starting() || status.accepts_connections());
+    // Do not stop a server that is already becoming primary, either through crash recovery or through a promotion.
+    let is_becoming_primary = |status: &LocalPgServerStatus| {
+        role == PgRole::Primary && (status.is_starting() || status.accepts_connections())
+    };
     while status.mode() == PgServerMode::Writable && !is_becoming_primary(&status) {
         if !std::mem::replace(&mut is_signalled, true) {
             let signal = if status.postmaster().is_some() { Signal::QUIT } else { Signal::KILL };
@@ -490,7 +500,7 @@ pub(super) async fn start(
 ///
 /// In particular, a standby must not be started as a primary without a promotion: it would stay on the same timeline,
 /// and its WAL could not be distinguished from the real primary's.
-fn start_blocker(role: PgRole, status: &PgServerSnapshot) -> Option<&'static str> {
+fn start_blocker(role: PgRole, status: &LocalPgServerStatus) -> Option<&'static str> {
     match (role, status.mode()) {
         (PgRole::Standby, PgServerMode::Writable) if status.accepts_connections() => {
             Some("is running as a primary: stop it with pg.stop")
@@ -504,8 +514,8 @@ fn start_blocker(role: PgRole, status: &PgServerSnapshot) -> Option<&'static str
     }
 }
 
-/// Returns the remedy for a start that [`start_blocker`] refused. A primary becomes a standby when its host reboots, so
-/// that case is not blamed on the runbook.
+/// Returns the advice for a start that [`start_blocker`] refused. The advice for the primary role does not blame the
+/// runbook, because a host reboot also turns a primary into a standby.
 fn start_blocker_remedy(role: PgRole) -> &'static str {
     match role {
         PgRole::Primary => {
@@ -515,8 +525,9 @@ fn start_blocker_remedy(role: PgRole) -> &'static str {
     }
 }
 
-fn state_timeout_failure(server: &LocalPgServer, status: &PgServerSnapshot) -> ActionFailure {
-    let message = format!("{} did not reach the requested state in time: {}", server.name, status.describe());
+fn state_timeout_failure(server: &LocalPgServer, status: &LocalPgServerStatus) -> ActionFailure {
+    let message =
+        format!("PostgreSQL server {} did not reach the requested state in time: {}", server.name, status.describe());
     let remedy =
         "Check the PostgreSQL log on the host. If the server is in crash recovery, increase the step's timeout.";
     ActionFailure::Failed(Fault::new("BTN-0837", message, remedy))
@@ -529,8 +540,8 @@ mod tests {
 
     #[test]
     fn start_never_turns_standby_into_primary() {
-        type Case<'a> = (PgControlState, &'a [i32], &'a str, Option<&'a str>, Option<&'a str>);
-        let cases: [Case<'_>; 7] = [
+        type StartBlockerCase<'a> = (PgControlState, &'a [i32], &'a str, Option<&'a str>, Option<&'a str>);
+        let cases: [StartBlockerCase<'_>; 7] = [
             (PgControlState::Stopped, &[], "", None, None),
             (PgControlState::InProduction, &[], "", None, None),
             (PgControlState::StoppedInRecovery, &[], "", Some("may lack commits"), None),
@@ -572,7 +583,7 @@ mod tests {
     /// Regression test: after a disk failure, failover was impossible because the server could not be confirmed to be
     /// down.
     #[test]
-    fn unreadable_server_is_down_if_no_postgres_process_runs() {
+    fn server_with_unreadable_files_counts_as_down_if_no_process_runs() {
         let is_down = |servers: Option<&ProcessMatches>| {
             let fault = Fault::new("BTN-0830", "there is no PostgreSQL server 15/main here", "");
             matches!(observe_unreadable_server(fault, servers), Ok(DryRunObservation::InPlace { .. }))
@@ -601,7 +612,7 @@ mod tests {
     /// Regression test: a server whose shutdown was blocked by WAL archiving was reported as accepting writes, which
     /// hid the archiving problem.
     #[test]
-    fn shutdown_blocked_by_archiving_reports_archive_command() {
+    fn shutdown_timeout_message_names_archive_command_when_archiving_blocks() {
         assert!(describe_shutdown_delay(PgControlState::Stopped, "it takes writes").contains("archive_command"));
         assert_eq!(describe_shutdown_delay(PgControlState::Stopping, "it takes writes"), "it takes writes");
     }
@@ -649,7 +660,7 @@ mod tests {
     }
 
     #[test]
-    fn idle_walsender_survives_during_shutdown_checkpoint() {
+    fn idle_walsender_is_not_terminated_during_shutdown_checkpoint() {
         let (started, mut senders) = (Instant::now(), WalSenderTracker::default());
         let mut ended = |ms, state| stalled_pids(&mut senders, started, state, ["0/3000000", "0/3000000"], ms);
         assert_eq!(ended(0, PgControlState::InProduction), "");

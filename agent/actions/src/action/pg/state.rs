@@ -17,7 +17,7 @@ use crate::{
     action::{ActionContext, ActionEffect, ActionFailure, HostAction, PollBackoff, sql::evaluate_expect},
     host::{
         postgres::PgSession,
-        postmaster::{LocalPgServer, Lsn, PgServerMode, PgServerSnapshot},
+        postmaster::{LocalPgServer, LocalPgServerStatus, Lsn, PgServerMode},
     },
 };
 
@@ -26,22 +26,22 @@ use crate::{
 pub(super) struct StandbyReplicationState {
     pub received: Lsn,
     pub replayed: Lsn,
-    /// `HOST:PORT` of the upstream while it streams.
+    /// The upstream server's `HOST:PORT`, or `None` if the standby is not streaming.
     pub upstream: Option<String>,
-    /// The walreceiver's pid. A walreceiver that is about to fail also reports "streaming" briefly before it is
-    /// replaced.
+    /// The pid of the WAL receiver. A changed pid reveals a failed receiver, which may have briefly reported
+    /// "streaming" before it was replaced.
     pub receiver_pid: Option<i32>,
     /// The timeline being received. A diverged standby repeatedly receives its own old timeline up to the fork point.
     pub timeline: Option<i32>,
     /// The upstream's end-of-WAL LSN as last reported to the current walreceiver. `None` until its first message.
     pub upstream_wal_end: Option<Lsn>,
     pub is_paused: bool,
-    /// `recovery_min_apply_delay` in milliseconds.
+    /// The standby's `recovery_min_apply_delay` setting, in milliseconds.
     pub delay_ms: i64,
 }
 
-/// If an upstream is going to reject a standby, it does so within this time after login. The value allows three round
-/// trips on a slow link.
+/// How long after login an upstream server may still reject a standby. The value allows three round trips on a slow
+/// link.
 const UPSTREAM_REJECTION_WINDOW: Duration = Duration::from_millis(500);
 
 /// Queries a standby's replication state. It reads `pg_stat_wal_receiver` only once, because the walreceiver may exit
@@ -93,8 +93,8 @@ pub(super) async fn read_confirmed_standby_state(session: &PgSession) -> Result<
     Ok(replication)
 }
 
-/// Returns only the replay LSN. This runs during the outage, and a larger query would load more catalog entries in a
-/// new session.
+/// Reads only the standby's replay LSN. The query is kept small because it runs during the outage, and a larger one
+/// would make a new session load more catalog entries.
 pub(super) async fn read_replay_lsn(session: &PgSession) -> Result<Lsn, Fault> {
     let row = session.row("SELECT coalesce(pg_last_wal_replay_lsn(), '0/0')::text", &[]).await;
     let row = row.map_err(|error| statement_error(&error))?;
@@ -160,7 +160,7 @@ const SLOTS_QUERY: &str = "SELECT slot_name::text, active, coalesce(wal_status, 
 /// Returns the data to register, a human-readable summary, and warnings about unused and logical slots.
 async fn collect_state(
     server: &LocalPgServer,
-    snapshot: &PgServerSnapshot,
+    snapshot: &LocalPgServerStatus,
     context: &ActionContext,
 ) -> Result<(Value, String, String), Fault> {
     let mut data = json!({

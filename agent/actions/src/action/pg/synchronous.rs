@@ -18,7 +18,7 @@ use crate::{
     action::{ActionContext, ActionEffect, ActionFailure, HostAction, PollBackoff},
     host::{
         postgres::PgSession,
-        postmaster::{LocalPgServer, PgServerMode, PgServerSnapshot},
+        postmaster::{LocalPgServer, LocalPgServerStatus, PgServerMode},
     },
 };
 
@@ -39,8 +39,8 @@ fn format_standby_names(names: &[String]) -> String {
     if quoted.is_empty() { String::new() } else { format!("{} ({})", quoted.len(), quoted.join(", ")) }
 }
 
-/// Whether two servers replicate under this name, for example after cloning a standby's machine. A commit then waits
-/// for only one of them, and it is unknown which.
+/// Whether two standbys replicate under the same `application_name`, for example after a standby's machine was cloned.
+/// A commit then waits for only one of the two, and Baton cannot tell which.
 fn is_name_shared(name: &str, senders: &[WalSenderState]) -> bool {
     let mut addresses = senders
         .iter()
@@ -50,7 +50,8 @@ fn is_name_shared(name: &str, senders: &[WalSenderState]) -> bool {
     addresses.any(|address| Some(address) != first)
 }
 
-/// The named standbys that are not synchronous yet.
+/// Returns the standbys in `names` that are not yet streaming synchronously, or that share their name with another
+/// standby.
 fn not_yet_synchronous(names: &[String], senders: &[WalSenderState]) -> Vec<String> {
     let is_synchronous = |name: &str| {
         senders.iter().any(|standby| standby.name == name && standby.sync == "sync" && standby.state == "streaming")
@@ -61,7 +62,7 @@ fn not_yet_synchronous(names: &[String], senders: &[WalSenderState]) -> Vec<Stri
 async fn connect_to_primary(
     params: &PgSynchronousParams,
     context: &ActionContext,
-) -> Result<(LocalPgServer, PgServerSnapshot, PgSession), Fault> {
+) -> Result<(LocalPgServer, LocalPgServerStatus, PgSession), Fault> {
     let server = LocalPgServer::find(&params.server, context.lookup_timeout()).await?;
     let status = server.inspect(context.lookup_timeout()).await?;
     if !status.accepts_writes() {
@@ -91,7 +92,8 @@ const ASYNCHRONOUS_OVERRIDES_QUERY: &str =
 
 /// Waits until all of these standbys are synchronous and have flushed all earlier WAL.
 async fn wait_until_synchronous(names: &[String], session: &PgSession, context: &ActionContext) -> Result<(), Fault> {
-    // The setting takes effect once the checkpointer has read it, which it does before it starts a checkpoint.
+    // A new `synchronous_standby_names` takes effect only once the checkpointer has read it. Force a checkpoint,
+    // because the checkpointer reloads its settings before each one.
     session.batch("CHECKPOINT").await.map_err(|error| statement_error(&error))?;
     let end = read_flush_lsn(session).await?;
     let mut backoff = PollBackoff::up_to(POLL_INTERVAL_MAX);
@@ -123,12 +125,17 @@ async fn wait_until_synchronous(names: &[String], session: &PgSession, context: 
     }
 }
 
-/// Builds the result that proves that replication from this primary is synchronous. It records the host, because the
-/// proof no longer applies once another host is primary.
+/// Builds the task result that serves as proof that this primary replicates synchronously. The proof names the host,
+/// because it no longer applies once another host is primary.
 ///
-/// Call this after the setting is in effect, because only replication samples taken after the recorded `taken_ms` can
-/// contradict the proof.
-fn build_proof(server: &LocalPgServer, status: &PgServerSnapshot, names: &[String], context: &ActionContext) -> Value {
+/// Call this function only after the setting is in effect. The proof records the current time as `taken_ms`, and only
+/// replication status samples taken later can invalidate it.
+fn build_proof(
+    server: &LocalPgServer,
+    status: &LocalPgServerStatus,
+    names: &[String],
+    context: &ActionContext,
+) -> Value {
     let host = context.task().map(|task| &task.host);
     let timeline = server.timeline(&status.control);
     json!({
@@ -140,7 +147,8 @@ fn build_proof(server: &LocalPgServer, status: &PgServerSnapshot, names: &[Strin
 #[async_trait]
 impl HostAction for PgSynchronousParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
-        // This is a dry run. The dry run of a switchover queries the new primary while it is still a standby.
+        // A context without a task means a dry run. The dry run of a switchover runs this step on the future primary,
+        // which is still a standby.
         if context.task().is_none() {
             let server = LocalPgServer::find(&self.server, context.lookup_timeout()).await?;
             if server.inspect(context.lookup_timeout()).await?.mode() == PgServerMode::ReadOnly {
@@ -190,7 +198,8 @@ impl HostAction for PgSynchronousParams {
                 ));
             }
         }
-        // Check this first, because commits hang if a synchronous standby is not connected.
+        // Check that every named standby is connected before changing the setting, because commits hang while a
+        // synchronous standby is disconnected.
         let connected = read_wal_senders(&session).await?;
         let absent: Vec<&str> = self
             .standbys
@@ -269,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn synchronous_standby_names_requires_each_named_standby_once() {
+    fn synchronous_standby_names_lists_each_standby_only_once() {
         let names = ["pg2".to_owned(), "pg-3".to_owned()];
         assert_eq!(format_standby_names(&names), r#"2 ("pg2", "pg-3")"#);
         assert_eq!(format_standby_names(&[]), "");

@@ -20,7 +20,7 @@ const FIRST_PAGE_HEADER: u64 = 40;
 /// The longest WAL record that PostgreSQL will read.
 const RECORD_MAX: u64 = 1 << 30;
 
-/// The location of a WAL record's length, which is its first field.
+/// The file and offset at which a WAL record starts. The first field of a record is its length.
 pub(super) struct WalRecordLocation {
     file: PathBuf,
     offset: u64,
@@ -35,7 +35,7 @@ impl WalRecordLocation {
         at: Lsn,
     ) -> io::Result<Option<Self>> {
         let wal_dir = server.data.join("pg_wal");
-        // The server removes old segments at any time.
+        // Ignore files whose size cannot be read, because PostgreSQL may remove old WAL segments at any time.
         let sizes = server.wal_files().into_iter().filter(|name| is_segment(name));
         let size = sizes.filter_map(|name| fs::metadata(wal_dir.join(name)).ok()).map(|file| file.len()).max();
         let Some(size) = size.filter(|size| size.is_power_of_two() && *size > WAL_PAGE_SIZE) else { return Ok(None) };

@@ -1,6 +1,6 @@
-//! Queries an upstream exactly as the standby will connect: with its replication role, from its host and as its OS
-//! user. A missing `pg_hba.conf` entry or a wrong password is then detected before the role moves. Uses `psql`, which
-//! speaks the replication protocol and ships with every server.
+//! Queries the upstream PostgreSQL server in the same way that the standby will connect to it: with the standby's
+//! replication role, host and OS user. This detects a missing `pg_hba.conf` entry or a wrong password before the
+//! primary changes. The queries use `psql`, which speaks the replication protocol and ships with every server.
 
 use baton_model::{action::pg::PgUpstream, outcome::Fault};
 
@@ -63,7 +63,7 @@ pub(super) fn successful_output(name: &str, exit: &ProgramOutput) -> Result<Stri
     let stderr = String::from_utf8_lossy(&exit.stderr).trim().replace('\n', "; ");
     Err(Fault::new(
         "BTN-0839",
-        format!("{name} ended with {}: {stderr}", exit.format_status()),
+        format!("PostgreSQL program {name} ended with {}: {stderr}", exit.format_status()),
         "Fix the reported problem, then retry the step.",
     ))
 }
@@ -110,8 +110,8 @@ pub(super) async fn identify_system(
     })
 }
 
-/// The replication slot that the upstream used while it was a standby, or an empty string. The setting survives
-/// promotion.
+/// Returns the name of the replication slot that the upstream server used while it was a standby, or an empty string.
+/// PostgreSQL keeps `primary_slot_name` after a promotion.
 pub(super) async fn read_former_slot_name(
     server: &LocalPgServer,
     conninfo: &UpstreamConninfo<'_>,
@@ -129,8 +129,9 @@ fn parse_identify_system(response: &str) -> Option<UpstreamServerIdentity> {
     })
 }
 
-/// The LSN at which the upstream's history forked from this timeline. A server with WAL beyond it cannot follow. `None`
-/// if the upstream is on the same timeline or its history does not include it.
+/// Returns the LSN at which the upstream server's history forked from `timeline`. A standby with WAL beyond that LSN
+/// cannot follow the upstream. Returns `None` if the upstream is on the same timeline, or if its history does not
+/// include `timeline`.
 pub(super) async fn find_fork_point(
     server: &LocalPgServer,
     conninfo: &UpstreamConninfo<'_>,

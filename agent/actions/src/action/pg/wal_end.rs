@@ -1,25 +1,26 @@
-//! Reads the end-of-WAL position from the files of a crashed server.
+//! Reads the end-of-WAL position from the files of a crashed PostgreSQL server.
 //!
-//! This saves a failover from starting the server, whose crash recovery can take minutes and ends at the same LSN.
-//! Every acknowledged commit precedes that LSN. An uncertain LSN is never returned, because it is used to decide a
-//! promotion.
+//! A failover then does not have to start the server, whose crash recovery can take minutes and ends at the same LSN.
+//! Every acknowledged commit precedes that LSN. If the LSN is uncertain, none is returned, because the result decides
+//! whether a standby is promoted.
 
 use std::{fs, time::Duration};
 
 use super::upstream::run_pg_program;
 use crate::{
     action::ActionContext,
-    host::postmaster::{LocalPgServer, Lsn, PgControlData, PgServerSnapshot},
+    host::postmaster::{LocalPgServer, LocalPgServerStatus, Lsn, PgControlData},
 };
 
-/// If scanning the WAL takes longer than this, replay will take minutes anyway.
+/// Timeout for scanning the WAL with `pg_waldump`. If the scan takes longer, replaying that WAL will take minutes
+/// anyway.
 const WALDUMP_TIMEOUT: Duration = Duration::from_secs(20);
 /// The error with which `pg_waldump` normally exits when it reaches the end of the WAL.
 const INVALID_RECORD_LENGTH: &str = "invalid record length at ";
 const ZERO_LENGTH: &str = "got 0";
 
 /// Whether the server has no processes left and will next start as a standby.
-fn is_crashed_and_marked_standby(status: &PgServerSnapshot) -> bool {
+fn is_crashed_and_marked_standby(status: &LocalPgServerStatus) -> bool {
     status.has_crashed() && status.has_standby_signal
 }
 
@@ -40,7 +41,8 @@ async fn try_read_wal_end(server: &LocalPgServer, context: &ActionContext) -> Re
         return Err("the server has not written a checkpoint since its promotion".to_owned());
     }
     let end = scan_with_waldump(server, &status.control, context).await?;
-    // The server may have been started just before it was marked as a standby, and may have written WAL since.
+    // Inspect the server again after the scan. It may have been started just before `standby.signal` was created, and
+    // may have written more WAL since.
     let recheck = server.inspect(context.lookup_timeout()).await.map_err(|fault| fault.message)?;
     if is_crashed_and_marked_standby(&status)
         && is_crashed_and_marked_standby(&recheck)

@@ -1,5 +1,5 @@
-//! Finds the wrapper script's one-line JSON reply among other shell output: warnings, banners and host messages. Only
-//! the last line of exactly this form counts.
+//! Finds the one-line JSON reply of Baton's wrapper script among other PowerShell output, such as warnings and banners.
+//! If several lines are valid replies, the last one is used.
 
 use std::fmt;
 
@@ -36,7 +36,7 @@ impl fmt::Display for PowershellErrorRecord {
 }
 
 impl PowershellReply {
-    /// Splits shell output into the other lines and the reply.
+    /// Splits PowerShell's output into ordinary output lines and the wrapper script's JSON reply, if there is one.
     pub fn find(text: &str) -> (Vec<String>, Option<Self>) {
         let mut other_lines: Vec<String> = Vec::new();
         let mut reply = None;

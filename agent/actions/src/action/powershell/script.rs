@@ -76,7 +76,8 @@ fn utf16(text: &str) -> Vec<u8> {
     text.encode_utf16().flat_map(u16::to_le_bytes).collect()
 }
 
-/// Checks that these are names of modules and not paths of files: letters, digits, dots and underscores.
+/// Checks that each entry is a PowerShell module name, not a file path. A name may contain only letters, digits, dots
+/// and underscores.
 pub fn check_modules(modules: &[String]) -> Result<(), String> {
     let is_valid = |name: &&String| {
         name.starts_with(|c: char| c.is_ascii_alphabetic())
@@ -134,7 +135,8 @@ mod tests {
 
     #[test]
     fn powershell_runs_noninteractive_without_profile() {
-        let argv = argv("/bin/pwsh", &["Lync".to_owned()], &cmdlet("Get-X", json!({}))).expect("short");
+        let argv = argv("/bin/pwsh", &["Lync".to_owned()], &cmdlet("Get-X", json!({})))
+            .expect("the command line is within the limit");
         assert_eq!(
             argv[..6],
             ["/bin/pwsh", "-NoProfile", "-NonInteractive", "-ExecutionPolicy", "Bypass", "-EncodedCommand"]
@@ -170,8 +172,8 @@ mod tests {
         fn parameter_values_cannot_inject_script_code(value in ".*", key in ".*") {
             let call = cmdlet("Set-X", json!({ "Value": value, "Map": { &key: [&value, null, true, 1.5] } }));
             let script = render_script(&["M".to_owned()], &call);
-            let (before, after) = SCRIPT.split_once(DATA_PLACEHOLDER).expect("one place");
-            let data = script.strip_prefix(before).and_then(|rest| rest.strip_suffix(after)).expect("the script around it");
+            let (before, after) = SCRIPT.split_once(DATA_PLACEHOLDER).expect("the script contains the data placeholder");
+            let data = script.strip_prefix(before).and_then(|rest| rest.strip_suffix(after)).expect("the fixed script text surrounds the data");
             prop_assert!(data.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+/=".contains(&byte)));
             let data: Value = serde_json::from_slice(&STANDARD.decode(data).expect("base64")).expect("JSON");
             let entry = &data["parameters"]["v"][1];

@@ -11,7 +11,7 @@ use baton_model::time::TimeSpan;
 
 use crate::action::test_support;
 
-/// Test scripts with names that are unique on this machine.
+/// Creates and starts shell scripts at paths that are unique on this machine, and kills their processes when dropped.
 struct ProcessFixture {
     directory: tempfile::TempDir,
     children: Vec<Child>,
@@ -98,17 +98,9 @@ async fn perform_under(programs: &str, params: &ProcessStopParams) -> Result<Sto
 #[test]
 fn process_error_hides_command_line_password() {
     let arguments = ["slon", "slony", "dbname=fdb user=slony password=hunter2"].map(str::to_owned).to_vec();
-    let (executable, silent) = (None, false);
-    let observed = ProcessInfo {
-        pid: 7,
-        parent: 1,
-        group: 7,
-        started_ticks: 1,
-        executable,
-        arguments,
-        uid: 0,
-        unreadable: silent,
-    };
+    let (executable, unreadable) = (None, false);
+    let observed =
+        ProcessInfo { pid: 7, parent: 1, group: 7, started_ticks: 1, executable, arguments, uid: 0, unreadable };
     let fault = cannot_terminate_fault(&observed, "it hangs");
     assert!(fault.message.contains("(slon slony dbname=fdb user=slony password=[hidden])"), "{fault}");
 }
@@ -119,7 +111,7 @@ async fn process_stop_refuses_spoofed_process_name() {
     let path = fixture.script("guise", "mkfifo $0.fifo; exec 3<> $0.fifo; : > $0.up; read -r _ <&3");
     let real = path.canonicalize().unwrap();
     let observed = processes::read_process(fixture.start(&path)).unwrap();
-    // The name matches the selector, but neither bash nor the script is in the policy.
+    // The process name matches the selector, but the agent's policy allows neither bash nor the script's real path.
     let by_arguments = ProcessStopParams { program: None, arguments_contain: stop_of(&path).program, ..stop_of(&path) };
     let other = Arc::new(Policy::parse(Path::new("policy"), "programs = ['/opt/absent/guise']").unwrap());
     for stop in [&stop_of(&path), &by_arguments] {
@@ -136,7 +128,8 @@ async fn process_stop_refuses_spoofed_process_name() {
     assert!(!observed.is_alive());
 }
 
-/// A matching process inside a container may be the intended one, or another service that runs the same program.
+/// Baton cannot tell whether a matching process inside a container is the one to stop or belongs to another service
+/// that runs the same program.
 #[tokio::test]
 async fn containerized_process_is_neither_terminated_nor_reported_stopped() {
     if !test_support::is_root() {

@@ -1,4 +1,5 @@
-//! Tests with real scripts that start real processes. The system tests boot a real systemd.
+//! Tests of the `service.*` actions, using real init scripts that start real processes. systemd is covered by the
+//! system tests, which boot a real one.
 
 use std::{
     sync::{Arc, Mutex},
@@ -136,7 +137,7 @@ async fn unstoppable_service_keeps_running_after_abort() {
     assert!(matches!(of("service.start").observe(&undo_context).await.unwrap(), DryRunObservation::InPlace { .. }));
 }
 
-/// A stray-process detector with a fixed result.
+/// A detector that returns a preset answer when asked for a service process that runs outside its service manager.
 #[derive(Debug)]
 struct FakeStrayProcessDetector(Mutex<Option<&'static str>>);
 
@@ -148,17 +149,20 @@ impl StrayProcessDetector for FakeStrayProcessDetector {
     }
 }
 
-/// The init script only knows about the process that it started.
+/// An init script only knows about the process that it started, so it reports the service as stopped even while a
+/// manually started process runs.
 #[tokio::test]
-async fn service_is_not_stopped_while_manually_started_process_runs() {
+async fn service_stopped_check_fails_while_manually_started_process_runs() {
     let mut service = SysvServiceFixture::long_running();
-    let witness = Arc::new(FakeStrayProcessDetector(Mutex::new(Some("process 7 of user pom runs"))));
-    service.0.host.stray_process_detector = Some(witness.clone());
+    let detector = Arc::new(FakeStrayProcessDetector(Mutex::new(Some("process 7 of user pom runs"))));
+    service.0.host.stray_process_detector = Some(detector.clone());
     let context = service.0.context("1", LONG);
     let stopped = service.action("service.stopped", json!({}));
-    let ActionFailure::Failed(fault) = stopped.act(&context).await.unwrap_err() else { panic!("it is seen") };
+    let ActionFailure::Failed(fault) = stopped.act(&context).await.unwrap_err() else {
+        panic!("the stray process should fail the check")
+    };
     assert!(fault.code == "BTN-0507" && fault.message.contains("process 7 of user pom runs"), "{fault}");
-    *witness.0.lock().unwrap() = None;
+    *detector.0.lock().unwrap() = None;
     stopped.act(&context).await.unwrap();
 }
 
@@ -189,7 +193,7 @@ async fn missing_service_is_not_treated_as_stopped() {
 }
 
 #[tokio::test]
-async fn service_exiting_right_after_start_fails_step() {
+async fn service_start_fails_if_service_exits_immediately() {
     let service = SysvServiceFixture::long_running();
     // The service is running for exactly one poll.
     service
@@ -200,7 +204,7 @@ async fn service_exiting_right_after_start_fails_step() {
 }
 
 #[tokio::test]
-async fn ineffective_service_stop_fails_at_deadline() {
+async fn service_stop_times_out_if_service_keeps_running() {
     let service = SysvServiceFixture::long_running();
     service.action("service.start", json!({})).act(&service.0.context("1", LONG)).await.unwrap();
     let no_op = json!({ "argv": ["/bin/true"] });
@@ -222,21 +226,22 @@ async fn failing_stop_command_is_ignored_if_service_already_stopped() {
         "start": { "argv": ["/bin/true"] }, "stop": { "argv": ["/bin/false"] }, "status": { "argv": [script, "status"] }
     } });
     let stop = action("service.stop", json!({ "name": "pom", "manager": commands }));
-    stop.act(&service.0.context("1", LONG)).await.expect("it has stopped");
+    stop.act(&service.0.context("1", LONG)).await.expect("the service is already stopped");
     service.action("service.start", json!({})).act(&service.0.context("2", LONG)).await.expect("started");
-    let failure = stop.act(&service.0.context("3", LONG)).await.expect_err("it runs, and the stop failed");
+    let failure =
+        stop.act(&service.0.context("3", LONG)).await.expect_err("the service is running and its stop command fails");
     assert_eq!(code(&failure), "BTN-0504");
 }
 
 #[tokio::test]
-async fn failing_custom_status_command_does_not_mean_stopped() {
+async fn service_is_not_considered_stopped_when_status_command_fails() {
     let service = SysvServiceFixture::long_running();
     let exits_with = |code: u8| json!({ "argv": ["/bin/sh", "-c", format!("exit {code}")] });
     for (ended, is_stopped) in [(3, true), (1, false), (2, false), (127, false)] {
         let commands =
             json!({ "commands": { "start": exits_with(0), "stop": exits_with(0), "status": exits_with(ended) } });
         let stopped = action("service.stopped", json!({ "name": "pom", "manager": commands }));
-        let observed = stopped.observe(&service.0.context("1", LONG)).await.expect("an answer");
+        let observed = stopped.observe(&service.0.context("1", LONG)).await.expect("the status command runs");
         assert_eq!(matches!(observed, DryRunObservation::InPlace { .. }), is_stopped, "{ended}: {observed:?}");
     }
 }
@@ -296,7 +301,7 @@ async fn service_running_check_awaits_readiness_only_if_timeout_is_set() {
         service.action("service.running", json!({ "ready": ready }))
     };
     let long_timeout = check(json!({ "within": "15s" }));
-    assert_eq!(code(&long_timeout.act(&context).await.unwrap_err()), "BTN-0507", "it does not run");
+    assert_eq!(code(&long_timeout.act(&context).await.unwrap_err()), "BTN-0507", "the service is not running");
     service.action("service.start", json!({})).act(&context).await.unwrap();
     assert_eq!(code(&check(json!({})).act(&context).await.unwrap_err()), "BTN-0507");
     assert_eq!(code(&check(json!({ "within": "50ms" })).act(&context).await.unwrap_err()), "BTN-0505");
@@ -308,8 +313,8 @@ async fn service_running_check_awaits_readiness_only_if_timeout_is_set() {
     effect.unwrap();
 }
 
-/// Regression test: a Horizon endpoint returned 200, and then 503 to the next probe. On a busy machine, that second
-/// probe failed a runbook.
+/// Regression test: the readiness probe was repeated after it had passed. On a busy machine, a VMware Horizon endpoint
+/// returned 200 and then 503, and the second response failed the runbook.
 #[tokio::test]
 async fn readiness_probe_is_not_repeated_after_success() {
     let service = SysvServiceFixture::long_running();
@@ -329,7 +334,7 @@ async fn readiness_probe_is_not_repeated_after_success() {
     });
     let ready = json!({ "probe": { "http": { "url": format!("http://127.0.0.1:{port}/") } }, "within": "15s" });
     let check = service.action("service.running", json!({ "ready": ready }));
-    assert_eq!(check.act(&context).await.expect("it was ready").changed, Some(false));
+    assert_eq!(check.act(&context).await.expect("the first probe succeeded").changed, Some(false));
     server.abort();
 }
 

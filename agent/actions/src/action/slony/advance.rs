@@ -1,9 +1,9 @@
-//! Advances sequences past the values that the old origin issued but never replicated, so that they are not reused and
-//! recovered rows keep their keys.
+//! Advances sequences past the values that the old Slony origin issued but never replicated. Those values are then not
+//! reused, and rows recovered from the old origin keep their keys.
 //!
-//! Each target value is first committed to `baton.sequence_advance` in the database. Every sequence below its target is
-//! then set to it, so a retry does not advance further. The record belongs to one Slony installation: `slony.init`,
-//! `slony.join` and dropping a later schema delete it.
+//! Each target value is first committed to the table `baton.sequence_advance`. Every sequence below its target is then
+//! set to the target, so a retry does not advance it further. The recorded targets are valid for one Slony installation
+//! only. They are deleted by `slony.init`, by `slony.join`, and when the schema of a later installation is dropped.
 
 use std::collections::BTreeMap;
 
@@ -33,7 +33,8 @@ fn advance_target(sequence: &PgSequenceState, by: u64) -> (i64, bool) {
     (i64::try_from(target).unwrap_or(sequence.last), target != wanted)
 }
 
-/// The recorded targets by sequence, or `None` if there are none for this Slony installation.
+/// Reads the target value of each sequence from `baton.sequence_advance`. Returns `None` if no targets are recorded for
+/// this Slony installation.
 async fn read_recorded_targets(
     session: &PgSession,
     view: Option<&SlonyNodeStatus>,
@@ -67,7 +68,7 @@ pub(super) async fn delete_recorded_targets(session: &PgSession, keep_of: Option
     session.batch(&sql).await.map_err(|error| fault(&error))
 }
 
-/// The recorded sequences that have not reached their target.
+/// Returns the names of the sequences that have not yet been advanced to their recorded target value.
 async fn sequences_behind_target(
     session: &PgSession,
     node: &SlonyNode,

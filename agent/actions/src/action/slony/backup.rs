@@ -57,7 +57,8 @@ pub(super) async fn check_free_space(
     Err(cannot_save(node, format!("its tables need {needed}, but {} has only {free} free", directory.display())))
 }
 
-/// Dumps `tables`, or the whole database if there are none. Returns the path of the dump on this host.
+/// Dumps `tables` with `pg_dump`, or the whole database if `tables` is empty. Returns the path of the dump on this
+/// host.
 pub(super) async fn save(node: &SlonyNode, tables: &[&str], context: &ActionContext) -> Result<String, ActionFailure> {
     let directory = dump_directory(node, context)?;
     let time = jiff::Timestamp::now().strftime("%Y%m%dT%H%M%S%.3fZ");

@@ -1,5 +1,5 @@
-//! Baton's own replicated canary table, so that test rows never go into a customer's table. `init` and `join` create it
-//! before the replication set, and `verify` writes to it.
+//! The canary table, a replicated table that Baton owns, so that test rows never go into a customer's table.
+//! `slony.init` and `slony.join` create it before the replication set, and `slony.verify` writes to it.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// replicate.
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Creates the table if it is missing.
+/// Creates the canary table if it does not exist.
 pub(super) async fn create(session: &PgSession) -> Result<(), Fault> {
     let sql = format!(
         "SET client_min_messages = warning;
@@ -70,7 +70,8 @@ pub(super) async fn rejects_writes(session: &PgSession) -> Result<bool, Fault> {
     session.batch("ROLLBACK").await.map_err(|error| fault(&error))?;
     match tried {
         Ok(_) => Ok(false),
-        // Slony's own error: "table … is replicated and cannot be modified on a subscriber node".
+        // Slony rejects the write with this SQLSTATE and the message "table … is replicated and cannot be modified on a
+        // subscriber node".
         Err(error) if error.state() == Some(&tokio_postgres::error::SqlState::INTERNAL_ERROR) => Ok(true),
         Err(error) => Err(fault(&error)),
     }

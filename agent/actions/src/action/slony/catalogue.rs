@@ -1,5 +1,5 @@
-//! PostgreSQL catalog queries that work on 9.1 and later, because appliances ship old servers. Catalog names that were
-//! added or changed since then may appear only in this file; a test enforces that.
+//! PostgreSQL catalog queries that work on 9.1 and later, because vendor appliances ship old servers. Among the Slony
+//! actions, only this file may use catalog names that were added or changed after 9.1. A test enforces that rule.
 
 use baton_model::outcome::Fault;
 
@@ -10,7 +10,8 @@ use super::{node::SlonyNode, state::read_relations};
 /// Number of sequences read per statement.
 const SEQUENCE_BATCH_SIZE: usize = 200;
 
-/// `pg_stat_activity` with the column names of PostgreSQL 9.2 and later.
+/// Returns an SQL `FROM` item that exposes `pg_stat_activity` with the column names of PostgreSQL 9.2 and later, even
+/// on an older server.
 pub(super) fn activity_view(session: &PgSession) -> &'static str {
     match session.is_version_at_least(90_200) {
         true => "pg_stat_activity",
@@ -93,7 +94,8 @@ mod tests {
 
     use super::*;
 
-    /// SQL features and the PostgreSQL version that added or changed them. Statements for appliances must not use them.
+    /// SQL features and the PostgreSQL version that added or changed them. The Slony actions must not use them, because
+    /// they have to work on PostgreSQL 9.1.
     const NEWER_SQL_FEATURES: [(&str, &str); 16] = [
         ("pg_stat_activity", "9.2, its columns"),
         ("SET lock_timeout", "9.3"),
@@ -114,7 +116,7 @@ mod tests {
     ];
 
     fn sources(directory: &Path, found: &mut Vec<(String, String)>) {
-        for entry in fs::read_dir(directory).expect("a folder").flatten() {
+        for entry in fs::read_dir(directory).expect("the source directory is readable").flatten() {
             let path = entry.path();
             if path.is_dir() {
                 sources(&path, found);
@@ -140,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn sequence_query_reads_limits_from_relation_before_postgres_10() {
+    fn sequence_limits_are_read_without_pg_sequence_before_postgres_10() {
         assert_eq!(
             sequence_query(3, "public.\"O'Hara_seq\"", false),
             "SELECT 3, last_value, increment_by, min_value, max_value FROM public.\"O'Hara_seq\""

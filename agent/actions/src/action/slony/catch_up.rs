@@ -72,7 +72,7 @@ impl<'a> SlonyNodePair<'a> {
         let Some(applied) = read_node_status(session, subscriber).await?.and_then(|view| view.applied) else {
             return Err(Fault::new(
                 "BTN-0743",
-                format!("{subscriber} does not report its last applied SYNC"),
+                format!("Slony subscriber {subscriber} does not report its last applied SYNC"),
                 "Check the node with slony.state.",
             ));
         };
@@ -113,7 +113,8 @@ impl<'a> SlonyNodePair<'a> {
         check_columns_match(self.origin.0, &self.origin.1, self.subscriber.0, &self.subscriber.1).await
     }
 
-    /// Creates a SYNC now and waits until the subscriber has applied it.
+    /// Creates a Slony SYNC event on the origin and waits until the subscriber has applied it. Returns the event's
+    /// number.
     pub async fn sync(&self, context: &ActionContext, time_limit: Duration) -> Result<i64, Fault> {
         let (origin, session, view) = &self.origin;
         let schema = origin.schema();
@@ -141,7 +142,7 @@ impl<'a> SlonyNodePair<'a> {
                     _ => "",
                 };
                 let message = format!(
-                    "{subscriber} did not apply SYNC {event} from {} within {time_limit:?}; its last applied \
+                    "Slony subscriber {subscriber} did not apply SYNC {event} from {} within {time_limit:?}; its last applied \
                      SYNC is {applied}{slon}",
                     origin.name
                 );

@@ -1,8 +1,8 @@
-//! `slony.copy`: copies every table from the old origin to the new one, if the old origin's databases are still
-//! readable. This is the vendor's "back up the database, copy it to the secondary, restore it".
+//! `slony.copy`: copies every table from the old Slony origin to the new one, if the old origin's databases are still
+//! readable. It automates the vendor's manual step "back up the database, copy it to the secondary, restore it".
 //!
-//! It overwrites the target's tables after backing up those that differ. The Slony schema and triggers are skipped, or
-//! the copy would identify as the old node. Each restore is a single transaction.
+//! The action backs up the target's tables that differ, and then overwrites them. It skips the Slony schema and
+//! triggers, because the target would otherwise identify itself as the old node. Each restore is a single transaction.
 
 use std::{
     collections::BTreeMap,
@@ -61,8 +61,8 @@ enum RelationFingerprint {
 }
 
 impl RelationFingerprint {
-    /// Whether `other` has at least the content of this relation. A sequence in `other` may be ahead, because that
-    /// cannot cause duplicate values.
+    /// Whether `other` already has this relation's contents. Tables must match exactly. A sequence in `other` may be
+    /// further ahead, because that cannot cause duplicate values.
     fn is_covered_by(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Sequence { last, is_rising: true }, Self::Sequence { last: other, .. }) => other >= last,
@@ -72,7 +72,7 @@ impl RelationFingerprint {
     }
 }
 
-/// Fingerprints by relation name.
+/// The content fingerprint of every table and sequence in a database, keyed by name.
 type DatabaseFingerprints = BTreeMap<String, RelationFingerprint>;
 
 async fn read_fingerprints(session: &PgSession, node: &SlonyNode) -> Result<DatabaseFingerprints, Fault> {
@@ -263,8 +263,8 @@ async fn restore(file: &Path, from: &SlonyNode, to: &SlonyNode, context: &Action
     run_pg_tool("pg_restore", &arguments, to, context).await
 }
 
-/// Whether `pg_restore` supports `--if-exists` (9.4 and later). Older versions fail without changes if the target lacks
-/// a table.
+/// Whether `pg_restore` supports `--if-exists` (9.4 and later). Without that option, a restore fails and changes
+/// nothing if the target database lacks one of the tables.
 async fn supports_if_exists(context: &ActionContext) -> Result<bool, ActionFailure> {
     let mut version_command = ProgramSpec::new([program_path("pg_restore")?, "--version".into()]);
     version_command.capture = OutputCaptureMode::Response;
@@ -289,7 +289,8 @@ pub(super) async fn run_pg_tool(
 ) -> Result<(), ActionFailure> {
     let arguments = arguments.iter().map(|argument| (*argument).to_owned());
     let mut program = ProgramSpec::new(std::iter::once(program_path(name)?).chain(arguments));
-    // Limit the lock wait: if a writer holds a table, everything queued behind this lock request would block too.
+    // Set a lock timeout. If the tool waited for a table that a writer holds, every query queued behind its lock
+    // request would block too.
     if node.open(context).await?.supports_lock_timeout() {
         program.environment.push(("PGOPTIONS".to_owned(), Secret::new("-c lock_timeout=10000".to_owned())));
     }
@@ -316,7 +317,11 @@ pub(super) fn path_string(path: &Path) -> Result<String, Fault> {
 }
 
 fn file_error(path: &Path, error: &std::io::Error) -> Fault {
-    Fault::new("BTN-0788", format!("cannot use {}: {error}", path.display()), "Free up disk space, then retry.")
+    Fault::new(
+        "BTN-0788",
+        format!("cannot access the dump file {}: {error}", path.display()),
+        "Free up disk space, then retry.",
+    )
 }
 
 fn digest(path: &Path) -> std::io::Result<String> {
@@ -344,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn advanced_sequence_does_not_count_as_difference() {
+    fn target_sequence_ahead_of_source_does_not_count_as_difference() {
         let contents = |last| {
             let rows = RelationFingerprint::Rows(3, "1:2".to_owned());
             let number = RelationFingerprint::Sequence { last, is_rising: true };

@@ -1,6 +1,7 @@
-//! Compares a database's catalog with its Slony replication set.
+//! Finds the tables and sequences of a database that are not in its Slony replication set, and the reverse.
 //!
-//! Slony does not replicate DDL. A table created by an upgrade is in no set, and Slony does not report that.
+//! Slony does not replicate DDL. A table created by an application upgrade is therefore in no replication set, and
+//! Slony does not report that.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +21,8 @@ pub(super) struct ReplicationSetCoverage {
     /// Tables and sequences whose changes are not replicated: they are outside the set or, on the origin, have no
     /// enabled log trigger.
     pub not_replicated: Vec<ReplicableRelation>,
-    /// Empty tables without a primary key. They cannot be added to a set, and have no rows for a switchover to lose.
+    /// Empty tables without a primary key. Slony cannot replicate them, but a switchover loses nothing because they
+    /// have no rows.
     pub empty_keyless: Vec<String>,
     /// Members of the replication set that are missing from the database.
     pub missing: Vec<String>,

@@ -1,6 +1,8 @@
-//! Finds this host's slon daemons in the process table. A slon's pid file is unreliable, because a second start removes
-//! it. Each slon is two processes of the same name, and the worker ignores every signal except SIGKILL. A process is
-//! signalled only if its pid has not been reused.
+//! Finds and stops this host's slon processes (Slony's replication daemons).
+//!
+//! They are found in the process table, because a second start of slon removes its pid file. Each slon consists of a
+//! watchdog and a worker with the same name, and the worker ignores every signal except SIGKILL. A process is signalled
+//! only if its pid has not been reused.
 
 use std::{collections::BTreeMap, fs, path::PathBuf, time::Duration};
 
@@ -55,7 +57,7 @@ impl ProcessSnapshot {
         named(&self.program) || self.arguments.iter().take(3).any(|argument| named(argument))
     }
 
-    /// Whether its arguments, working directory or executable path contain the text.
+    /// Whether the process's arguments, working directory or executable path contain `text`.
     pub fn mentions(&self, text: &str) -> bool {
         self.arguments.join(" ").contains(text) || self.directory.contains(text) || self.program.contains(text)
     }
@@ -78,8 +80,8 @@ impl ProcessSnapshot {
         Some(PathBuf::from(&self.directory).join(self.arguments.get(at + 1)?))
     }
 
-    /// Whether this slon serves the given database. A conninfo without a host means a local server, which may be the
-    /// given one. `None` if there is no conninfo.
+    /// Whether this slon process replicates the given database. A connection string without a host refers to a local
+    /// server and counts as a match for `host`. Returns `None` if the process's connection string is unknown.
     pub fn serves(&self, host: &str, port: u16, database: &str) -> Option<bool> {
         let conninfo = self.conninfo()?;
         let field = |key: &str| conninfo.get(key).map(String::as_str);
@@ -127,7 +129,7 @@ pub(super) async fn find_slons(context: &ActionContext) -> Result<Vec<ProcessSna
     Ok(slons)
 }
 
-/// Selects processes. Never matches the agent itself.
+/// Selects processes by program and arguments. It never matches the agent's own process.
 pub(super) struct ProcessFilter<'a> {
     /// Programs by name or path. `None` selects the slon daemons.
     pub programs: Option<&'a [String]>,
@@ -239,7 +241,7 @@ mod tests {
         assert_eq!(
             slon(&["slon", "slony", "dbname=fdb"]).serves("127.0.21.1", 5432, "fdb"),
             Some(true),
-            "this machine's own"
+            "a conninfo without a host means the local server"
         );
         assert_eq!(slon(&["slon", "-f", "/nowhere"]).serves("127.0.21.1", 5432, "fdb"), None);
         let secret = slon(&["slon", "slony", "dbname=fdb user=slony password=hunter2"]);
@@ -250,7 +252,10 @@ mod tests {
     #[tokio::test]
     async fn process_list_includes_current_process() {
         let all = list_processes().await.expect("the process table is readable");
-        let me = all.iter().find(|process| process.pid == std::process::id().cast_signed()).expect("it runs");
+        let me = all
+            .iter()
+            .find(|process| process.pid == std::process::id().cast_signed())
+            .expect("the test process is listed");
         assert!(me.arguments[0].contains("baton"), "{me:?}");
     }
 }

@@ -1,6 +1,6 @@
-//! `slony.evidence`: records the last SYNC that a node applied from the origin, before `slony.drop` removes that
-//! information. When the old origin returns, this identifies exactly which rows were lost. If there is nothing to
-//! record, the result says why.
+//! `slony.evidence`: records the last SYNC event that a Slony subscriber applied from the origin, before `slony.drop`
+//! removes that information. When the old origin returns, this record identifies exactly which rows were lost. If there
+//! is nothing to record, the result says why.
 
 use std::io::Write;
 
@@ -22,7 +22,7 @@ use super::{
     state::{SlonyNodeRole, connect_and_read_status, role},
 };
 
-/// Maximum size of the recorded Slony evidence. It leaves room in the task's result for the fields that the executor
+/// Maximum size of the result of `slony.evidence`. It leaves room in the task's result for the fields that the executor
 /// adds.
 const EVIDENCE_BYTES_MAX: usize = DATA_BYTES_MAX - 1024;
 
@@ -57,7 +57,8 @@ impl HostAction for SlonyEvidenceParams {
     }
 }
 
-/// Shrinks data that is too large for the Raft log by omitting the sequences, which remain in the attachment.
+/// Removes the sequence values from a `slony.evidence` result that is too large for the Raft log. They remain in the
+/// attached `slony-evidence.json` file.
 fn shorten(data: &mut Value) {
     if data.to_string().len() <= EVIDENCE_BYTES_MAX {
         return;
@@ -86,7 +87,8 @@ async fn collect_evidence(evidence: &SlonyEvidenceParams, context: &ActionContex
                 entry["schema_oid"] = json!(view.schema_oid);
                 entry["local_id"] = json!(view.local_id);
                 entry["nodes"] = json!(view.nodes);
-                // After a Slony FAILOVER, the new origin still has the old origin's last SYNC.
+                // Accept a SYNC position from `sl_event` even if the node is no longer a subscriber. After a Slony
+                // FAILOVER, the new origin still has the old origin's last SYNC in that table.
                 let applied = view
                     .applied
                     .as_ref()
@@ -130,7 +132,7 @@ pub(super) fn find_database_entry<'a>(evidence: &'a Value, database: &str) -> Op
     }
     let mut inner = all.values().filter_map(|value| value.get(database)).filter(|entry| entry.is_object());
     let item = inner.next();
-    // Evidence for the same database from two hosts is ambiguous.
+    // Return `None` if several hosts have an entry for this database, because it is unclear which one applies.
     if inner.next().is_some() { None } else { item }
 }
 
@@ -139,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slony_evidence_lookup_rejects_entries_from_multiple_hosts() {
+    fn database_lookup_returns_none_when_several_hosts_have_entries() {
         let data = json!({ "fdb": { "schema": true } });
         assert!(find_database_entry(&data, "fdb").is_some());
         assert!(find_database_entry(&data, "edb").is_none());

@@ -26,7 +26,8 @@ use super::{
 
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Returns the failover's parameters if it is still needed. Fails if it is unsafe or impossible.
+/// Returns the old origin's node id, the new origin's node id and the last applied SYNC, or `None` if the failover has
+/// already happened. Fails if a failover is unsafe or impossible.
 async fn plan_failover(
     failed: &SlonyNode,
     backup: &SlonyNode,
@@ -35,7 +36,10 @@ async fn plan_failover(
     let (_, view) = connect_and_read_status(backup, context).await?;
     let reject = |message: String, remedy: &str| Fault::new("BTN-0774", message, remedy);
     let Some(view) = view else {
-        return Err(reject(format!("{backup} has no Slony schema"), "Initialize the node instead (slony.init)."));
+        return Err(reject(
+            format!("cannot fail over: {backup} has no Slony schema"),
+            "Initialize the node instead (slony.init).",
+        ));
     };
     match (view.role(), view.set()) {
         (SlonyNodeRole::Origin | SlonyNodeRole::OriginLocked, _) => Ok(None),
@@ -51,9 +55,10 @@ async fn plan_failover(
             let applied = serde_json::to_value(&view.applied).unwrap_or_default();
             Ok(Some((set.origin, view.local_id, applied)))
         }
-        (role, _) => {
-            Err(reject(format!("{backup} is not a subscriber: {}", role.as_str()), "Check the node with slony.state."))
-        }
+        (role, _) => Err(reject(
+            format!("cannot fail over: {backup} is not a subscriber: {}", role.as_str()),
+            "Check the node with slony.state.",
+        )),
     }
 }
 

@@ -1,9 +1,9 @@
 //! `slony.init`: creates a new Slony cluster with the new origin as node 1, and a replication set of all tables and
-//! sequences. This is the vendor's "reinitialize slony".
+//! sequences. It automates the vendor's manual step "reinitialize slony".
 //!
-//! The node ids are swapped on purpose: a leftover slon of the old origin then fails with "wrong database" instead of
-//! silently consuming the new origin's events. An existing schema is dropped only if an interrupted `init` left it,
-//! because any other may still hold information.
+//! The two servers swap node ids on purpose. A leftover slon daemon of the old origin then fails with "wrong database"
+//! instead of silently consuming the new origin's events. An existing Slony schema is dropped only if an interrupted
+//! `slony.init` left it, because any other schema may still hold needed information.
 
 use std::time::Duration;
 

@@ -1,6 +1,7 @@
-//! `slony.join`: adds a second node and the paths between the two. The old origin often returns hours after
-//! `slony.init`. If it still has its Slony schema, that is the only record of the lost rows, so the join is refused and
-//! the schema is kept.
+//! `slony.join`: adds a second node to a Slony cluster, and stores the connection paths between the two nodes.
+//!
+//! The joining node is often the old origin, returning hours after `slony.init`. If it still has its old Slony schema,
+//! that schema is the only record of the lost rows, so the join is refused.
 
 use std::time::Duration;
 
@@ -32,13 +33,13 @@ pub(super) enum SlonyJoinPlan {
     Done(i64),
     /// The node is registered on both servers with this node id, but a Slony connection path is missing or wrong.
     Paths(i64),
-    /// The node must be added with this `id`. `forgotten` is its previous node id, if the origin still lists one
-    /// although the node's Slony schema is gone.
+    /// The node must be added to the Slony cluster with this `id`. `forgotten` is its previous node id, if the origin
+    /// still lists one. `leftover` is true if an interrupted join left a Slony schema that must be dropped first.
     Store { id: i64, forgotten: Option<i64>, leftover: bool },
 }
 
-/// Whether the Slony connection paths in both directions are correct. Each path is read from the node that uses it as a
-/// client, because the other node learns of it only once the slon daemons run.
+/// Whether the Slony connection paths in both directions are correct. Each path is read from the node that connects
+/// through it, because the other node learns of the path only once the slon daemons run.
 fn has_correct_paths(origin: (&SlonyNode, &SlonyNodeStatus), other: (&SlonyNode, &SlonyNodeStatus)) -> bool {
     let has_path = |server: (&SlonyNode, &SlonyNodeStatus), client: &SlonyNodeStatus| {
         let ids = (server.1.local_id, client.local_id);
@@ -57,7 +58,7 @@ pub(super) async fn plan_join(
     let Some(view) = view.filter(SlonyNodeStatus::is_origin) else {
         return Err(Fault::new(
             "BTN-0764",
-            format!("{origin} is not the origin of a replication set"),
+            format!("cannot add a Slony node: {origin} is not the origin of a replication set"),
             "Initialize it first (slony.init).",
         ));
     };
@@ -65,7 +66,7 @@ pub(super) async fn plan_join(
     let free_id = |taken: Option<i64>| {
         (1..)
             .find(|id| *id != view.local_id && (Some(*id) == taken || !view.nodes.contains_key(id)))
-            .expect("there are enough numbers")
+            .expect("an unused node id exists")
     };
     // Look up the node's id by its Slony comment, which holds the appliance's name.
     let known_id =
@@ -93,7 +94,8 @@ pub(super) async fn plan_join(
     }
 }
 
-/// Whether the schema is left from an interrupted join: no set, nothing applied, no subscription.
+/// Whether the node's Slony schema was left by an interrupted join. Such a schema has no replication set, no applied
+/// SYNC and no subscription.
 fn is_leftover(view: &SlonyNodeStatus) -> bool {
     view.sets.is_empty() && view.applied.is_none() && view.subscriptions.is_empty()
 }
@@ -107,7 +109,8 @@ fn old_schema_fault(node: &SlonyNode, view: &SlonyNodeStatus) -> Fault {
     Fault::new("BTN-0765", message, "Save the lost rows with slony.lost_rows, run slony.drop on that node, then retry.")
 }
 
-/// Fails if the other node has a Slony schema of a previous cluster. `slony.init` calls this before any change.
+/// Fails if the joining node still has the Slony schema of a previous cluster. `slony.init` calls this before it
+/// changes anything.
 pub(super) async fn check_no_old_schema(
     other: &SlonyNode,
     origin: &SlonyNode,

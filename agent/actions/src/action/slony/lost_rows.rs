@@ -1,9 +1,9 @@
-//! `slony.lost_rows`: lists all changes on the old origin that the new origin never received, both those lost in the
-//! crash and those written afterwards. The list comes from the old origin's Slony log and the new origin's evidence.
-//! Rows that the Slony log does not cover are read from their tables.
+//! `slony.lost_rows`: lists all changes on the old Slony origin that the new origin never received, whether they were
+//! made before or after the crash. The list is built from the old origin's Slony log and the last applied SYNC that
+//! `slony.evidence` recorded. Rows that the Slony log does not cover are read from their tables.
 //!
-//! It must run before anything is dropped on the old origin, and while its slon daemons are stopped: a slon may trim
-//! the log, or apply a DROP NODE and delete it. This action is read-only.
+//! This read-only action must run before anything is dropped on the old origin. The slon daemons of that node must be
+//! stopped, because a slon may trim the log, or apply a DROP NODE and delete it.
 
 use async_trait::async_trait;
 use baton_model::{
@@ -32,11 +32,11 @@ mod lists;
 mod unlogged;
 
 use archive::{ArchivedLostRows, LostRowsArchive};
-use change::{LostChangeSummary, SlonyLogEntry};
+use change::{LostChangeCounts, SlonyLogEntry};
 use lists::LostRowsWriter;
 use unlogged::RowsOutsideSlonyLog;
 
-/// The remedy if there is no usable Slony log.
+/// The advice shown in an error when lost rows cannot be listed because there is no usable Slony log.
 const NO_LOG_REMEDY: &str = "To continue without a list of lost rows, skip this step: slony.subscribe saves a dump before it \
      overwrites the data.";
 
@@ -77,7 +77,7 @@ async fn check_evidence_matches(
     let mismatch = |reason: String| {
         Fault::new(
             "BTN-0781",
-            format!("{node}: {reason}"),
+            format!("cannot list the lost rows of {node}: {reason}"),
             format!("The evidence does not match this Slony log. Nothing was changed. {NO_LOG_REMEDY}"),
         )
     };
@@ -120,8 +120,8 @@ async fn check_slon_stopped(node: &SlonyNode, view: &SlonyNodeStatus, context: &
 /// Where a database's list of lost rows comes from.
 enum LostRowsSource {
     Log(Box<(PgSession, SlonyNodeStatus)>),
-    /// The list comes from the archive of an earlier attempt, because the Slony log has since been dropped. Any current
-    /// Slony schema holds no lost rows.
+    /// The list of lost rows comes from the archive of an earlier attempt, because the Slony log has since been
+    /// dropped. If the database has a newer Slony schema, that schema holds no lost rows.
     Archived(Box<(LostRowsArchive, ArchivedLostRows, PgSession, Option<SlonyNodeStatus>)>),
 }
 
@@ -214,8 +214,8 @@ impl HostAction for SlonyLostRowsParams {
     }
 }
 
-/// Lists lost rows from the Slony log and from tables that it does not cover, and archives the list. Returns the result
-/// entry and a summary.
+/// Lists the lost rows from the Slony log and from unreplicated tables, and archives the list. Returns the database's
+/// entry for the task result, and a summary line.
 async fn list_from_log(
     node: &SlonyNode,
     session: &PgSession,
@@ -224,7 +224,7 @@ async fn list_from_log(
     context: &ActionContext,
 ) -> Result<(Value, String), Fault> {
     let sql = "SELECT txid_snapshot_xmin(txid_current_snapshot())";
-    let horizon: i64 = session.row(sql, &[]).await.map_err(|error| fault(&error))?.get(0);
+    let oldest_open_txid: i64 = session.row(sql, &[]).await.map_err(|error| fault(&error))?.get(0);
     let mut writer = LostRowsWriter::open(&node.database, context)?;
     let counts = write_logged_changes(node, session, view, last_sync, &mut writer, context).await?;
     let coverage = ReplicationSetCoverage::read(session, node, view).await?;
@@ -234,7 +234,8 @@ async fn list_from_log(
     let entry = json!({ "server": node.name, "schema_oid": view.schema_oid, "count": count, "tables": counts.tables,
         "scripts": counts.scripts, "since": last_sync.seqno, "unlogged": unlogged.tables, "complete": unlogged.omitted == 0 });
     if let (Some(archive), Some(directory)) = (LostRowsArchive::of(node, last_sync, context), context.directory()) {
-        let saved = ArchivedLostRows { schema_oid: view.schema_oid, entry: entry.clone(), horizon: Some(horizon) };
+        let saved =
+            ArchivedLostRows { schema_oid: view.schema_oid, entry: entry.clone(), horizon: Some(oldest_open_txid) };
         archive.store(saved, directory, &node.database).await.map_err(|error| archive_fault(node, &error))?;
     }
     if count == 0 {
@@ -260,12 +261,12 @@ async fn list_from_archive(
     (archive, saved): (&LostRowsArchive, ArchivedLostRows),
     context: &ActionContext,
 ) -> Result<(Value, String), Fault> {
-    let ArchivedLostRows { mut entry, horizon, .. } = saved;
+    let ArchivedLostRows { mut entry, horizon: oldest_open_txid, .. } = saved;
     let mut writer = LostRowsWriter::open(&node.database, context)?;
     writer.add_files(archive.files()).await.map_err(|error| archive_fault(node, &error))?;
     // If the database is now a subscriber, its recent rows were replicated from its origin and are not lost rows.
     let is_subscribed = view.is_some_and(|view| view.set().is_some_and(|set| view.receives_from(set.origin)));
-    let unlogged = match horizon.filter(|_| !is_subscribed) {
+    let unlogged = match oldest_open_txid.filter(|_| !is_subscribed) {
         Some(since) => {
             RowsOutsideSlonyLog::list(node, session, &read_relations(session, node).await?, Some(since), &mut writer)
                 .await?
@@ -311,7 +312,7 @@ SELECT log_actionseq, log_txid, log_tablenspname::text, log_tablerelname::text, 
        NULL::text
   FROM (SELECT * FROM @.sl_log_1 UNION ALL SELECT * FROM @.sl_log_2) l
  WHERE log_origin = $1 AND NOT txid_visible_in_snapshot(log_txid, $2::text::txid_snapshot) ORDER BY log_actionseq";
-/// The changes query for Slony 2.0 and 2.1.
+/// The equivalent of `CHANGES_QUERY` for Slony 2.0 and 2.1.
 const LEGACY_CHANGES_QUERY: &str = "
 SELECT log_actionseq, log_txid, tab_nspname::text, tab_relname::text, log_cmdtype::text, 0, '{}'::text[], log_cmddata
   FROM (SELECT * FROM @.sl_log_1 UNION ALL SELECT * FROM @.sl_log_2) l LEFT JOIN @.sl_table ON tab_id = log_tableid
@@ -329,7 +330,7 @@ async fn write_logged_changes(
     last_sync: &LastAppliedSync,
     writer: &mut LostRowsWriter,
     context: &ActionContext,
-) -> Result<LostChangeSummary, Fault> {
+) -> Result<LostChangeCounts, Fault> {
     let schema = node.schema();
     let write_fault = |error: std::io::Error| {
         Fault::new("BTN-0784", format!("{node}: cannot save the lost rows: {error}"), "Free up disk space, then retry.")
@@ -339,12 +340,13 @@ async fn write_logged_changes(
         "-- Review before running: the new origin has changed since. This is one transaction, so a row that already"
             .to_owned(),
         "-- exists aborts all of it. TRUNCATE and DDL are commented out on purpose.".to_owned(),
-        // Slony 2.0 and 2.1 double each backslash.
+        // Slony 2.0 and 2.1 double each backslash in logged values, so their statements need
+        // `standard_conforming_strings = off`.
         format!("SET standard_conforming_strings = {};", if view.logs_pairs() { "on" } else { "off" }),
         "BEGIN;".to_owned(),
     ];
     writer.add(&(lines.join("\n") + "\n"), change::CSV_HEADER).await.map_err(write_fault)?;
-    let mut counts = LostChangeSummary::default();
+    let mut counts = LostChangeCounts::default();
     let changes = if view.logs_pairs() { CHANGES_QUERY } else { LEGACY_CHANGES_QUERY };
     let origin = last_sync.origin as i32;
     let mut stream = session

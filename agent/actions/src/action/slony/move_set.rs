@@ -1,8 +1,8 @@
-//! `slony.move_set`: planned switchover of the replication set, without data loss.
+//! `slony.move_set`: planned switchover of the Slony replication set to a new origin, without data loss.
 //!
 //! Writes are blocked briefly, and then for a moment no node is the origin. All databases are locked before the first
-//! set is moved. On failure or cancellation between LOCK SET and MOVE SET, UNLOCK SET runs in a separate session and
-//! restores the original state. After an interruption, the action reads the state of both nodes and resumes from there.
+//! set is moved. If the task fails or is cancelled between LOCK SET and MOVE SET, a separate session runs UNLOCK SET to
+//! restore the original state. A retry reads the state of both nodes and resumes the move.
 
 use std::time::Duration;
 
@@ -53,33 +53,37 @@ const UNREACHABLE: &str = "BTN-0710";
 
 /// How far one database's MOVE SET has progressed, derived from the state of both nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum MoveSetStage {
-    /// The set is still on the old origin. An interrupted attempt may have left it locked.
+enum SlonyMoveSetStage {
+    /// The replication set is still on the old origin. An interrupted attempt may have left it locked.
     OnOldOrigin { locked: bool },
     /// One node has sent MOVE SET and the other's slon has not applied it yet, so no node is the origin. The pending
     /// move may be in the opposite direction to the requested one.
     NoOrigin,
-    /// The set is on the new origin, but the old origin's subscription is not active yet.
+    /// The replication set is on the new origin, but the old origin's subscription to it is not active yet.
     AwaitingSubscription,
-    /// The set is on the new origin. An interrupted attempt to move it away may have left it locked.
+    /// The replication set is on the new origin. It may still be locked by an interrupted attempt to move it to the
+    /// other node.
     OnNewOrigin { locked: bool },
-    /// Like `OnNewOrigin`, but the old origin is unreachable.
+    /// The replication set is on the new origin, and the old origin cannot be reached.
     OldOriginUnreachable { locked: bool },
 }
 
-impl MoveSetStage {
+impl SlonyMoveSetStage {
     fn is_moved(self) -> bool {
-        matches!(self, MoveSetStage::OnNewOrigin { .. } | MoveSetStage::OldOriginUnreachable { .. })
+        matches!(self, SlonyMoveSetStage::OnNewOrigin { .. } | SlonyMoveSetStage::OldOriginUnreachable { .. })
     }
     fn is_left_locked(self) -> bool {
-        matches!(self, MoveSetStage::OnNewOrigin { locked: true } | MoveSetStage::OldOriginUnreachable { locked: true })
+        matches!(
+            self,
+            SlonyMoveSetStage::OnNewOrigin { locked: true } | SlonyMoveSetStage::OldOriginUnreachable { locked: true }
+        )
     }
 }
 
 fn derive_stage(
     old: (&SlonyNode, Option<&SlonyNodeStatus>),
     new: (&SlonyNode, Option<&SlonyNodeStatus>),
-) -> Result<MoveSetStage, Fault> {
+) -> Result<SlonyMoveSetStage, Fault> {
     let invalid = |message: String| {
         Fault::new(
             "BTN-0770",
@@ -87,22 +91,26 @@ fn derive_stage(
             "Check both nodes with slony.state. A set can only be moved between an origin and its subscriber.",
         )
     };
-    let (old_node, Some(old_view)) = old else { return Err(invalid(format!("{} has no Slony schema", old.0))) };
-    let (new_node, Some(new_view)) = new else { return Err(invalid(format!("{} has no Slony schema", new.0))) };
+    let (old_node, Some(old_view)) = old else {
+        return Err(invalid(format!("cannot move the replication set: {} has no Slony schema", old.0)));
+    };
+    let (new_node, Some(new_view)) = new else {
+        return Err(invalid(format!("cannot move the replication set: {} has no Slony schema", new.0)));
+    };
     let (Some(old_set), Some(new_set)) = (old_view.set(), new_view.set()) else {
         return Err(invalid(format!("{old_node} or {new_node} has no replication set")));
     };
     let (from, to) = (old_view.local_id, new_view.local_id);
     match (old_set.origin, new_set.origin) {
         (a, b) if a == from && b == from && from != to => match new_view.receives_from(from) {
-            true => Ok(MoveSetStage::OnOldOrigin { locked: old_set.locked }),
+            true => Ok(SlonyMoveSetStage::OnOldOrigin { locked: old_set.locked }),
             false => Err(invalid(format!("{new_node} has no active subscription to {old_node}"))),
         },
-        (a, b) if a == to && b == from && from != to => Ok(MoveSetStage::NoOrigin),
+        (a, b) if a == to && b == from && from != to => Ok(SlonyMoveSetStage::NoOrigin),
         (a, b) if a == to && b == to && from != to => Ok(if old_view.receives_from(to) {
-            MoveSetStage::OnNewOrigin { locked: new_set.locked }
+            SlonyMoveSetStage::OnNewOrigin { locked: new_set.locked }
         } else {
-            MoveSetStage::AwaitingSubscription
+            SlonyMoveSetStage::AwaitingSubscription
         }),
         (a, b) if a == from && b == to => {
             Err(invalid(format!("both {old_node} and {new_node} report being the origin: split brain")))
@@ -123,32 +131,32 @@ impl ReplicationSetMove {
     async fn read_both_nodes(
         &self,
         context: &ActionContext,
-    ) -> Result<(MoveSetStage, SlonyNodeStatus, SlonyNodeStatus), Fault> {
+    ) -> Result<(SlonyMoveSetStage, SlonyNodeStatus, SlonyNodeStatus), Fault> {
         let ((_, old), (_, new)) =
             tokio::try_join!(connect_and_read_status(&self.old, context), connect_and_read_status(&self.new, context))?;
         let stage = derive_stage((&self.old, old.as_ref()), (&self.new, new.as_ref()))?;
         Ok((stage, old.expect("a stage needs both views"), new.expect("a stage needs both views")))
     }
 
-    /// Reads how far the move has progressed. If the old origin is unreachable, the new origin's state is enough,
-    /// because a replication set leaves one origin before it arrives at the other.
-    async fn stage(&self, context: &ActionContext) -> Result<MoveSetStage, Fault> {
+    /// Reads how far the move has progressed. If the old origin is unreachable but the new node reports being the
+    /// origin, the move counts as complete, because Slony removes the origin role from the old node first.
+    async fn stage(&self, context: &ActionContext) -> Result<SlonyMoveSetStage, Fault> {
         let fault = match self.read_both_nodes(context).await {
             Err(fault) if fault.code == UNREACHABLE => fault,
             result => return result.map(|(stage, ..)| stage),
         };
         match connect_and_read_status(&self.new, context).await {
             Ok((_, Some(view))) if view.is_origin() => {
-                Ok(MoveSetStage::OldOriginUnreachable { locked: view.role() == SlonyNodeRole::OriginLocked })
+                Ok(SlonyMoveSetStage::OldOriginUnreachable { locked: view.role() == SlonyNodeRole::OriginLocked })
             }
             _ => Err(fault),
         }
     }
 
     /// Describes the final state for the operator.
-    fn describe_result(&self, stage: MoveSetStage) -> String {
+    fn describe_result(&self, stage: SlonyMoveSetStage) -> String {
         let old = &self.old.name;
-        let rest = if matches!(stage, MoveSetStage::OldOriginUnreachable { .. }) {
+        let rest = if matches!(stage, SlonyMoveSetStage::OldOriginUnreachable { .. }) {
             "is unreachable"
         } else {
             "is a subscriber"
@@ -156,7 +164,8 @@ impl ReplicationSetMove {
         format!("{} is the origin, {old} {rest}", self.new.name)
     }
 
-    /// Checks that both slon daemons are connected. Without them MOVE SET returns immediately and leaves no origin.
+    /// Checks that both slon daemons are connected. Without them, MOVE SET returns immediately and leaves neither node
+    /// as the origin.
     fn check_slons_connected(&self, old: &SlonyNodeStatus, new: &SlonyNodeStatus) -> Result<(), Fault> {
         for (node, view) in [(&self.old, old), (&self.new, new)] {
             if view.slons == 0 {
@@ -184,11 +193,11 @@ impl ReplicationSetMove {
     }
 
     /// Waits until a slon has applied the MOVE SET sent by an interrupted attempt, in either direction.
-    async fn wait_for_pending_move(&self, context: &ActionContext) -> Result<MoveSetStage, Fault> {
+    async fn wait_for_pending_move(&self, context: &ActionContext) -> Result<SlonyMoveSetStage, Fault> {
         let mut slons_last_seen = Instant::now();
         loop {
             let (stage, old, new) = self.read_both_nodes(context).await?;
-            if stage != MoveSetStage::NoOrigin {
+            if stage != SlonyMoveSetStage::NoOrigin {
                 return Ok(stage);
             }
             let without_slon = [(&self.old, &old), (&self.new, &new)].into_iter().find(|(_, view)| view.slons == 0);
@@ -201,7 +210,11 @@ impl ReplicationSetMove {
             }
             context.progress(format!("{}: no origin, waiting for MOVE SET to be applied", self.old.database), None);
             if !context.sleep(POLL_INTERVAL).await {
-                let message = format!("{} has no origin: slon did not apply MOVE SET in time", self.old.database);
+                let message = format!(
+                    "neither Slony node accepts writes, because database {} has no origin: slon did not apply \
+                 MOVE SET in time",
+                    self.old.database
+                );
                 return Err(Fault::new(
                     "BTN-0773",
                     message,
@@ -211,23 +224,26 @@ impl ReplicationSetMove {
         }
     }
 
-    /// The error for a MOVE SET that cannot be applied because this node has no slon.
+    /// Builds the error for a pending MOVE SET that cannot be applied because no slon daemon is connected to `node`.
     fn no_origin_fault(&self, node: &SlonyNode) -> Fault {
         let message = format!(
-            "{} has no origin: MOVE SET was sent, but no slon is connected to {} to apply it",
+            "neither Slony node accepts writes, because database {} has no origin: MOVE SET was sent, but \
+             no slon is connected to {} to apply it",
             self.old.database, node.name
         );
         let remedy = "Start that slon (slony.start) and retry this step. Both nodes reject writes until then. If the old origin is down, use slony.failover.";
         Fault::new("BTN-0772", message, remedy)
     }
 
-    /// Waits until this database can be locked and moved. Changes nothing.
-    async fn wait_until_ready(&self, stage: MoveSetStage, context: &ActionContext) -> Result<(), Fault> {
-        let stage = if stage == MoveSetStage::NoOrigin { self.wait_for_pending_move(context).await? } else { stage };
-        if matches!(stage, MoveSetStage::OnOldOrigin { .. }) {
+    /// Waits until the slon daemons are connected and the subscriber has caught up, so that the replication set can be
+    /// locked and moved. Changes nothing.
+    async fn wait_until_ready(&self, stage: SlonyMoveSetStage, context: &ActionContext) -> Result<(), Fault> {
+        let stage =
+            if stage == SlonyMoveSetStage::NoOrigin { self.wait_for_pending_move(context).await? } else { stage };
+        if matches!(stage, SlonyMoveSetStage::OnOldOrigin { .. }) {
             self.wait_for_slons(context).await?;
         }
-        if stage == (MoveSetStage::OnOldOrigin { locked: false }) {
+        if stage == (SlonyMoveSetStage::OnOldOrigin { locked: false }) {
             context.progress(format!("{}: waiting for {} to catch up", self.old.database, self.new.name), None);
             self.wait_for_catch_up(context, READY_TIMEOUT).await?;
         }
@@ -245,7 +261,7 @@ impl ReplicationSetMove {
     }
 
     async fn lock(&self, context: &ActionContext) -> Result<(), Fault> {
-        let (MoveSetStage::OnOldOrigin { locked: false }, old, new) = self.read_both_nodes(context).await? else {
+        let (SlonyMoveSetStage::OnOldOrigin { locked: false }, old, new) = self.read_both_nodes(context).await? else {
             return Ok(());
         };
         let mut script = self.script(&old, &new);
@@ -254,7 +270,9 @@ impl ReplicationSetMove {
     }
 
     async fn send_move_set(&self, context: &ActionContext) -> Result<(), Fault> {
-        let (MoveSetStage::OnOldOrigin { .. }, old, new) = self.read_both_nodes(context).await? else { return Ok(()) };
+        let (SlonyMoveSetStage::OnOldOrigin { .. }, old, new) = self.read_both_nodes(context).await? else {
+            return Ok(());
+        };
         self.check_slons_connected(&old, &new)?;
         let mut script = self.script(&old, &new);
         script.add_statement(format!(
@@ -274,29 +292,30 @@ impl ReplicationSetMove {
                 slon_seen = Instant::now();
             }
             match stage {
-                MoveSetStage::OnNewOrigin { .. } | MoveSetStage::OldOriginUnreachable { .. } => {
+                SlonyMoveSetStage::OnNewOrigin { .. } | SlonyMoveSetStage::OldOriginUnreachable { .. } => {
                     return Ok(writable.unwrap_or_else(Instant::now));
                 }
-                MoveSetStage::AwaitingSubscription => {
+                SlonyMoveSetStage::AwaitingSubscription => {
                     writable.get_or_insert_with(Instant::now);
                 }
-                MoveSetStage::NoOrigin | MoveSetStage::OnOldOrigin { .. } => {}
+                SlonyMoveSetStage::NoOrigin | SlonyMoveSetStage::OnOldOrigin { .. } => {}
             }
             context.progress(
                 format!(
                     "{}: waiting for {} ({})",
                     self.old.database,
                     self.new.name,
-                    if stage == MoveSetStage::NoOrigin { "no origin yet" } else { "subscription not active yet" }
+                    if stage == SlonyMoveSetStage::NoOrigin { "no origin yet" } else { "subscription not active yet" }
                 ),
                 None,
             );
-            if stage == MoveSetStage::NoOrigin && slon_seen.elapsed() > SLON_RECONNECT_TIMEOUT {
+            if stage == SlonyMoveSetStage::NoOrigin && slon_seen.elapsed() > SLON_RECONNECT_TIMEOUT {
                 return Err(self.no_origin_fault(&self.new));
             }
             if !context.sleep(POLL_INTERVAL).await {
                 let message = format!(
-                    "{}: MOVE SET was sent, but the new origin {} did not take over in time (stage: {stage:?})",
+                    "database {}: MOVE SET was sent, but the new origin {} did not take over in time \
+                     (stage: {stage:?})",
                     self.old.database, self.new.name
                 );
                 return Err(Fault::new(
@@ -315,12 +334,12 @@ async fn build_moves(params: &SlonyMoveSetParams, context: &ActionContext) -> Re
 }
 
 /// Reads the stage of each database concurrently.
-async fn read_stages(moves: &[ReplicationSetMove], context: &ActionContext) -> Result<Vec<MoveSetStage>, Fault> {
+async fn read_stages(moves: &[ReplicationSetMove], context: &ActionContext) -> Result<Vec<SlonyMoveSetStage>, Fault> {
     try_join_all(moves.iter().map(|set_move| set_move.stage(context))).await
 }
 
-/// Returns the first error among completed operations. Collecting all results first ensures that operations with side
-/// effects have finished before anything is undone.
+/// Returns the first error in `results`, or all values if there is none. Callers wait for every operation to finish
+/// first, so that none is still running when they start to undo changes.
 fn first_error<T>(results: Vec<Result<T, Fault>>) -> Result<Vec<T>, Fault> {
     results.into_iter().collect()
 }
@@ -335,25 +354,25 @@ impl HostAction for SlonyMoveSetParams {
             parts.push((
                 set_move.old.database.clone(),
                 match stage {
-                    MoveSetStage::OnNewOrigin { locked: false }
-                    | MoveSetStage::OldOriginUnreachable { locked: false } => Ok(set_move.describe_result(stage)),
-                    MoveSetStage::OnNewOrigin { locked: true }
-                    | MoveSetStage::OldOriginUnreachable { locked: true } => Err(format!(
+                    SlonyMoveSetStage::OnNewOrigin { locked: false }
+                    | SlonyMoveSetStage::OldOriginUnreachable { locked: false } => Ok(set_move.describe_result(stage)),
+                    SlonyMoveSetStage::OnNewOrigin { locked: true }
+                    | SlonyMoveSetStage::OldOriginUnreachable { locked: true } => Err(format!(
                         "unlock the set on {}, left locked by an earlier attempt to move it to {}",
                         set_move.new.name, set_move.old.name
                     )),
-                    MoveSetStage::OnOldOrigin { locked: false } => {
+                    SlonyMoveSetStage::OnOldOrigin { locked: false } => {
                         Err(format!("move the origin from {} to {}", set_move.old.name, set_move.new.name))
                     }
-                    MoveSetStage::OnOldOrigin { locked: true } => Err(format!(
+                    SlonyMoveSetStage::OnOldOrigin { locked: true } => Err(format!(
                         "resume the move from {}, where an earlier attempt left the set locked, to {}",
                         set_move.old.name, set_move.new.name
                     )),
-                    MoveSetStage::NoOrigin => Err(format!(
+                    SlonyMoveSetStage::NoOrigin => Err(format!(
                         "no node is the origin: wait for slon to apply MOVE SET, then make {} the origin",
                         set_move.new.name
                     )),
-                    MoveSetStage::AwaitingSubscription => Err(format!(
+                    SlonyMoveSetStage::AwaitingSubscription => Err(format!(
                         "{} is the origin, but {} is not subscribed yet",
                         set_move.new.name, set_move.old.name
                     )),
@@ -367,8 +386,8 @@ impl HostAction for SlonyMoveSetParams {
         let moves = build_moves(self, context).await?;
         // Run every possible check before taking the first lock.
         let stages = read_stages(&moves, context).await?;
-        // Unlock sets that are already on the target node but still locked. This lets an abort undo an attempt that was
-        // interrupted after LOCK SET.
+        // Unlock replication sets that are already on the target node but still locked. This is how an abort undoes a
+        // move in the other direction that was interrupted after LOCK SET.
         let still_locked = moves.iter().zip(&stages).filter(|(_, stage)| stage.is_left_locked());
         first_error(join_all(still_locked.map(|(set_move, _)| unlock(&set_move.new, context))).await)?;
         if stages.iter().all(|stage| stage.is_moved()) {
@@ -385,22 +404,23 @@ impl HostAction for SlonyMoveSetParams {
             });
         }
         let started = Instant::now();
-        // Check all databases concurrently and fail on the first error, because the services that use them may already
-        // be stopped.
+        // Check all databases concurrently and fail on the first error. Waiting would prolong the downtime, because the
+        // applications may already be stopped.
         let ready =
             try_join_all(moves.iter().zip(&stages).map(|(set_move, stage)| set_move.wait_until_ready(*stage, context)))
                 .await;
         if let Err(fault) = ready {
-            // An interrupted attempt may have left a lock, and nothing else would remove it.
-            let left_locked = stages.contains(&MoveSetStage::OnOldOrigin { locked: true });
+            // If an interrupted attempt left a replication set locked, unlock it before failing. Nothing else would
+            // remove that lock.
+            let left_locked = stages.contains(&SlonyMoveSetStage::OnOldOrigin { locked: true });
             return Err(if left_locked { unlock_after_failure(&moves, fault, context).await } else { fault }.into());
         }
-        let locking = if stages.contains(&MoveSetStage::NoOrigin) { started } else { Instant::now() };
+        let locking = if stages.contains(&SlonyMoveSetStage::NoOrigin) { started } else { Instant::now() };
         let prepared = async {
             first_error(join_all(moves.iter().map(|set_move| set_move.lock(context))).await)?;
             context.progress("all replication sets are locked; writes are blocked", None);
             let waits = moves.iter().map(async |set_move| match set_move.read_both_nodes(context).await?.0 {
-                MoveSetStage::OnOldOrigin { .. } => set_move.wait_for_catch_up(context, CATCH_UP_TIMEOUT).await,
+                SlonyMoveSetStage::OnOldOrigin { .. } => set_move.wait_for_catch_up(context, CATCH_UP_TIMEOUT).await,
                 _ => Ok(()),
             });
             first_error(join_all(waits).await).map(drop)
@@ -417,7 +437,10 @@ impl HostAction for SlonyMoveSetParams {
         let parts: Vec<(String, String)> = moves
             .iter()
             .map(|set_move| {
-                (set_move.old.database.clone(), set_move.describe_result(MoveSetStage::OnNewOrigin { locked: false }))
+                (
+                    set_move.old.database.clone(),
+                    set_move.describe_result(SlonyMoveSetStage::OnNewOrigin { locked: false }),
+                )
             })
             .collect();
         Ok(ActionEffect {
@@ -447,7 +470,8 @@ async fn unlock(origin: &SlonyNode, context: &ActionContext) -> Result<(), Fault
     Ok(())
 }
 
-/// Unlocks the sets that have not moved, and appends the outcome to the error.
+/// After a failed move, unlocks the replication sets that are still on the old origin. Returns `fault` with a note on
+/// whether unlocking succeeded.
 async fn unlock_after_failure(moves: &[ReplicationSetMove], fault: Fault, context: &ActionContext) -> Fault {
     let failed: Vec<String> = join_all(moves.iter().map(|set_move| unlock(&set_move.old, context)))
         .await
@@ -514,30 +538,30 @@ mod tests {
     }
 
     #[test]
-    fn move_set_stage_is_derived_from_both_nodes() {
+    fn switchover_progress_is_derived_from_status_of_both_slony_nodes() {
         let (a, b) = (node("A"), node("B"));
         let stage_of =
             |old: SlonyNodeStatus, new: SlonyNodeStatus| derive_stage((&a, Some(&old)), (&b, Some(&new))).ok();
         assert_eq!(
             stage_of(view(1, 1, false, None), view(2, 1, false, Some(1))),
-            Some(MoveSetStage::OnOldOrigin { locked: false })
+            Some(SlonyMoveSetStage::OnOldOrigin { locked: false })
         );
         assert_eq!(
             stage_of(view(1, 1, true, None), view(2, 1, false, Some(1))),
-            Some(MoveSetStage::OnOldOrigin { locked: true })
+            Some(SlonyMoveSetStage::OnOldOrigin { locked: true })
         );
-        assert_eq!(stage_of(view(1, 2, false, None), view(2, 1, false, Some(1))), Some(MoveSetStage::NoOrigin));
+        assert_eq!(stage_of(view(1, 2, false, None), view(2, 1, false, Some(1))), Some(SlonyMoveSetStage::NoOrigin));
         assert_eq!(
             stage_of(view(1, 2, false, None), view(2, 2, false, None)),
-            Some(MoveSetStage::AwaitingSubscription)
+            Some(SlonyMoveSetStage::AwaitingSubscription)
         );
         assert_eq!(
             stage_of(view(1, 2, false, Some(2)), view(2, 2, false, None)),
-            Some(MoveSetStage::OnNewOrigin { locked: false })
+            Some(SlonyMoveSetStage::OnNewOrigin { locked: false })
         );
         assert_eq!(
             stage_of(view(1, 2, false, Some(2)), view(2, 2, true, None)),
-            Some(MoveSetStage::OnNewOrigin { locked: true })
+            Some(SlonyMoveSetStage::OnNewOrigin { locked: true })
         );
         assert_eq!(stage_of(view(1, 1, false, None), view(2, 2, false, None)), None, "split brain");
         assert_eq!(stage_of(view(1, 1, false, None), view(2, 1, false, None)), None, "no subscription");

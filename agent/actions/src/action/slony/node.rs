@@ -1,6 +1,8 @@
-//! A Slony node (one database on one appliance) and how the agent and slon connect to it. This is the only place where
-//! names from an order enter SQL statements and slonik scripts, so they are validated when the node is created. A
-//! conninfo never contains a password, because Slony stores it in clear text in `sl_path`.
+//! A Slony node (one database on one appliance), and how the agent and slon connect to it.
+//!
+//! Names from a task's parameters reach SQL statements and slonik scripts only through `SlonyNode`, so they are
+//! validated when it is created. A connection string never contains a password, because Slony stores it in clear text
+//! in `sl_path`.
 
 use std::time::Duration;
 
@@ -14,7 +16,8 @@ use crate::{
     host::postgres::{PgConnectParams, PgSession, PgTlsMode},
 };
 
-/// Connection timeout, in case a server is frozen. Slonik tries twice.
+/// Timeout for connecting to a database, in case the server is frozen. Slonik tries twice, so it can wait twice this
+/// long.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A validated Slony cluster name. Its schema is the name prefixed with `_`.
@@ -42,7 +45,7 @@ impl SlonyClusterName {
     }
 }
 
-/// One database on one appliance.
+/// A Slony node: one PostgreSQL database on one server (a vendor appliance), and the parameters for connecting to it.
 #[derive(Debug, Clone)]
 pub(super) struct SlonyNode {
     /// The appliance's name.
@@ -88,7 +91,7 @@ impl SlonyNode {
         })
     }
 
-    /// The nodes of several databases on one server.
+    /// Creates one `SlonyNode` for each of the databases on a server. Fails if `databases` is empty.
     pub async fn all(
         server: &SlonyServer,
         databases: &[String],
@@ -100,7 +103,11 @@ impl SlonyNode {
             nodes.push(Self::of(server, database, cluster, context).await?);
         }
         if nodes.is_empty() {
-            return Err(Fault::new("BTN-0730", "the list of databases is empty", "Correct the step's databases."));
+            return Err(Fault::new(
+                "BTN-0730",
+                "the list of databases is empty, but a Slony action needs at least one database",
+                "Correct the step's databases.",
+            ));
         }
         Ok(nodes)
     }

@@ -1,13 +1,14 @@
-//! `slony.drop`: removes the Slony schema. It is refused without the evidence that the runbook requires.
+//! `slony.drop`: removes the Slony schema from each database. If the step has an `evidence` parameter, the schema is
+//! dropped only if that saved replication state was taken from this exact schema.
 //!
-//! Each database is dropped in one transaction with a lock timeout. On timeout, the error names the blocking sessions.
-//! An application's session is terminated only if the operator has opted in.
+//! Each schema is dropped in one transaction with a lock timeout. On timeout, the error names the blocking sessions. An
+//! application's session is terminated only if the operator has opted in.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use async_trait::async_trait;
 use baton_model::{
-    action::slony::{NullableParam, SlonyDropParams as Removal},
+    action::slony::{NullableActionParam, SlonyDropParams},
     outcome::{DryRunObservation, Fault},
     time::TimeSpan,
 };
@@ -37,8 +38,8 @@ const BLOCKER_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// eighty attempts.
 const ATTEMPTS_MAX: u32 = 4;
 
-/// Why this schema must not be dropped, or `None` if it may be.
-fn drop_blocker(node: &SlonyNode, view: &SlonyNodeStatus, evidence: &NullableParam) -> Option<Fault> {
+/// Returns the error that forbids dropping this node's Slony schema, or `None` if the schema may be dropped.
+fn drop_blocker(node: &SlonyNode, view: &SlonyNodeStatus, evidence: &NullableActionParam) -> Option<Fault> {
     if view.version.starts_with("1.") {
         let message = format!(
             "cannot drop the schema on {node}: Slony {} hides application triggers in the catalog, and they \
@@ -75,7 +76,7 @@ fn drop_blocker(node: &SlonyNode, view: &SlonyNodeStatus, evidence: &NullablePar
 }
 
 #[async_trait]
-impl HostAction for Removal {
+impl HostAction for SlonyDropParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
         let mut parts = Vec::new();
         for node in SlonyNode::all(&self.server, &self.databases, &self.cluster, context).await? {
@@ -145,7 +146,7 @@ trait SlonySchemaDropper {
     -> Result<(), ActionFailure>;
 }
 
-impl SlonySchemaDropper for Removal {
+impl SlonySchemaDropper for SlonyDropParams {
     async fn remove(
         &self,
         node: &SlonyNode,
@@ -199,7 +200,7 @@ impl SlonySchemaDropper for Removal {
             return Err(Fault::new("BTN-0749", message, remedy).into());
         }
         if error.is_uncertain() {
-            // The drop is atomic, so the current state shows whether it happened.
+            // It is unknown whether the DROP committed. It is atomic, so check whether the schema still exists.
             return match read_node_status(&monitor, node).await {
                 Ok(None) => Ok(()),
                 Ok(Some(_)) => Err(ActionFailure::Failed(fault(&error))),
@@ -221,8 +222,8 @@ pub(super) async fn drop_schema(
     let (schema, activity, set_lock_timeout) =
         (node.schema(), activity_view(session), lock_timeout(session, lock_within));
     if !session.supports_lock_timeout() {
-        // Limit the whole statement to the lock timeout. Unless another session blocks it, the drop takes less than a
-        // second.
+        // This server has no `lock_timeout`, so use `statement_timeout` instead. Unless another session blocks it, the
+        // drop takes less than a second.
         session.batch(&format!("SET statement_timeout = '{}ms'", lock_within.as_millis())).await?;
     }
     // The slon sessions of both nodes hold locks, so terminate them in the same transaction.

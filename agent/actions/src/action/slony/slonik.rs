@@ -35,7 +35,8 @@ const SEARCH_DIRECTORIES: [&str; 6] = [
     "/usr/local/pgsql/bin",
     "/usr/lib/postgresql/bin",
 ];
-/// Debian and PGDG packages use one directory per PostgreSQL version.
+/// Glob patterns for PostgreSQL's program directories. Debian and PGDG packages use one directory per PostgreSQL
+/// version.
 const VERSIONED_DIRECTORY_PATTERNS: [&str; 2] = ["/usr/lib/postgresql/*/bin", "/usr/pgsql-*/bin"];
 /// Number of slonik output lines included in an error.
 const ERROR_OUTPUT_LINES: usize = 8;
@@ -135,10 +136,12 @@ impl SlonikScript {
             )
         };
         let mut child = command.spawn().map_err(|error| failed(format!("cannot start slonik: {error}")))?;
-        // Record the process: if the agent were killed, a surviving slonik would run concurrently with the next one.
+        // Record the slonik process, so that it can be found after an agent crash. A surviving slonik would otherwise
+        // run concurrently with the next one.
         let mut session = ProgramSession::recorded(&child, context).map_err(|error| failed(error.to_string()))?;
         let mut input = child.stdin.take().expect("piped above");
-        // If slonik stops reading early, its exit code and its output show why.
+        // Ignore errors when writing the script to slonik. If slonik stops reading early, its exit code and output show
+        // why.
         drop(input.write_all(self.text.as_bytes()).await);
         drop(input);
         let (out, err) = (child.stdout.take().expect("piped above"), child.stderr.take().expect("piped above"));
@@ -179,9 +182,9 @@ impl SlonikScript {
         let failed = |error: std::io::Error| {
             Fault::new("BTN-0733", format!("cannot write the password file for slonik: {error}"), "")
         };
-        // Only its owner can read the file, and it is removed when this call ends.
+        // The password file is readable only by its owner, and is removed when the returned handle is dropped.
         let mut builder = tempfile::Builder::new();
-        // Task files whose names begin with a dot cannot be downloaded.
+        // Start the file name with a dot, because operators cannot download task files with such names.
         builder.prefix(".baton-pgpass-");
         // Create the password file in the task's directory, which only the agent can read, because a killed agent would
         // leave the file behind.
@@ -221,9 +224,9 @@ mod tests {
 
     #[test]
     fn versioned_program_directories_are_sorted_newest_first() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a temporary directory");
         for name in ["pgsql-9.6", "pgsql-15", "pgsql-9.10"] {
-            std::fs::create_dir_all(directory.path().join(name).join("bin")).expect("made");
+            std::fs::create_dir_all(directory.path().join(name).join("bin")).expect("the directory is created");
         }
         let found = newest_first(&[&format!("{}/pgsql-*/bin", directory.path().display())]);
         let expected = ["pgsql-15", "pgsql-9.10", "pgsql-9.6"].map(|name| directory.path().join(name).join("bin"));

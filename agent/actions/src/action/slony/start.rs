@@ -121,7 +121,7 @@ impl HostAction for SlonyStartParams {
     }
 }
 
-/// Finds the processes of a watchdog that restarts slon.
+/// Finds the running processes of the named watchdog program, which restarts slon when it exits.
 async fn find_watchdog_processes(
     name: &str,
     start: &SlonyStartParams,
@@ -131,7 +131,7 @@ async fn find_watchdog_processes(
     ProcessFilter { programs: Some(&programs), arguments_contain }.find(context).await
 }
 
-/// Starts the watchdogs. Returns for each whether it had to be started.
+/// Starts the slon watchdogs that are not running. Returns each watchdog's name and whether it had to be started.
 async fn start_watchdogs(start: &SlonyStartParams, context: &ActionContext) -> Result<Vec<(String, bool)>, Fault> {
     let mut results = Vec::new();
     for (name, script) in &start.watchdogs {
@@ -141,7 +141,7 @@ async fn start_watchdogs(start: &SlonyStartParams, context: &ActionContext) -> R
         }
         while find_watchdog_processes(name, start, context).await?.is_empty() {
             if !context.sleep(POLL_INTERVAL).await {
-                let message = format!("{script} finished, but no {name} process is running");
+                let message = format!("the watchdog start script {script} finished, but no {name} process is running");
                 return Err(Fault::new("BTN-0753", message, "Run the script manually and check its output."));
             }
         }
@@ -181,12 +181,16 @@ async fn wait_for_slon(node: &SlonyNode, context: &ActionContext) -> Result<Stri
 
 fn lookup_user(user: &str) -> Result<OsUser, Fault> {
     users::find_local(user).ok_or_else(|| {
-        Fault::new("BTN-0754", format!("there is no user {user:?} on this host"), "Correct the step's user.")
+        Fault::new(
+            "BTN-0754",
+            format!("cannot start slon: there is no user {user:?} on this host"),
+            "Correct the step's user.",
+        )
     })
 }
 
 fn detach_command(command: &mut Command, user: Option<&str>) -> Result<(), Fault> {
-    // The slon must outlive the task.
+    // Detach the process from the agent, because slon must keep running after the task ends.
     detach(command, user.map(lookup_user).transpose()?.as_ref());
     command.current_dir("/").stdin(Stdio::null());
     Ok(())
@@ -202,7 +206,8 @@ async fn run_script(script: &str, user: Option<&str>, label: &str, context: &Act
             "Run the script manually and check its output.",
         )
     };
-    // Send the output to a file, because slon inherits it. A pipe would stay open, or break when the task ends.
+    // Send the script's output to a file instead of a pipe. The slon daemon inherits the descriptor, so a pipe would
+    // either stay open or break when the task ends.
     let output = tempfile::NamedTempFile::new().map_err(|error| failed(error.to_string()))?;
     let file = || output.as_file().try_clone().map(Stdio::from).map_err(|error| failed(error.to_string()));
     let mut command = Command::new(path);
@@ -221,7 +226,8 @@ async fn run_script(script: &str, user: Option<&str>, label: &str, context: &Act
             Err(failed(format!("{status}: {}", tail.into_iter().rev().collect::<Vec<_>>().join(" | "))))
         }
         Ok(Err(error)) => Err(failed(error.to_string())),
-        // The script may still be running in the foreground. The caller then checks whether slon is connected.
+        // A timeout is not an error, because the script may be running slon in the foreground. The caller checks next
+        // whether slon is connected.
         Err(_) | Ok(Ok(_)) => Ok(()),
     }
 }
@@ -265,7 +271,7 @@ mod tests {
 
     /// A watchdog must not be started twice, because a second one would conflict with the first.
     #[tokio::test]
-    async fn matching_slon_watchdog_is_not_started_twice() {
+    async fn running_slon_watchdog_is_not_started_again() {
         let (fixture, elsewhere) = (ActionTestFixture::new(), ActionTestFixture::new());
         let started: Vec<SlonyStartParams> = [&fixture, &elsewhere]
             .into_iter()
@@ -280,14 +286,15 @@ mod tests {
         let context = fixture.context("1", Duration::from_secs(20));
         for (start, was_missing) in [(&started[0], true), (&started[1], true), (&started[0], false)] {
             assert_eq!(
-                start_watchdogs(start, &context).await.expect("it runs"),
+                start_watchdogs(start, &context).await.expect("the watchdog starts"),
                 [("slon_dog".to_owned(), was_missing)]
             );
         }
         for start in &started {
-            let processes = find_watchdog_processes("slon_dog", start, &context).await.expect("a list");
+            let processes =
+                find_watchdog_processes("slon_dog", start, &context).await.expect("the process table is readable");
             assert_eq!(processes.len(), 1, "{processes:?}");
-            processes[0].signal(rustix::process::Signal::KILL).expect("it is ours");
+            processes[0].signal(rustix::process::Signal::KILL).expect("the test may kill its own process");
         }
     }
 
@@ -300,7 +307,7 @@ mod tests {
             return;
         }
         detach_command(id.arg("-un"), Some("nobody")).expect("every system has nobody");
-        let output = id.output().await.expect("it starts").stdout;
+        let output = id.output().await.expect("the id command runs").stdout;
         assert_eq!(String::from_utf8_lossy(&output).trim(), "nobody");
     }
 }

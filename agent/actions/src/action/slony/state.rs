@@ -1,5 +1,7 @@
-//! Reads a Slony node's state in one statement. All other Slony actions decide from it. A node's view is partial:
-//! `sub_active` is reliable only on the subscriber, and each node knows only what its slon has applied.
+//! Reads a Slony node's state with one SQL statement. All other Slony actions base their decisions on this state.
+//!
+//! A single node does not have the full picture. It knows only the events that its slon daemon has applied, and
+//! `sub_active` is reliable only on the subscriber.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +16,7 @@ use super::{
     node::SlonyNode,
 };
 
-/// The id of the replication set with all tables and sequences. Horizon has only one.
+/// The id of the Slony replication set that holds all tables and sequences. Horizon appliances have only this one set.
 pub(super) const SET_ID: i64 = 1;
 
 /// A Slony node's state as reported by that node.
@@ -31,7 +33,8 @@ pub(super) struct SlonyNodeStatus {
     pub paths: Vec<SlonyConnectionPath>,
     /// The number of triggers by kind (`logtrigger`, `denyaccess` …) and enabled state (`O`, `D`).
     pub triggers: BTreeMap<String, BTreeMap<String, i64>>,
-    /// The number of sessions of this node's own slon.
+    /// The number of database sessions opened by this node's own slon daemon. Zero means that the daemon is not
+    /// connected.
     pub slons: i64,
     /// The last SYNC that this node applied from the set's origin.
     pub applied: Option<AppliedSyncEvent>,
@@ -73,7 +76,8 @@ pub(super) struct AppliedSyncEvent {
     pub origin: i64,
     pub seqno: i64,
     pub snapshot: String,
-    /// When the origin created the SYNC, by its own clock. `None` once the event has been trimmed.
+    /// When the origin created the SYNC event, by the origin's clock. `None` once Slony has purged the event from
+    /// `sl_event`.
     pub at: Option<String>,
     pub age_s: Option<f64>,
     /// The Slony table from which the event was read: `sl_setsync`, or `sl_event` if a FAILOVER has removed the
@@ -90,7 +94,7 @@ pub(super) enum SlonyNodeRole {
     /// Slony is initialized, but there is no replication set.
     Empty,
     Origin,
-    /// The origin, with writes blocked by LOCK SET.
+    /// The node is the origin, but LOCK SET blocks writes to it.
     OriginLocked,
     Subscriber,
 }
@@ -132,7 +136,7 @@ impl SlonyNodeStatus {
     pub fn logs_pairs(&self) -> bool {
         !["1.", "2.0.", "2.1."].iter().any(|old| self.version.starts_with(old))
     }
-    /// The number of triggers of this kind in this enabled state.
+    /// Returns the number of Slony triggers of this kind whose `pg_trigger.tgenabled` value equals `enabled`.
     pub fn trigger_count(&self, kind: &str, enabled: &str) -> i64 {
         self.triggers.get(kind).and_then(|states| states.get(enabled)).copied().unwrap_or(0)
     }
@@ -144,7 +148,7 @@ impl SlonyNodeStatus {
     }
 }
 
-/// The role of a database that may have no Slony schema.
+/// Returns a database's Slony role, or `Standalone` if it has no Slony schema.
 pub(super) fn role(view: Option<&SlonyNodeStatus>) -> SlonyNodeRole {
     view.map_or(SlonyNodeRole::Standalone, SlonyNodeStatus::role)
 }
@@ -184,11 +188,12 @@ pub(super) async fn read_node_status(session: &PgSession, node: &SlonyNode) -> R
     }
 }
 
-/// Reads a Slony node's status. Each row is one item: its kind, four numbers, a boolean, two texts and an age. Only
-/// plain column types are used, so that old servers can run the query.
+/// Reads a Slony node's status. Each result row describes one item, such as a set, a subscription or a path. Its
+/// columns are the item's kind, four numbers, a boolean, two texts and an age. Only plain column types are used, so
+/// that old servers can run the query.
 ///
-/// `@` is a placeholder for the Slony schema, and `#` for the session list. Slony 2.0 sets no `application_name`, so
-/// its slon is identified by its node lock.
+/// `@` is a placeholder for the Slony schema, and `#` for `pg_stat_activity`. Slony 2.0 sets no `application_name`, so
+/// its slon daemon is identified through `sl_nodelock`.
 const NODE_STATUS_QUERY: &str = r#"
 SELECT 'local'::text, (SELECT oid::int8 FROM pg_namespace WHERE nspname::text = $1::text),
        (SELECT last_value FROM @.sl_local_node_id),
@@ -294,7 +299,7 @@ impl SlonyNodeStatus {
 
 /// Lists every table and sequence that could be replicated, except those in Baton's own schema.
 pub(super) async fn read_relations(session: &PgSession, node: &SlonyNode) -> Result<Vec<ReplicableRelation>, Fault> {
-    // Older servers do not show which tables are permanent (`relpersistence`).
+    // Require PostgreSQL 9.1, because the query below uses `pg_class.relpersistence` to find permanent tables.
     if !session.is_version_at_least(90_100) {
         let message = format!("cannot list the tables to replicate in {node}: the server is older than PostgreSQL 9.1");
         return Err(Fault::new("BTN-0479", message, "Nothing was changed. Use a newer server, or Slony's own tools."));

@@ -1,6 +1,7 @@
 //! The replication status that `slony.state` reports for all databases of one server.
 //!
-//! It has no positions: with slon's default intervals, an idle subscriber needs up to 17 s to apply a SYNC.
+//! The status includes no replication positions. With slon's default intervals, even an idle subscriber needs up to 17
+//! s to apply a SYNC event.
 
 use baton_encoding::truncate_list;
 use baton_model::{
@@ -19,7 +20,8 @@ use super::{
     state::{SET_ID, SlonyNodeRole, SlonyNodeStatus},
 };
 
-/// Maximum number of entries in a status list. It keeps the result below the size limit of a replication sample.
+/// Maximum number of warnings, and of unreplicated tables, in a replication status. The limit keeps the status small
+/// enough to report to the coordinators.
 const LISTED_MAX: usize = 20;
 /// The longest normal interval between two SYNC events, in seconds. An idle origin creates one every 12 s by default,
 /// so a longer gap indicates an outage.
@@ -129,8 +131,9 @@ async fn lag(session: &PgSession, node: &SlonyNode, view: &SlonyNodeStatus) -> R
     Ok(Some(TimeSpan::from_secs((age_s - interval_s).max(0.0) as u64)))
 }
 
-/// Summarizes all replicated columns of a database in one string, because the full list would not fit in a replication
-/// sample. The string is shown only if the standby's columns differ from the primary's.
+/// Summarizes all replicated columns of a database as a count and a checksum, because the full list would not fit in a
+/// replication status sample. The text is shown to the operator only if the standby's columns differ from the
+/// primary's.
 async fn describe_columns(session: &PgSession, node: &SlonyNode) -> Result<String, Fault> {
     let sql = format!(
         "SELECT quote_ident(n.nspname) || '.' || quote_ident(c.relname) || '.' || quote_ident(a.attname)
@@ -217,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn single_writable_database_determines_server_role() {
+    fn server_with_one_writable_database_is_not_reported_as_standby() {
         for role in [Primary, Standalone] {
             let status = combine(&[database("fdb", Standby, Replicating), database("edb", role, Unknown)]);
             assert_eq!((status.role, status.state), (role, Broken));
@@ -226,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn long_status_lists_are_truncated_with_count() {
+    fn long_list_of_unreplicated_tables_is_truncated_with_omitted_count() {
         let (name, mut status) = database("fdb", Primary, Unknown);
         status.not_replicated = (0..500).map(|number| format!("table fdb.public.t{number}")).collect();
         let listed = combine(&[(name, status)]).not_replicated;

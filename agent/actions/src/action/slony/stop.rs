@@ -1,6 +1,6 @@
-//! `slony.stop`: terminates the slon watchdogs, then the slon daemons. It uses the process table, never a pid file.
-//! Without `arguments_contain` this is the vendor's `killall slon`. With it, the slon daemons of other appliances on
-//! the same machine keep running.
+//! `slony.stop`: terminates the watchdogs that restart slon, then the slon daemons. It finds them in the process table,
+//! never through a pid file. Without `arguments_contain`, it is equivalent to the vendor's `killall slon`. With that
+//! parameter, the slon daemons of other appliances on the same machine keep running.
 
 use std::time::Duration;
 
@@ -42,7 +42,7 @@ impl HostAction for SlonyStopParams {
         let (watchdog_filter, slon_filter) = process_filters(self);
         let watchdogs = terminate_matching(&watchdog_filter, grace, Duration::ZERO, context).await?;
         let slons = terminate_matching(&slon_filter, grace, SETTLE_TIME, context).await?;
-        // A watchdog restarted by cron or init would soon restart slon.
+        // Check that the watchdogs stayed down. One that cron or init has restarted would soon restart slon.
         let restarted = watchdog_filter.find(context).await?;
         if !restarted.is_empty() {
             let list: Vec<String> = restarted.iter().map(ProcessSnapshot::describe).collect();

@@ -1,8 +1,8 @@
-//! `slony.subscribe`: replaces the subscriber's data with the origin's.
+//! `slony.subscribe`: replaces the Slony subscriber's data with the origin's.
 //!
-//! The direction is verified twice, against the group's primary and the origin's replication set, and the overwritten
-//! rows are counted and dumped first. Slonik's SUBSCRIBE returns before the copy, even if that later fails, so only the
-//! subscriber's own state proves success.
+//! The action first verifies the direction twice: the origin must be the group's primary, and Slony must report it as
+//! the origin of the replication set. The rows to be overwritten are counted and dumped. Slonik's SUBSCRIBE returns
+//! before the copy finishes, and the copy may still fail, so only the subscriber's own state proves success.
 
 use std::time::Duration;
 
@@ -32,7 +32,8 @@ const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const ROW_COUNT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Reads the state of both nodes, and fails unless it confirms the replication direction.
+/// Reads the state of both Slony nodes. Fails unless `origin` is the origin of a non-empty replication set and `other`
+/// is a known node that can subscribe to it.
 async fn verify_direction(
     origin: &SlonyNode,
     other: &SlonyNode,
@@ -47,10 +48,12 @@ async fn verify_direction(
             "Check both nodes with slony.state: a copy in the wrong direction would overwrite the good data.",
         )
     };
-    let view = view.ok_or_else(|| invalid(format!("{origin} has no Slony schema")))?;
+    let view = view.ok_or_else(|| invalid(format!("cannot subscribe: {origin} has no Slony schema")))?;
     let other_view = other_view
         .ok_or_else(|| invalid(format!("{other} has no Slony schema; add it as a node first (slony.join)")))?;
-    let Some(set) = view.set() else { return Err(invalid(format!("{origin} has no replication set"))) };
+    let Some(set) = view.set() else {
+        return Err(invalid(format!("cannot subscribe: {origin} has no replication set")));
+    };
     if !view.is_origin() {
         return Err(invalid(format!(
             "{origin} is not the origin: the origin is node {}, and this is node {}",
@@ -130,8 +133,8 @@ impl HostAction for SlonySubscribeParams {
             }
             let (rows, tables) = count_overwritten(origin, &session, other, &other_session).await?;
             context.output().line(format!("{other}: {rows} rows in {tables} tables will be replaced"));
-            // After an interrupted attempt the dump already exists, and the running copy may hold locks that would
-            // block another dump.
+            // Dump the subscriber's database, unless an interrupted attempt has already subscribed it. In that case the
+            // dump already exists, and Slony's running copy may hold locks that would block another dump.
             let saved = match view.subscriptions.iter().any(|subscription| subscription.receiver == to) {
                 true => None,
                 false => {
@@ -169,7 +172,8 @@ impl HostAction for SlonySubscribeParams {
     }
 }
 
-/// Adds a likely cause to the error: a slon that cannot log in to the other node reports that only in its own log.
+/// Adds a hint to the error if the subscriber's slon daemon is not connected to the origin. The likely cause is a
+/// failed login, which slon reports only in its own log.
 async fn add_login_hint(
     fault: Fault,
     (origin, session, view): (&SlonyNode, &PgSession, &SlonyNodeStatus),
@@ -263,8 +267,8 @@ async fn count_overwritten(
     Ok((format!("{}{total}", if is_estimate { "about " } else { "" }), tables.len()))
 }
 
-/// Checks that the subscriber has every column of the replicated tables. Otherwise the copy would keep failing, visible
-/// only in the slon log.
+/// Checks that the subscriber has every column of the replicated tables. If a column is missing, Slony's copy keeps
+/// failing and reports that only in the slon log.
 pub(super) async fn check_columns_match(
     origin: &SlonyNode,
     session: &PgSession,
@@ -290,7 +294,7 @@ pub(super) async fn check_columns_match(
         return Ok(());
     }
     let list = missing.iter().take(10).map(|name| name.as_str()).collect::<Vec<_>>().join(", ");
-    let message = format!("{other} is missing {} columns that {origin} has: {list}", missing.len());
+    let message = format!("Slony subscriber {other} is missing {} columns that {origin} has: {list}", missing.len());
     Err(Fault::new(
         "BTN-0769",
         message,

@@ -1,4 +1,4 @@
-//! Tests of the actions' parameters, without a server: invalid values are rejected before any connection is made.
+//! Tests of the Slony actions that need no database server, such as the rejection of invalid parameters.
 
 use std::{
     os::unix::process::CommandExt as _,
@@ -25,7 +25,7 @@ fn server(name: &str, port: usize) -> Value {
 
 /// Lists each Slony action as its name, its server parameters in validation order, and its other parameters.
 fn actions() -> Vec<(&'static str, Vec<&'static str>, Value)> {
-    let with_role = || json!({ "primary": "A0" });
+    let with_primary = || json!({ "primary": "A0" });
     vec![
         ("slony.state", vec!["server"], json!({})),
         ("slony.origin", vec!["server"], json!({})),
@@ -34,9 +34,9 @@ fn actions() -> Vec<(&'static str, Vec<&'static str>, Value)> {
         ("slony.drop", vec!["server"], json!({})),
         ("slony.copy", vec!["from", "to"], json!({})),
         ("slony.start", vec!["server"], json!({})),
-        ("slony.init", vec!["origin"], with_role()),
-        ("slony.join", vec!["origin", "subscriber"], with_role()),
-        ("slony.subscribe", vec!["origin", "subscriber"], with_role()),
+        ("slony.init", vec!["origin"], with_primary()),
+        ("slony.join", vec!["origin", "subscriber"], with_primary()),
+        ("slony.subscribe", vec!["origin", "subscriber"], with_primary()),
         ("slony.caught_up", vec!["origin", "subscriber"], json!({})),
         ("slony.move_set", vec!["old_origin", "new_origin"], json!({})),
         ("slony.failover", vec!["failed", "backup"], json!({})),
@@ -135,7 +135,7 @@ async fn slony_stop_terminates_only_processes_with_matching_arguments() {
     });
     // The timeout is shorter than the default grace period, so the test passes only if the step's `grace` is used.
     let context = fixture.context("1", Duration::from_secs(9));
-    let effect = action("slony.stop", stop).act(&context).await.expect("they are ended");
+    let effect = action("slony.stop", stop).act(&context).await.expect("the matching processes are terminated");
     assert_eq!(effect.data, json!({ "slons": 1, "watchdogs": 1 }));
     assert!(other.0.try_wait().expect("a child").is_none(), "an unrelated slon was terminated");
 }

@@ -1,8 +1,9 @@
-//! `slony.verify`: verifies that replication works.
+//! `slony.verify`: verifies that Slony replication works.
 //!
-//! The vendor's verification row proves very little: it also appears for an empty set, for a copy that keeps failing,
-//! and on both sides of a split brain. Here each check runs on the node that can answer it. The action writes one row
-//! to Baton's canary table. If that table is not in the set, it confirms a SYNC instead and says so in the summary.
+//! The vendor's verification query proves very little. It also succeeds for an empty replication set, for a copy that
+//! keeps failing, and on both sides of a split brain. This action therefore runs further checks on each node, and
+//! writes one test row to Baton's canary table. If that table is not replicated, the action confirms a SYNC event
+//! instead and says so in its summary.
 
 use std::time::Duration;
 
@@ -29,18 +30,18 @@ use super::{
 
 /// Maximum number of unconfirmed events on the origin. Confirmations always lag somewhat.
 const LAG_EVENTS_MAX: i64 = 20;
-/// How long the backlog may take to drop to that limit, and how often it is polled.
+/// How long the number of unconfirmed Slony events may take to drop to `LAG_EVENTS_MAX`.
 const LAG_TIMEOUT: Duration = Duration::from_secs(60);
 const LAG_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-struct SlonyVerification<'a> {
+struct SlonyVerificationResults<'a> {
     context: &'a ActionContext,
     failures: Vec<String>,
     results: Vec<String>,
     unverified: Vec<String>,
 }
 
-impl SlonyVerification<'_> {
+impl SlonyVerificationResults<'_> {
     fn check(&mut self, holds: bool, passed: impl Into<String>, failed: impl Into<String>) {
         let text = if holds {
             format!("verified: {}", passed.into())
@@ -183,7 +184,7 @@ impl HostAction for SlonyVerifyParams {
 
     async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
         let mut verification =
-            SlonyVerification { context, failures: Vec::new(), results: Vec::new(), unverified: Vec::new() };
+            SlonyVerificationResults { context, failures: Vec::new(), results: Vec::new(), unverified: Vec::new() };
         let mut parts = Vec::new();
         for node in SlonyNode::all(&self.origin, &self.databases, &self.cluster, context).await? {
             let before = verification.failures.len();
@@ -241,7 +242,7 @@ impl HostAction for SlonyVerifyParams {
 }
 
 async fn check_event_backlog(
-    verification: &mut SlonyVerification<'_>,
+    verification: &mut SlonyVerificationResults<'_>,
     node: &SlonyNode,
     session: &PgSession,
     receiver: i64,

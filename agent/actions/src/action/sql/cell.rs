@@ -1,5 +1,7 @@
-//! Converts a PostgreSQL result value to JSON. Types that JSON lacks become the text that PostgreSQL would show. Where
-//! that is uncertain, the error asks for a cast to text. Numbers that JSON would round also become text.
+//! Converts PostgreSQL result values to JSON.
+//!
+//! Types that JSON lacks, and numbers that JSON would round, become the text that PostgreSQL would show. For an
+//! unsupported type, the error asks the user to cast the column to text.
 
 use baton_encoding::to_hex;
 use serde_json::{Value, json};
@@ -23,13 +25,13 @@ pub fn object(row: &Row) -> Result<Value, String> {
 
 struct PgValueAsJson(Value);
 
-type DecodeError = Box<dyn std::error::Error + Sync + Send>;
+type PgValueDecodeError = Box<dyn std::error::Error + Sync + Send>;
 
 impl<'a> FromSql<'a> for PgValueAsJson {
-    fn from_sql(kind: &Type, raw: &'a [u8]) -> Result<Self, DecodeError> {
+    fn from_sql(kind: &Type, raw: &'a [u8]) -> Result<Self, PgValueDecodeError> {
         decode(kind, raw).map(PgValueAsJson)
     }
-    fn from_sql_null(_: &Type) -> Result<Self, DecodeError> {
+    fn from_sql_null(_: &Type) -> Result<Self, PgValueDecodeError> {
         Ok(PgValueAsJson(Value::Null))
     }
     fn accepts(_: &Type) -> bool {
@@ -37,7 +39,7 @@ impl<'a> FromSql<'a> for PgValueAsJson {
     }
 }
 
-fn decode(kind: &Type, raw: &[u8]) -> Result<Value, DecodeError> {
+fn decode(kind: &Type, raw: &[u8]) -> Result<Value, PgValueDecodeError> {
     if let Kind::Array(_) = kind.kind() {
         let cells = <Vec<PgValueAsJson> as FromSql>::from_sql(kind, raw)?;
         return Ok(Value::Array(cells.into_iter().map(|cell| cell.0).collect()));
@@ -70,7 +72,7 @@ fn decode(kind: &Type, raw: &[u8]) -> Result<Value, DecodeError> {
 }
 
 /// Decodes a PostgreSQL timestamp: microseconds since 2000.
-fn decode_timestamp(raw: &[u8]) -> Result<jiff::Timestamp, DecodeError> {
+fn decode_timestamp(raw: &[u8]) -> Result<jiff::Timestamp, PgValueDecodeError> {
     const EPOCH_2000_US: i64 = 946_684_800_000_000;
     let micros = i64::from_be_bytes(raw.try_into()?)
         .checked_add(EPOCH_2000_US)
@@ -78,13 +80,13 @@ fn decode_timestamp(raw: &[u8]) -> Result<jiff::Timestamp, DecodeError> {
     Ok(jiff::Timestamp::from_microsecond(micros)?)
 }
 
-fn date(raw: &[u8]) -> Result<String, DecodeError> {
+fn date(raw: &[u8]) -> Result<String, PgValueDecodeError> {
     let days = i32::from_be_bytes(raw.try_into()?);
     let date = jiff::civil::date(2000, 1, 1).checked_add(jiff::Span::new().try_days(i64::from(days))?)?;
     Ok(date.to_string())
 }
 
-fn uuid(raw: &[u8]) -> Result<String, DecodeError> {
+fn uuid(raw: &[u8]) -> Result<String, PgValueDecodeError> {
     let hex = to_hex(raw);
     if hex.len() != 32 {
         return Err("invalid uuid length".into());
@@ -93,7 +95,7 @@ fn uuid(raw: &[u8]) -> Result<String, DecodeError> {
 }
 
 /// Decodes a `numeric`: a list of base-10000 digits with a weight and a display scale.
-fn numeric(raw: &[u8]) -> Result<String, DecodeError> {
+fn numeric(raw: &[u8]) -> Result<String, PgValueDecodeError> {
     let word = |at: usize| {
         raw.get(at * 2..at * 2 + 2).map(|two| u16::from_be_bytes([two[0], two[1]])).ok_or("truncated numeric value")
     };
@@ -104,7 +106,7 @@ fn numeric(raw: &[u8]) -> Result<String, DecodeError> {
         0xF000 => return Ok("-Infinity".to_owned()),
         _ => {}
     }
-    let digit = |at: i32| -> Result<u16, DecodeError> {
+    let digit = |at: i32| -> Result<u16, PgValueDecodeError> {
         if at < 0 || at as usize >= count { Ok(0) } else { Ok(word(4 + at as usize)?) }
     };
     let mut whole = String::new();
@@ -114,7 +116,8 @@ fn numeric(raw: &[u8]) -> Result<String, DecodeError> {
     }
     let mut fraction = String::new();
     let mut at = i32::from(weight) + 1;
-    // A weight below -1 means leading groups of zeros that are not stored.
+    // If the weight is below -1, the fraction starts with groups of four zeros that PostgreSQL does not store. Add
+    // them.
     for _ in 0..(-1 - i32::from(weight)).max(0) {
         fraction.push_str("0000");
     }

@@ -83,7 +83,7 @@ mod tests {
         for (value, kind, expected) in cases {
             assert_eq!(sent(value.clone(), &kind).as_deref(), Some(expected), "{value} as {kind}");
         }
-        assert_eq!(sent(json!({"a": 1}), &Type::TEXT), None, "an object is no text");
-        assert_eq!(sent(json!([1]), &Type::INT4), None, "a list is no number");
+        assert_eq!(sent(json!({"a": 1}), &Type::TEXT), None, "an object cannot be sent as text");
+        assert_eq!(sent(json!([1]), &Type::INT4), None, "a list cannot be sent as a number");
     }
 }

@@ -77,7 +77,8 @@ pub(in crate::action) async fn target(
             Some(SqlTlsMode::Verify) => PgTlsMode::Verify(connection.ca_file.clone().ok_or_else(|| {
                 Fault::new(
                     "BTN-0711",
-                    "tls: verify requires the CA that signed the server's certificate",
+                    "the PostgreSQL connection sets tls: verify, but has no ca_file; tls: verify requires \
+                     the CA that signed the server's certificate",
                     "Set ca_file on the connection.",
                 )
             })?),
@@ -116,8 +117,8 @@ pub(super) async fn rows(session: &PgSession, sql: &str, params: &[Value]) -> Re
 /// Runs a query in a read-only transaction. The transaction is started with BEGIN instead of a session option, because
 /// a connection pooler may drop or reject session options.
 ///
-/// A pooler in statement mode rejects transactions. To detect that, a plain query runs first: if it succeeds and BEGIN
-/// fails, the server itself is healthy.
+/// A pooler in statement mode rejects all transactions. To tell that apart from a server failure, `SELECT 1` runs
+/// first. If it succeeds and BEGIN then fails, the pooler is at fault.
 pub(super) async fn query_read_only(session: &PgSession, sql: &str, params: &[Value]) -> Result<Vec<Value>, Fault> {
     let transaction_fault = |error: PgError| match error {
         PgError::Statement { .. } | PgError::Broken { .. } => read_only::statement_pooler_fault(&error.to_string()),
@@ -154,7 +155,7 @@ fn check_parameter_count(sql: &str, expected: usize, given: usize) -> Result<(),
     }
     Err(Fault::new(
         "BTN-0715",
-        format!("{sql:?} takes {expected} parameters, but {given} were given"),
+        format!("SQL statement {sql:?} takes {expected} parameters, but {given} were given"),
         "Correct the step's params.",
     ))
 }
@@ -200,21 +201,21 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let port = listener.local_addr().expect("an address").port();
         tokio::spawn(async move {
-            let (mut client, _) = listener.accept().await.expect("a caller");
+            let (mut client, _) = listener.accept().await.expect("a client connects");
             let length = client.read_u32().await.expect("a first message");
             let mut message = vec![0; length as usize - 4];
-            client.read_exact(&mut message).await.expect("all of it");
+            client.read_exact(&mut message).await.expect("the whole startup message");
             let begin = [b"R\0\0\0\x08\0\0\0\0".as_slice(), parameters, b"Z\0\0\0\x05I"].concat();
-            client.write_all(&begin).await.expect("let in");
+            client.write_all(&begin).await.expect("the login reply is sent");
             loop {
                 client.read_u8().await.expect("a statement");
                 let length = client.read_u32().await.expect("its length");
                 let mut sql = vec![0; length as usize - 4];
-                client.read_exact(&mut sql).await.expect("all of it");
+                client.read_exact(&mut sql).await.expect("the whole statement");
                 if !accepts(&sql) {
                     return;
                 }
-                client.write_all(b"C\0\0\0\x0dSELECT 1\0Z\0\0\0\x05I").await.expect("answered");
+                client.write_all(b"C\0\0\0\x0dSELECT 1\0Z\0\0\0\x05I").await.expect("the reply is sent");
             }
         });
         PgConnectParams {
@@ -229,12 +230,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn connection_pooler_rejecting_transactions_is_not_server_failure() {
+    async fn pooler_that_rejects_transactions_is_not_reported_as_server_failure() {
         let limits = DatabaseOperationLimits::detached(Duration::from_secs(20));
-        // A statement-mode pooler, with or without a working server behind it.
+        // Simulate a connection pooler in statement mode, first with a working server behind it and then without one.
         for (serves, code) in [(true, "BTN-0478"), (false, "BTN-0714")] {
             let pooler = server(b"", move |sql| serves && !sql.starts_with(b"BEGIN")).await;
-            let session = PgSession::open(&pooler, &limits).await.expect("it lets everybody in");
+            let session = PgSession::open(&pooler, &limits).await.expect("the fake server accepts any login");
             let fault = query_read_only(&session, "SELECT true", &[]).await.expect_err("no transaction");
             assert_eq!(fault.code, code, "{fault}");
         }
@@ -246,8 +247,9 @@ mod tests {
         let accepts = |sql: &[u8]| !String::from_utf8_lossy(sql).contains("lock_timeout");
         let old: &[u8] = b"S\0\0\0\x1aserver_version\x009.2.24\0";
         for (parameters, is_accepted) in [(old, true), (b"".as_slice(), false)] {
-            let session =
-                PgSession::open(&server(parameters, accepts).await, &limits).await.expect("it lets everybody in");
+            let session = PgSession::open(&server(parameters, accepts).await, &limits)
+                .await
+                .expect("the fake server accepts any login");
             assert_eq!(begin(&session, TimeSpan::from_secs(3)).await.is_ok(), is_accepted, "{parameters:?}");
         }
     }

@@ -1,6 +1,8 @@
-//! Read-only queries: those of dry runs, prechecks, probes and samples, and every `unless`. In an ordinary step a query
-//! may have side effects. Here the server prevents them, with a read-only or rolled-back transaction. Statements that a
-//! rollback cannot undo are rejected.
+//! Enforces that certain SQL queries are read-only: those of dry runs, prechecks, probes and replication status
+//! samples, and every `unless` condition.
+//!
+//! These queries run in a read-only or rolled-back transaction. Statements that a rollback cannot undo are rejected.
+//! Queries in ordinary runbook steps may have side effects.
 
 use baton_model::{
     action::sql::{DatabaseKind, SqlQuerySideEffect},
@@ -14,7 +16,8 @@ const WRITE_ATTEMPT_CODE: &str = "BTN-0725";
 /// The error code for a linked-server query that needs an unavailable distributed transaction coordinator.
 const DISTRIBUTED_TRANSACTION_CODE: &str = "BTN-0477";
 
-/// Whether queries must be read-only: outside a task, or in a precheck.
+/// Whether SQL queries must be read-only in this context. They must be in a precheck step, and outside any task (as in
+/// a dry run).
 pub(super) fn is_read_only(context: &ActionContext) -> bool {
     context.task().is_none_or(|task| task.step.is_precheck())
 }
@@ -47,8 +50,8 @@ pub(super) fn distributed_transaction_fault(server_message: &str) -> Fault {
     Fault::new(DISTRIBUTED_TRANSACTION_CODE, message, remedy)
 }
 
-/// The error for a connection that is closed at BEGIN. The server does respond, so this does not count as a server
-/// failure.
+/// Builds the error for a connection pooler that rejects BEGIN. The server itself does respond, so this error does not
+/// count as a server failure.
 pub(super) fn statement_pooler_fault(server_message: &str) -> Fault {
     let message = format!(
         "result unknown: the server responds, but the connection does not accept transactions: {server_message}"
@@ -58,7 +61,7 @@ pub(super) fn statement_pooler_fault(server_message: &str) -> Fault {
     Fault::new("BTN-0478", message, remedy)
 }
 
-/// Whether retrying cannot change the result.
+/// Whether this error is permanent, so that retrying the query is pointless.
 pub(super) fn is_final(fault: &Fault) -> bool {
     [WRITE_ATTEMPT_CODE, DISTRIBUTED_TRANSACTION_CODE].contains(&fault.code.as_str())
 }

@@ -73,7 +73,7 @@ impl SqlSession {
         }
     }
 
-    /// Fails with `UnknownOutcome` if the connection was lost before the response.
+    /// Commits the transaction. Fails with `UnknownOutcome` if the connection was lost before the server responded.
     pub(super) async fn commit(&mut self) -> Result<(), ActionFailure> {
         match self {
             SqlSession::Postgres(session) => {

@@ -12,7 +12,7 @@ use super::{limits, read_only};
 use crate::{
     action::ActionContext,
     host::sqlserver::{
-        CertificateVerificationSettings, SqlServerConnectionTarget, SqlServerEncryption, SqlServerError,
+        CertificateVerificationSettings, SqlServerConnectionTarget, SqlServerEncryptionMode, SqlServerError,
         SqlServerParameter, SqlServerSession, number, number::SqlServerErrorClass,
     },
 };
@@ -48,13 +48,13 @@ pub(in crate::action) fn fault(error: &SqlServerError) -> Fault {
             "BTN-0616",
             "Baton shares TLS ciphers with Windows Server 2016 and later. Older versions work only without tls, which sends the password in clear text. If the error is intermittent, the instance was starting or stopping: retry.",
         ),
-        SqlServerError::Login { said: server_error, .. } if number::is_login_error(server_error.number) => (
+        SqlServerError::Login { server_error, .. } if number::is_login_error(server_error.number) => (
             "BTN-0603",
             "Correct the connection's user and password; the instance's error log has the reason. The \
              instance must accept SQL Server logins (mixed mode), because Baton does not support Windows \
              authentication.",
         ),
-        SqlServerError::Login { said: server_error, .. } | SqlServerError::Statement { said: server_error, .. } => {
+        SqlServerError::Login { server_error, .. } | SqlServerError::Statement { server_error, .. } => {
             code_and_remedy(server_error.number)
         }
         SqlServerError::Routed { .. } => (
@@ -180,11 +180,11 @@ pub(in crate::action) fn target<'a>(
             password: context.password(connection.password.as_ref()).await?,
             encryption: match connection.tls {
                 // If the connection has a `ca_file` but no `tls` setting, try TLS but do not require it.
-                None if connection.ca_file.is_some() => SqlServerEncryption::Prefer(authority),
-                None | Some(SqlTlsMode::Off) => SqlServerEncryption::Off,
-                Some(SqlTlsMode::Verify) => SqlServerEncryption::Verify(authority),
-                Some(SqlTlsMode::Strict) => SqlServerEncryption::Strict(authority),
-                Some(SqlTlsMode::Trust) => SqlServerEncryption::Trust,
+                None if connection.ca_file.is_some() => SqlServerEncryptionMode::Prefer(authority),
+                None | Some(SqlTlsMode::Off) => SqlServerEncryptionMode::Off,
+                Some(SqlTlsMode::Verify) => SqlServerEncryptionMode::Verify(authority),
+                Some(SqlTlsMode::Strict) => SqlServerEncryptionMode::Strict(authority),
+                Some(SqlTlsMode::Trust) => SqlServerEncryptionMode::Trust,
             },
             instance: connection.server_name.clone(),
             connect_timeout: connection.connect_timeout.to_std(),
@@ -257,8 +257,8 @@ pub(super) async fn acquire_lock(
         milliseconds(time_limit)
     );
     let sets = match session.result_sets(&sql).await {
-        // Some TDS-compatible servers have no application locks. On those, only the step's `unless` query prevents a
-        // duplicate execution.
+        // Continue without a lock if the server has no `sp_getapplock`, as with some SQL Server-compatible products.
+        // Only the step's `unless` query then prevents the statements from running twice.
         Err(error) if error.number() == Some(NO_SUCH_PROCEDURE) => return Ok(()),
         other => other.map_err(|error| fault(&error))?,
     };
@@ -290,7 +290,7 @@ fn milliseconds(span: TimeSpan) -> i64 {
 fn bind_parameters<'a>(sql: &str, params: &'a [Value]) -> Result<Vec<SqlServerParameter<'a>>, Fault> {
     let expected = highest_parameter_index(sql);
     if expected != params.len() {
-        let message = format!("{sql:?} takes {expected} parameters, but {} were given", params.len());
+        let message = format!("SQL statement {sql:?} takes {expected} parameters, but {} were given", params.len());
         return Err(Fault::new("BTN-0715", message, "Correct the step's params. Refer to them as @P1, @P2 and so on."));
     }
     params.iter().map(parameter).collect()
@@ -314,7 +314,7 @@ fn unsupported_parameter_fault(value: &Value) -> Fault {
     Fault::new("BTN-0715", format!("cannot convert {value} to a SQL Server parameter"), "Pass it as a string.")
 }
 
-/// The highest `@Pn` outside of strings, quoted names and comments.
+/// Returns the highest `n` of any `@Pn` parameter in the statement, ignoring strings, quoted names and comments.
 fn highest_parameter_index(sql: &str) -> usize {
     let bytes = sql.as_bytes();
     let mut at = 0;
@@ -353,22 +353,22 @@ mod tests {
     use super::*;
     use crate::host::sqlserver::{SqlServerErrorMessage, SqlServerSessionLabel};
 
-    fn who() -> SqlServerSessionLabel {
+    fn session_label() -> SqlServerSessionLabel {
         SqlServerSessionLabel { target: "SQL2 at 10.0.0.2:1433".to_owned(), login: "baton".to_owned() }
     }
 
     fn refused(number: u32, message: &str) -> SqlServerError {
         SqlServerError::Statement {
-            who: who(),
-            said: SqlServerErrorMessage { number, state: 1, level: 14, message: message.to_owned() },
+            who: session_label(),
+            server_error: SqlServerErrorMessage { number, state: 1, level: 14, message: message.to_owned() },
         }
     }
 
     #[test]
     fn sql_server_errors_identify_instance_and_suggest_remedy() {
         let login = SqlServerError::Login {
-            who: who(),
-            said: SqlServerErrorMessage {
+            who: session_label(),
+            server_error: SqlServerErrorMessage {
                 number: 18456,
                 state: 1,
                 level: 14,
@@ -386,28 +386,36 @@ mod tests {
             (refused(1222, "lock"), "BTN-0609", "1222"),
             (refused(41140, "not the primary"), "BTN-0610", "41140"),
             (
-                SqlServerError::Broken { who: who(), number: Some(596), reason: "error 596, level 21".to_owned() },
+                SqlServerError::Broken {
+                    who: session_label(),
+                    number: Some(596),
+                    reason: "error 596, level 21".to_owned(),
+                },
                 "BTN-0608",
                 "596",
             ),
-            (SqlServerError::Routed { who: who(), to: "SQL3:1433".to_owned() }, "BTN-0604", "SQL3:1433"),
+            (SqlServerError::Routed { who: session_label(), to: "SQL3:1433".to_owned() }, "BTN-0604", "SQL3:1433"),
             (
-                SqlServerError::OtherInstance { who: who(), expected: "SQL2".to_owned(), found: "SQL9".to_owned() },
+                SqlServerError::OtherInstance {
+                    who: session_label(),
+                    expected: "SQL2".to_owned(),
+                    found: "SQL9".to_owned(),
+                },
                 "BTN-0605",
                 "SQL9",
             ),
             (
-                SqlServerError::Insecure { who: who(), reason: "certificate not valid for name".to_owned() },
+                SqlServerError::Insecure { who: session_label(), reason: "certificate not valid for name".to_owned() },
                 "BTN-0602",
                 "certificate",
             ),
             (
-                SqlServerError::Unreachable { who: who(), reason: "connection refused".to_owned() },
+                SqlServerError::Unreachable { who: session_label(), reason: "connection refused".to_owned() },
                 "BTN-0601",
                 "refused",
             ),
             (
-                SqlServerError::Handshake { who: who(), reason: "tls handshake eof".to_owned() },
+                SqlServerError::Handshake { who: session_label(), reason: "tls handshake eof".to_owned() },
                 "BTN-0616",
                 "no common cipher",
             ),
@@ -423,14 +431,14 @@ mod tests {
     }
 
     #[test]
-    fn msdtc_errors_are_not_reported_as_write_attempts() {
+    fn distributed_transaction_errors_are_not_reported_as_write_attempts() {
         let code = |number: u32| read_only_query_fault(&refused(number, "no")).code;
         assert_eq!([7391, 8501].map(code), ["BTN-0477"; 2]);
         assert_eq!([code(226), code(1222)], ["BTN-0725", "BTN-0609"]);
     }
 
     #[test]
-    fn parameter_count_ignores_strings_and_comments() {
+    fn sql_parameter_count_ignores_placeholders_in_strings_and_comments() {
         let table = [
             ("SELECT 1", 0),
             ("SELECT @P1, @p2", 2),
@@ -447,7 +455,8 @@ mod tests {
     #[test]
     fn json_values_bind_as_matching_sql_server_types() {
         let values = [json!(null), json!(true), json!(-3), json!(1.5), json!("O'Hara")];
-        let kinds: Vec<SqlServerParameter> = values.iter().map(|value| parameter(value).expect("fits")).collect();
+        let kinds: Vec<SqlServerParameter> =
+            values.iter().map(|value| parameter(value).expect("a supported value")).collect();
         assert_eq!(
             kinds,
             [
@@ -459,7 +468,7 @@ mod tests {
             ]
         );
         for value in [json!([1]), json!({"a": 1}), json!(u64::MAX)] {
-            assert_eq!(parameter(&value).expect_err("no parameter").code, "BTN-0715", "{value}");
+            assert_eq!(parameter(&value).expect_err("an unsupported value").code, "BTN-0715", "{value}");
         }
         assert_eq!(bind_parameters("SELECT @P1", &[]).expect_err("one is missing").code, "BTN-0715");
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use baton_model::{action::sql::Connection, outcome::DryRunObservation};
 use baton_sqlserver::{
     control::{ServerPermission, StatementFaultKind},
-    world::{group::ClusterType, server::SqlLoginAccount},
+    world::{group::AvailabilityGroupClusterType, server::SqlLoginAccount},
 };
 use serde_json::{Value, json};
 
@@ -34,20 +34,20 @@ impl SqlServerFixture {
         action(name, params)
     }
 
-    async fn ledger() -> Self {
-        let lab = SqlServerFixture::start(SqlServerFixtureConfig::new(ClusterType::Wsfc)).await;
+    async fn with_ledger_table() -> Self {
+        let servers = SqlServerFixture::start(SqlServerFixtureConfig::new(AvailabilityGroupClusterType::Wsfc)).await;
         let table =
             "CREATE TABLE dbo.ledger (number int PRIMARY KEY, amount numeric(25,0) NULL, word nvarchar(40) NULL)";
-        lab.sql("sql.exec", json!({ "statements": [{ "sql": table }] })).await.expect("made");
-        lab
+        servers.sql("sql.exec", json!({ "statements": [{ "sql": table }] })).await.expect("the table is created");
+        servers
     }
 
-    fn rows(&self) -> usize {
+    fn ledger_row_count(&self) -> usize {
         self.control
             .rows("S1", "db2", "dbo.ledger")
-            .expect("a world")
+            .expect("the simulated instance is readable")
             .len()
-            .max(self.control.rows("S1", "db2", "ledger").expect("a world").len())
+            .max(self.control.rows("S1", "db2", "ledger").expect("the simulated instance is readable").len())
     }
 }
 
@@ -64,20 +64,24 @@ fn fault(failure: Result<ActionEffect, ActionFailure>) -> baton_model::outcome::
 
 #[tokio::test(flavor = "multi_thread")]
 async fn sql_exec_statements_commit_atomically() {
-    let lab = SqlServerFixture::ledger().await;
-    let effect = lab.sql("sql.exec", json!({ "statements": [insert(1), insert(2)] })).await.expect("both");
-    assert_eq!((&effect.data["rows"], lab.rows()), (&json!([1, 1]), 2), "{effect:?}");
+    let servers = SqlServerFixture::with_ledger_table().await;
+    let effect =
+        servers.sql("sql.exec", json!({ "statements": [insert(1), insert(2)] })).await.expect("both inserts succeed");
+    assert_eq!((&effect.data["rows"], servers.ledger_row_count()), (&json!([1, 1]), 2), "{effect:?}");
     let no_match =
         json!({ "sql": "UPDATE dbo.ledger SET word = @P1 WHERE number = @P2", "params": ["x", 99], "rows": 1 });
-    let failed = fault(lab.sql("sql.exec", json!({ "statements": [insert(3), no_match] })).await);
-    assert_eq!((failed.code.as_str(), lab.rows()), ("BTN-0720", 2), "{failed}");
-    let duplicate = fault(lab.sql("sql.exec", json!({ "statements": [insert(3), insert(1)] })).await);
-    assert_eq!(lab.rows(), 2, "the first insert was rolled back too");
+    let failed = fault(servers.sql("sql.exec", json!({ "statements": [insert(3), no_match] })).await);
+    assert_eq!((failed.code.as_str(), servers.ledger_row_count()), ("BTN-0720", 2), "{failed}");
+    let duplicate = fault(servers.sql("sql.exec", json!({ "statements": [insert(3), insert(1)] })).await);
+    assert_eq!(servers.ledger_row_count(), 2, "the first insert was rolled back too");
     assert!(duplicate.message.contains("S1 at ") && duplicate.message.contains("login baton"), "{duplicate}");
-    let commits = fault(lab.sql("sql.exec", json!({ "statements": [{ "sql": "COMMIT" }] })).await);
+    let commits = fault(servers.sql("sql.exec", json!({ "statements": [{ "sql": "COMMIT" }] })).await);
     assert_eq!(commits.code, "BTN-0719");
-    lab.sql("sql.exec", json!({ "statements": [insert(4)], "lock_timeout": "3s" })).await.expect("nobody holds it");
-    assert_eq!(lab.statement_count("SET LOCK_TIMEOUT 3000"), 1);
+    servers
+        .sql("sql.exec", json!({ "statements": [insert(4)], "lock_timeout": "3s" }))
+        .await
+        .expect("no other session holds a lock");
+    assert_eq!(servers.statement_count("SET LOCK_TIMEOUT 3000"), 1);
 }
 
 #[test]
@@ -92,7 +96,7 @@ fn sql_exec_is_retried_without_check_only_if_marked_idempotent() {
 }
 
 #[tokio::test]
-async fn connection_settings_map_to_postgres_and_sql_server_targets() {
+async fn connection_settings_are_converted_for_postgres_and_sql_server() {
     let mut fixture = ActionTestFixture::new();
     fixture.secrets.insert("db".into(), "hunter2".into());
     let context = fixture.context("1", Duration::from_secs(20));
@@ -112,79 +116,82 @@ async fn connection_settings_map_to_postgres_and_sql_server_targets() {
     let named = json!({ "kind": "sqlserver", "tls": "strict", "certificate_name": "db", "server_name": "DB1" });
     let target = sqlserver::target(&connection(named), &context).await.expect("an instance");
     let authority = host::sqlserver::CertificateVerificationSettings { ca_file: None, name: Some("db".to_owned()) };
-    assert_eq!(target.encryption, host::sqlserver::SqlServerEncryption::Strict(authority));
+    assert_eq!(target.encryption, host::sqlserver::SqlServerEncryptionMode::Strict(authority));
     assert_eq!((target.port, target.instance.as_deref()), (1433, Some("DB1")));
     assert_eq!((target.connect_timeout, target.database.as_str()), (Duration::from_secs(2), "shop"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn state_check_determines_commit_outcome_after_connection_loss() {
-    let lab = SqlServerFixture::ledger().await;
+async fn unless_query_reveals_whether_interrupted_commit_succeeded() {
+    let servers = SqlServerFixture::with_ledger_table().await;
     let unless =
         json!({ "sql": "SELECT CAST(COUNT(*) AS bit) AS done FROM dbo.ledger WHERE number = @P1", "params": [7] });
     for (injected, committed) in [(StatementFaultKind::DropBefore, false), (StatementFaultKind::DropAfter, true)] {
         let case = format!("{injected:?}");
-        lab.inject_fault("S1", "COMMIT TRANSACTION", injected);
+        servers.inject_fault("S1", "COMMIT TRANSACTION", injected);
         let params = json!({ "statements": [insert(7)], "unless": unless });
-        let ended = lab.sql("sql.exec", params.clone()).await;
+        let ended = servers.sql("sql.exec", params.clone()).await;
         assert!(
             matches!(&ended, Err(ActionFailure::UnknownOutcome(fault)) if fault.code == "BTN-0608"),
             "{case}: {ended:?}"
         );
         let mut observed = params;
-        observed["connection"] = lab.connection("S1");
+        observed["connection"] = servers.connection("S1");
         observed["connection"]["database"] = json!("db2");
-        let context = lab.fixture.context("observe", Duration::from_secs(20));
+        let context = servers.fixture.context("observe", Duration::from_secs(20));
         let observation = action("sql.exec", observed).observe(&context).await.expect("observed");
         assert_eq!(matches!(observation, DryRunObservation::InPlace { .. }), committed, "{case}: {observation:?}");
     }
-    assert_eq!(lab.rows(), 1);
-    let again = lab.sql("sql.exec", json!({ "statements": [insert(7)], "unless": unless })).await.expect("already so");
-    assert_eq!((again.changed, lab.rows()), (Some(false), 1));
+    assert_eq!(servers.ledger_row_count(), 1);
+    let again = servers
+        .sql("sql.exec", json!({ "statements": [insert(7)], "unless": unless }))
+        .await
+        .expect("the row already exists");
+    assert_eq!((again.changed, servers.ledger_row_count()), (Some(false), 1));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn sql_query_returns_json_rows_without_losing_precision() {
-    let lab = SqlServerFixture::ledger().await;
-    lab.sql("sql.exec", json!({ "statements": [insert(1), insert(2)] })).await.expect("both");
+    let servers = SqlServerFixture::with_ledger_table().await;
+    servers.sql("sql.exec", json!({ "statements": [insert(1), insert(2)] })).await.expect("both inserts succeed");
     let query = json!({ "sql": "SELECT number, amount, word, CAST(1 AS bit) AS flag, CAST(NULL AS int) AS nothing FROM dbo.ledger WHERE number >= @P1 ORDER BY number",
         "params": [1], "expect": "size(rows) == 2 && rows[0].flag && rows[0].word == \"O'Hara\" && rows[0].amount == 25 && rows[0].amount == '25'", "rows_max": 1 });
-    let effect = lab.sql("sql.query", query).await.expect("as expected");
+    let effect = servers.sql("sql.query", query).await.expect("as expected");
     let row = json!({ "number": 1, "amount": "25", "word": "O'Hara", "flag": true, "nothing": null });
     assert_eq!(effect.data, json!({ "rows": [row], "left_out": 1 }));
     let unmet = json!({ "sql": "SELECT number FROM dbo.ledger", "expect": "size(rows) == 3" });
-    let unmet = fault(lab.sql("sql.query", unmet).await);
-    // The message names the server, so that the operator need not guess which of two is meant.
+    let unmet = fault(servers.sql("sql.query", unmet).await);
+    // The error message must name the server, because a step may involve two servers.
     assert!(unmet.code == "BTN-0723" && unmet.message.contains("S1, database "), "{unmet}");
     assert!(!unmet.remedy.is_empty(), "{unmet}");
-    let missing = fault(lab.sql("sql.query", json!({ "sql": "SELECT @P1 AS one" })).await);
+    let missing = fault(servers.sql("sql.query", json!({ "sql": "SELECT @P1 AS one" })).await);
     assert_eq!(missing.code, "BTN-0715");
-    let unknown = fault(lab.sql("sql.query", json!({ "sql": "SELECT number FROM dbo.nowhere" })).await);
+    let unknown = fault(servers.sql("sql.query", json!({ "sql": "SELECT number FROM dbo.nowhere" })).await);
     assert!(unknown.code == "BTN-0610" && unknown.message.contains("error 208"), "{unknown}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn waiting_sql_query_survives_server_restart() {
-    let lab = SqlServerFixture::ledger().await;
+    let servers = SqlServerFixture::with_ledger_table().await;
     // The table is still empty, so `rows[0]` cannot be evaluated yet and the query must keep waiting.
     let query = json!({ "sql": "SELECT number FROM dbo.ledger", "expect": "rows[0].number == 1", "wait": true });
-    let waiting = lab.sql("sql.query", query);
+    let waiting = servers.sql("sql.query", query);
     let meanwhile = async {
-        lab.kill("S1");
-        lab.start_instance("S1");
+        servers.kill("S1");
+        servers.start_instance("S1");
         let inserted = json!({ "statements": [insert(1)] });
-        while lab.sql("sql.exec", inserted.clone()).await.is_err() {
+        while servers.sql("sql.exec", inserted.clone()).await.is_err() {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
     let (waited, ()) = tokio::join!(waiting, meanwhile);
-    assert_eq!(waited.expect("it came").data["rows"], json!([{ "number": 1 }]));
+    assert_eq!(waited.expect("the expected row appears").data["rows"], json!([{ "number": 1 }]));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn permission_errors_identify_login_and_suggest_remedy() {
-    let mut shape = SqlServerFixtureConfig::new(ClusterType::Wsfc);
-    shape.accounts = vec![
+    let mut config = SqlServerFixtureConfig::new(AvailabilityGroupClusterType::Wsfc);
+    config.accounts = vec![
         SqlLoginAccount::with_permissions("blind", PASSWORD, &[]),
         SqlLoginAccount::with_permissions(
             "watcher",
@@ -192,20 +199,20 @@ async fn permission_errors_identify_login_and_suggest_remedy() {
             &[ServerPermission::ViewServerState, ServerPermission::ViewAnyDefinition],
         ),
     ];
-    let lab = SqlServerFixture::start(shape).await;
-    let ask = async |name: &str, extra: Value, user: &str, password: &str| {
-        let mut params = lab.params_for("S2", extra);
+    let servers = SqlServerFixture::start(config).await;
+    let failover_error = async |name: &str, extra: Value, user: &str, password: &str| {
+        let mut params = servers.params_for("S2", extra);
         params["connection"]["user"] = json!(user);
         params["connection"]["password"] = json!(password);
         for replica in params["replicas"].as_array_mut().expect("replicas") {
             replica["user"] = json!(user);
             replica["password"] = json!(password);
         }
-        fault(action(name, params).act(&lab.fixture.context(name, Duration::from_secs(20))).await)
+        fault(action(name, params).act(&servers.fixture.context(name, Duration::from_secs(20))).await)
     };
-    let wrong = ask("mssql.ag.failover", json!({}), "baton", "wrong").await;
-    let blind = ask("mssql.ag.failover", json!({}), "blind", PASSWORD).await;
-    let watcher = ask("mssql.ag.failover", json!({}), "watcher", PASSWORD).await;
+    let wrong = failover_error("mssql.ag.failover", json!({}), "baton", "wrong").await;
+    let blind = failover_error("mssql.ag.failover", json!({}), "blind", PASSWORD).await;
+    let watcher = failover_error("mssql.ag.failover", json!({}), "watcher", PASSWORD).await;
     for (fault, code, login, number) in [
         (wrong, "BTN-0603", "baton", "18456"),
         (blind, "BTN-0606", "blind", "300"),
@@ -221,25 +228,25 @@ async fn permission_errors_identify_login_and_suggest_remedy() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn sql_side_effects_are_rolled_back_in_dry_runs_and_prechecks() {
-    let lab = SqlServerFixture::ledger().await;
-    let context = |step: &str| lab.fixture.context(step, Duration::from_secs(20));
+    let servers = SqlServerFixture::with_ledger_table().await;
+    let context = |step: &str| servers.fixture.context(step, Duration::from_secs(20));
     let writes = json!({ "sql": "SELECT 1 AS one; INSERT INTO dbo.ledger (number) VALUES (1)" });
-    let query = lab.build_action("sql.query", writes);
+    let query = servers.build_action("sql.query", writes);
     let observed = query.observe(&context("1")).await.expect("a dry run");
     assert!(matches!(observed, DryRunObservation::InPlace { .. }), "{observed:?}");
     query.act(&context("p1")).await.expect("a precheck");
     let unless = json!({ "sql": "SELECT CAST(0 AS bit) AS done; INSERT INTO dbo.ledger (number) VALUES (2)" });
-    let exec = lab.build_action("sql.exec", json!({ "statements": [insert(3)], "unless": unless }));
+    let exec = servers.build_action("sql.exec", json!({ "statements": [insert(3)], "unless": unless }));
     let observed = exec.observe(&context("1")).await.expect("a dry run");
     assert!(matches!(observed, DryRunObservation::Differs { .. }), "{observed:?}");
-    assert_eq!(lab.rows(), 0, "all writes were rolled back");
+    assert_eq!(servers.ledger_row_count(), 0, "all writes were rolled back");
 
     // Rolling back a transaction cannot undo SHUTDOWN, so this query must be rejected.
-    let acts = lab.build_action("sql.query", json!({ "sql": "SELECT 1 AS one; SHUTDOWN" }));
+    let acts = servers.build_action("sql.query", json!({ "sql": "SELECT 1 AS one; SHUTDOWN" }));
     assert_eq!(acts.observe(&context("1")).await.expect_err("refused").code, "BTN-0724");
     assert_eq!(fault(acts.act(&context("p1")).await).code, "BTN-0724");
 
     query.act(&context("1")).await.expect("a step");
     exec.act(&context("2")).await.expect("a step");
-    assert_eq!(lab.rows(), 2, "the write in `unless` was rolled back");
+    assert_eq!(servers.ledger_row_count(), 2, "the write in `unless` was rolled back");
 }

@@ -17,7 +17,7 @@ const BODY_BYTES_MAX: usize = 1 << 20;
 
 /// A parsed HTTP URL.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct HttpTarget {
+pub struct ParsedHttpUrl {
     pub host: String,
     pub port: u16,
     pub tls: bool,
@@ -26,7 +26,7 @@ pub struct HttpTarget {
     path: String,
 }
 
-impl HttpTarget {
+impl ParsedHttpUrl {
     pub fn parse(url: &str) -> Result<Self, Fault> {
         let invalid = |reason: &str| invalid_url_fault(url, reason);
         let (rest, tls) = match (url.strip_prefix("http://"), url.strip_prefix("https://")) {
@@ -62,9 +62,9 @@ fn invalid_url_fault(url: &str, reason: &str) -> Fault {
     Fault::new("BTN-0542", format!("the URL {url:?} {reason}."), remedy)
 }
 
-/// Fails if the parameters contradict each other.
+/// Fails if the HTTP probe's URL is invalid, or if its TLS options contradict the URL or each other.
 pub fn check(probe: &HttpProbe) -> Result<(), Fault> {
-    let target = HttpTarget::parse(&probe.url)?;
+    let target = ParsedHttpUrl::parse(&probe.url)?;
     if !target.tls && (probe.ca_file.is_some() || !probe.verify) {
         return Err(invalid_url_fault(&probe.url, "does not use TLS, so ca_file and verify do not apply"));
     }
@@ -82,7 +82,7 @@ pub struct HttpResponse {
 }
 
 /// Sends a GET request to the first of the host's addresses that responds. The caller sets the timeout.
-pub async fn get(probe: &HttpProbe, target: &HttpTarget, addresses: Vec<SocketAddr>) -> io::Result<HttpResponse> {
+pub async fn get(probe: &HttpProbe, target: &ParsedHttpUrl, addresses: Vec<SocketAddr>) -> io::Result<HttpResponse> {
     let stream = dial::connect_any(addresses).await?;
     let stream: BoxedByteStream = match target.tls {
         true => Box::new(tls_client::handshake(stream, &target.host, probe.ca_file.as_deref(), probe.verify).await?),
@@ -104,15 +104,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn http_urls_are_parsed_or_rejected() {
-        let target = HttpTarget::parse("http://[::1]:8080/a?b=c#d").unwrap();
+    fn http_url_parser_accepts_valid_urls_and_rejects_invalid_ones() {
+        let target = ParsedHttpUrl::parse("http://[::1]:8080/a?b=c#d").unwrap();
         assert_eq!((target.host.as_str(), target.port, target.path.as_str()), ("::1", 8080, "/a?b=c"));
-        let target = HttpTarget::parse("http://h?x").unwrap();
+        let target = ParsedHttpUrl::parse("http://h?x").unwrap();
         assert_eq!((target.host.as_str(), target.port, target.path.as_str()), ("h", 80, "/?x"));
-        let target = HttpTarget::parse("https://h/").unwrap();
+        let target = ParsedHttpUrl::parse("https://h/").unwrap();
         assert_eq!((target.host.as_str(), target.port, target.tls), ("h", 443, true));
         for bad in ["h:80", "ftp://h/", "http://", "http://h:x/", "http://h:70000/", "http://u:p@h/", "http://h/a b"] {
-            assert_eq!(HttpTarget::parse(bad).unwrap_err().code, "BTN-0542", "{bad}");
+            assert_eq!(ParsedHttpUrl::parse(bad).unwrap_err().code, "BTN-0542", "{bad}");
         }
     }
 

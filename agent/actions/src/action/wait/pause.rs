@@ -1,4 +1,5 @@
-//! `wait.pause`: waits for a fixed time. Where a condition can be checked, the other waits finish sooner and verify it.
+//! `wait.pause`: waits for a fixed time. If a condition can be checked instead, prefer the other `wait.*` actions,
+//! which finish as soon as it is met.
 
 use async_trait::async_trait;
 use baton_model::{

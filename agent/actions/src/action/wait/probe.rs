@@ -1,5 +1,5 @@
-//! Runs one TCP, HTTP or command probe, for waits and service readiness checks. A network probe takes at most
-//! [`NETWORK_PROBE_TIMEOUT`]. It never returns an error: failures are part of the result.
+//! Runs one TCP, HTTP or command probe, for the `wait.*` actions and for service readiness checks. A network probe
+//! takes at most [`NETWORK_PROBE_TIMEOUT`]. A failed probe is returned as a `ProbeOutcome`, never as an error.
 
 use std::io;
 use std::net::SocketAddr;
@@ -77,7 +77,7 @@ pub(super) async fn run_probe_with_resolver(
                 }
             }
             ReadinessProbe::Http(expected) => {
-                let target = match http::HttpTarget::parse(&expected.url) {
+                let target = match http::ParsedHttpUrl::parse(&expected.url) {
                     Ok(target) => target,
                     Err(fault) => return ProbeOutcome::NotRun(fault.to_string()),
                 };
@@ -132,7 +132,8 @@ pub(super) async fn run_probe_with_resolver(
     }
 }
 
-/// Resolves a host name. A failure or timeout here says nothing about the service.
+/// Resolves a host name. Callers report a failure or timeout as "probe not run", because a DNS problem does not show
+/// whether the service is healthy.
 async fn resolve_addresses(
     resolver: &dyn HostResolver,
     host: &str,

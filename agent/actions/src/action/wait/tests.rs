@@ -1,4 +1,4 @@
-//! Tests with real sockets and programs.
+//! Tests of the `wait.*` actions, using real sockets and programs.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -64,7 +64,7 @@ async fn wait_timeout_error_includes_last_result() {
 }
 
 #[tokio::test]
-async fn timed_out_wait_reports_result_from_before_command_hung() {
+async fn wait_timeout_reports_last_completed_check_when_command_hangs() {
     let fixture = ActionTestFixture::new();
     let script =
         fixture.script("once", "d=${0%/*}; if [ -e $d/been ]; then exec sleep 1000; fi; touch $d/been; exit 9");
@@ -198,7 +198,7 @@ async fn probe_falls_back_to_second_resolved_address() {
 }
 
 #[tokio::test]
-async fn unresolvable_host_reports_probe_as_not_run() {
+async fn probe_is_reported_as_not_run_when_dns_lookup_fails() {
     let fixture = ActionTestFixture::new();
     for probe in network_probes() {
         let answer =

@@ -1,4 +1,5 @@
-//! These tests open a FIFO with no writer, which really hangs until the test releases it.
+//! Tests of blocking calls. To simulate a hung network share, they open a FIFO that has no writer, which blocks until
+//! the test releases it.
 
 use super::*;
 
@@ -52,7 +53,7 @@ async fn hung_path_does_not_block_calls_to_other_paths() {
     let result = run_blocking_call(SHORT, move |call| call.read(&path))
         .await
         .expect("it does not hang")
-        .expect_err("nobody answers");
+        .expect_err("a path below a hung path times out");
     assert_eq!(result.kind(), io::ErrorKind::TimedOut, "{result}");
     assert!(hung_path_fault(&result, "").is_some_and(|fault| fault.code == "BTN-0467"));
 
@@ -78,7 +79,7 @@ async fn hung_paths_are_checked_concurrently() {
     let paths = pipes.iter().map(|pipe| pipe.path.clone()).collect();
     let detection = detect_hung_paths(LONG, paths, |call: &BlockingCallHandle, path: PathBuf| drop(call.read(&path)));
     tokio::select! {
-        () = detection => panic!("they hang"),
+        () = detection => panic!("the calls should hang"),
         () = wait_for(|| pipes.iter().all(|pipe| pipe.is_entered_by(1))) => {}
     }
 }
@@ -104,12 +105,12 @@ async fn reader_waits_for_write_to_same_path() {
         File::options().read(true).write(true).open(&pipe.path)
     };
     let (changed, seen, opened) = tokio::join!(writer, reader, release);
-    assert!(changed.expect("it ends").is_ok() && opened.is_ok());
-    assert!(seen.expect("it ends").expect("it answers"), "the path was read before the write finished");
+    assert!(changed.expect("the writer finishes").is_ok() && opened.is_ok());
+    assert!(seen.expect("it ends").expect("the path is accessible"), "the path was read before the write finished");
 }
 
 #[tokio::test]
-async fn abandoned_blocking_call_cannot_write() {
+async fn blocking_call_cannot_write_after_caller_stops_waiting() {
     let pipe = HangingFifo::new();
     let (result, receiver) = mpsc::channel();
     let path = pipe.path.clone();
@@ -118,7 +119,7 @@ async fn abandoned_blocking_call_cannot_write() {
         let _ = result.send(call.write(&path).is_ok());
     });
     tokio::select! {
-        _ = late => panic!("it hangs"),
+        _ = late => panic!("the call should hang"),
         () = wait_for(|| pipe.is_entered_by(1)) => {}
     }
     drop(pipe);
@@ -126,7 +127,7 @@ async fn abandoned_blocking_call_cannot_write() {
 }
 
 #[tokio::test]
-async fn abandoned_call_releases_exclusive_large_file_slot() {
+async fn cancelled_hung_call_does_not_block_next_large_file_read() {
     let (pipe, runtime) = (HangingFifo::new(), runtime::Handle::current().id());
     let path = pipe.path.clone();
     let first = run_blocking_call(LONG, move |call| call.acquire_large_file_slot().and_then(|()| call.read(&path)));
@@ -136,16 +137,16 @@ async fn abandoned_call_releases_exclusive_large_file_slot() {
     };
     let mut second = Box::pin(second);
     tokio::select! {
-        _ = first => panic!("it hangs"),
-        _ = &mut second => panic!("it was not its turn"),
+        _ = first => panic!("the first call should hang"),
+        _ = &mut second => panic!("the second call should wait for the first"),
         () = wait_for(|| calls_in_progress(runtime) == 2) => {}
     }
     // The first call was abandoned and still hangs, but it no longer keeps the second call waiting.
-    assert!(second.await.expect("it ends").is_ok());
+    assert!(second.await.expect("the second call finishes").is_ok());
 }
 
 #[tokio::test]
-async fn hung_calls_are_limited_to_maximum_thread_count() {
+async fn new_blocking_call_is_rejected_at_thread_limit() {
     let pipe = HangingFifo::new();
     let mut hanging = tokio::task::JoinSet::new();
     for _ in 0..CALLS_MAX {

@@ -13,7 +13,8 @@ use baton_platform::private_files;
 
 use super::real_path::{allow_any_path, real_path};
 
-/// Returns the file, or a parent directory, that users other than SYSTEM, administrators and the agent's can modify.
+/// Returns a warning if a user other than SYSTEM, an administrator or the agent's user can modify the file or a
+/// directory above it.
 pub fn find_insecure_path(file: &Path) -> Option<InsecureFileWarning> {
     let real = real_path(file, &allow_any_path).ok()?;
     let find = |path: &Path| Some((path.to_owned(), private_files::writer(path, path != real).ok()??));
@@ -37,8 +38,8 @@ impl fmt::Display for InsecureFileWarning {
     }
 }
 
-/// The reason why others can change a file. The metadata does not show this on Windows, so every file counts as open to
-/// others.
+/// Returns why other users might be able to modify a file. On Windows, file metadata does not show permissions, so
+/// every file is reported as possibly writable.
 pub fn untrusted_write_access(_: &Metadata, _: bool, _: Option<u32>) -> Option<String> {
     Some("may be writable by other users (this cannot be checked on Windows)".to_owned())
 }

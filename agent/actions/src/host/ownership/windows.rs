@@ -1,4 +1,4 @@
-//! Windows has no numeric user ids, so all requests fail.
+//! Windows stubs for file ownership. Windows has no numeric user ids, so every attempt to change an owner fails.
 
 use std::{fs::Metadata, io, path::Path};
 
@@ -6,7 +6,7 @@ fn unsupported<T>() -> io::Result<T> {
     Err(io::Error::new(io::ErrorKind::Unsupported, "numeric user ids are not supported on Windows"))
 }
 
-/// The uid of this process: always 0, as for every file.
+/// Returns 0. Windows has no numeric user ids, so this process and every file are reported with uid 0.
 pub fn effective_uid() -> u32 {
     0
 }

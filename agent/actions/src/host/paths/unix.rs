@@ -17,7 +17,8 @@ pub fn is_absolute(text: &str) -> bool {
     text.starts_with('/')
 }
 
-/// Whether a path is absolute and has no `.` or `..` components. Only links can give such a file a second path.
+/// Whether a path is absolute and has no `.` or `..` components. Two different paths of this form can refer to the same
+/// file only through links.
 pub fn is_normal(path: &Path) -> bool {
     path.is_absolute() && path.components().all(|part| matches!(part, Component::RootDir | Component::Normal(_)))
 }
@@ -27,12 +28,12 @@ pub fn is_same(one: &str, other: &str) -> bool {
     one == other
 }
 
-/// The directory name for a group or step. Different names map to different directories.
+/// Returns the directory name to use for a failover group or step name. On Linux, the name is used unchanged.
 pub fn directory_name(name: &str) -> Cow<'_, str> {
     Cow::Borrowed(name)
 }
 
-/// A program's name without its extension, on platforms that have one.
+/// Returns the program's name unchanged, because Linux programs have no `.exe` extension to remove.
 pub fn program_name(name: &str) -> &str {
     name
 }

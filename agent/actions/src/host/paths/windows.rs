@@ -14,11 +14,12 @@ pub const ABSOLUTE_PREFIX: &str = r"C:\ or \\server\share";
 /// An example program directory, for messages.
 pub const EXAMPLE_PROGRAM_DIRECTORY: &str = r"C:\Program Files\App\";
 
-/// Long enough to keep the names on one host distinct.
+/// The number of hash characters appended to a directory name. It is long enough to keep the names on one host
+/// distinct.
 const DIGEST_CHARS: usize = 12;
 /// Reserved device names, in any directory and with any extension.
 const DEVICES: [&str; 6] = ["AUX", "CON", "CONIN$", "CONOUT$", "NUL", "PRN"];
-/// Reserved device names when followed by a digit.
+/// Prefixes that form a reserved Windows device name when followed by a digit, such as `COM1`.
 const NUMBERED_DEVICES: [&str; 2] = ["COM", "LPT"];
 /// Windows-specific environment variables that affect which code a program runs. Case-insensitive.
 const CODE_LOADING_VARIABLES: [&str; 12] = [
@@ -48,8 +49,8 @@ pub fn is_absolute(text: &str) -> bool {
     is_on_a_drive || share.is_some_and(|share| share.starts_with(|first: char| first.is_alphanumeric()))
 }
 
-/// Whether a path is absolute and has no `.`, `..`, stream or device in it. Then only links, case and short names can
-/// give the same file another path.
+/// Whether a path is absolute and contains no `.`, `..`, alternate data stream or device name. Two different paths of
+/// this form can refer to the same file only through links, letter case or 8.3 short names.
 pub fn is_normal(path: &Path) -> bool {
     path.is_absolute()
         && path.components().all(|part| match part {
@@ -78,8 +79,8 @@ pub fn is_same(one: &str, other: &str) -> bool {
     normalize(one) == normalize(other)
 }
 
-/// The directory name for a group or step. Different names map to different directories, despite case-insensitivity and
-/// reserved device names.
+/// Returns the directory name to use for a failover group or step name. A name that has upper-case letters or is not a
+/// plain Windows file name gets a hash suffix, so that different names never share a directory.
 pub fn directory_name(name: &str) -> Cow<'_, str> {
     let is_usable = is_plain(name) && !name.contains(char::is_uppercase);
     if is_usable {

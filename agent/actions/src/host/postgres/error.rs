@@ -65,10 +65,11 @@ pub(super) fn is_connection_refused(error: &tokio_postgres::Error) -> bool {
     cause.is_some_and(|cause| cause.kind() == std::io::ErrorKind::ConnectionRefused)
 }
 
-/// Whether the server has no TLS, its certificate is invalid, or it accepts this host and user only unencrypted
-/// (`hostnossl`).
+/// Whether the error means that a TLS connection is impossible: the server has no TLS, its certificate is invalid, or
+/// `pg_hba.conf` accepts this host and user only unencrypted (`hostnossl`).
 pub(super) fn is_tls_failure(error: &tokio_postgres::Error) -> bool {
     let refused = error.as_db_error().map(DbError::code) == Some(&SqlState::INVALID_AUTHORIZATION_SPECIFICATION);
-    // The library does not expose the kind of its errors, so the text is compared.
+    // tokio-postgres does not expose the kind of its errors, so a handshake failure can only be recognized by its
+    // message.
     refused || error.to_string() == "error performing TLS handshake"
 }

@@ -1,6 +1,6 @@
-//! A session over a local server's Unix socket, as a host user. No password is needed: by default PostgreSQL accepts
-//! its own OS user there (`peer` authentication). The agent runs as root, so the connecting thread switches to that
-//! user.
+//! Connects to a local PostgreSQL server through its Unix socket. No password is needed, because by default PostgreSQL
+//! accepts its own OS user on that socket (`peer` authentication). The agent runs as root, so the connecting thread
+//! first switches to that OS user.
 
 use std::{
     io,
@@ -20,7 +20,7 @@ use crate::host::blocking::{self, BlockingCallHandle};
 /// Timeout for connecting to the Unix socket. It is short, because a local server either responds immediately or is
 /// hung.
 const SOCKET_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// This database exists in every installation.
+/// The database that local sessions connect to. It exists in every PostgreSQL installation.
 const DATABASE: &str = "postgres";
 
 /// A server's Unix socket and the user to connect as.
@@ -85,14 +85,14 @@ impl PgSession {
 pub(super) async fn cancel(token: CancelToken, socket: &Path) -> Result<(), tokio_postgres::Error> {
     match tokio::net::UnixStream::connect(socket).await {
         Ok(stream) => token.cancel_query_raw(stream, NoTls).await,
-        // Nothing listens any more, so there is nothing to cancel.
+        // The server no longer listens on its socket, so there is no statement to cancel.
         Err(_) => Ok(()),
     }
 }
 
 /// Connects as this user. Permanently changes the calling thread's uid, so the thread must exit afterwards.
 fn connect_as(uid: u32, socket: &Path) -> io::Result<UnixStream> {
-    /// Leaves the real and saved uid unchanged.
+    /// The `setresuid` argument that leaves an id unchanged. It is passed for the real and saved uid.
     const KEEP: libc::c_long = -1;
     if rustix::process::geteuid().as_raw() != uid {
         // SAFETY: this system call takes no pointers. Called directly, without the C library's wrapper, it changes this
@@ -124,11 +124,13 @@ mod tests {
         let listener = std::os::unix::net::UnixListener::bind(&path).expect("a socket");
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o777)).expect("set");
         let own = rustix::process::geteuid().as_raw();
-        // Without root the thread can only stay the same user.
+        // Only root can switch users. As root, connect as `nobody` (65534). Otherwise connect as the current user.
         let expected_uid = if own == 0 { 65_534 } else { own };
-        let connected =
-            std::thread::spawn(move || connect_as(expected_uid, &path)).join().expect("it ends").expect("connected");
-        let (accepted, _) = listener.accept().expect("a caller");
+        let connected = std::thread::spawn(move || connect_as(expected_uid, &path))
+            .join()
+            .expect("the thread does not panic")
+            .expect("connected");
+        let (accepted, _) = listener.accept().expect("a client connects");
         assert_eq!(peer(&accepted), expected_uid);
         assert_eq!(rustix::process::geteuid().as_raw(), own);
         drop(connected);

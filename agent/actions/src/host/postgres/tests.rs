@@ -15,17 +15,17 @@ async fn start_plaintext_server() -> u16 {
             tokio::spawn(async move {
                 let length = client.read_u32().await.expect("a first message");
                 let mut message = vec![0; length as usize - 4];
-                client.read_exact(&mut message).await.expect("all of it");
+                client.read_exact(&mut message).await.expect("the whole message");
                 // A request for TLS has eight bytes; a startup message is longer, since it contains the user's
                 // name.
                 if length == 8 {
-                    client.write_all(b"N").await.expect("told");
+                    client.write_all(b"N").await.expect("the refusal of TLS is sent");
                     // A client that insists on TLS disconnects here.
                     let Ok(length) = client.read_u32().await else { return };
                     message.resize(length as usize - 4, 0);
-                    client.read_exact(&mut message).await.expect("all of it");
+                    client.read_exact(&mut message).await.expect("the whole startup message");
                 }
-                client.write_all(b"R\0\0\0\x08\0\0\0\0Z\0\0\0\x05I").await.expect("let in");
+                client.write_all(b"R\0\0\0\x08\0\0\0\0Z\0\0\0\x05I").await.expect("the login reply is sent");
                 // Reads until the client disconnects.
                 while client.read(&mut message).await.is_ok_and(|bytes| bytes > 0) {}
             });
@@ -55,13 +55,14 @@ async fn connection_falls_back_to_plaintext_unless_verification_is_required() {
     let port = start_plaintext_server().await;
     for ca_file in [path.as_str(), "/nowhere/ca.pem"] {
         let session = PgSession::open(&target(PgTlsMode::Attempt(ca_file.to_owned()), port), &limits).await;
-        let session = session.expect("it went without");
+        let session = session.expect("the connection falls back to plaintext");
         assert!(session.plaintext_fallback_reason().is_some(), "{ca_file}: the fallback is reported");
         let verified = PgSession::open(&target(PgTlsMode::Verify(ca_file.to_owned()), port), &limits).await;
         assert!(verified.is_err(), "{ca_file}");
     }
     for encryption in [PgTlsMode::Off, PgTlsMode::Prefer] {
-        let open = PgSession::open(&target(encryption, port), &limits).await.expect("as it was asked");
+        let open =
+            PgSession::open(&target(encryption, port), &limits).await.expect("a plaintext connection is allowed");
         assert_eq!(open.plaintext_fallback_reason(), None);
     }
 }
@@ -95,13 +96,13 @@ async fn start_tls_server(certificate: &rcgen::Certificate, key: &rcgen::KeyPair
             tokio::spawn(async move {
                 let mut message = vec![0; 8];
                 client.read_exact(&mut message).await.expect("a request for TLS");
-                client.write_all(b"S").await.expect("told");
+                client.write_all(b"S").await.expect("the acceptance of TLS is sent");
                 // A client that rejects the certificate disconnects here.
                 let Ok(mut client) = acceptor.accept(client).await else { return };
                 let Ok(length) = client.read_u32().await else { return };
                 message.resize(length as usize - 4, 0);
-                client.read_exact(&mut message).await.expect("all of it");
-                client.write_all(b"R\0\0\0\x08\0\0\0\0Z\0\0\0\x05I").await.expect("let in");
+                client.read_exact(&mut message).await.expect("the whole startup message");
+                client.write_all(b"R\0\0\0\x08\0\0\0\0Z\0\0\0\x05I").await.expect("the login reply is sent");
                 while client.read(&mut message).await.is_ok_and(|bytes| bytes > 0) {}
             });
         }
@@ -109,8 +110,8 @@ async fn start_tls_server(certificate: &rcgen::Certificate, key: &rcgen::KeyPair
     port
 }
 
-/// The certificate is what `openssl req -x509` produces: self-signed and used directly by the server. As in the
-/// PostgreSQL manual, its only name is the subject's CN.
+/// The test server uses a self-signed certificate like one from `openssl req -x509`. As in the PostgreSQL manual's
+/// example, the certificate may have no name other than the subject's CN.
 #[tokio::test]
 async fn self_signed_certificate_is_trusted_only_if_in_ca_file() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -141,7 +142,7 @@ async fn self_signed_certificate_is_trusted_only_if_in_ca_file() {
         };
         let limits = DatabaseOperationLimits::detached(Duration::from_secs(20));
         let port = start_tls_server(&certificate, &key).await;
-        PgSession::open(&target(&own, port), &limits).await.expect("it is believed");
+        PgSession::open(&target(&own, port), &limits).await.expect("the certificate in the CA file is trusted");
         let unverified = PgConnectParams { encryption: PgTlsMode::Prefer, ..target(&own, port) };
         PgSession::open(&unverified, &limits).await.expect("the certificate is not verified");
         match PgSession::open(&target(&other, port), &limits).await {
@@ -153,13 +154,13 @@ async fn self_signed_certificate_is_trusted_only_if_in_ca_file() {
 }
 
 #[tokio::test]
-async fn multi_address_host_uses_reachable_address() {
+async fn reachable_address_is_chosen_when_host_name_has_several() {
     let unresponsive = UnresponsiveListener::start().await;
     let serving = tokio::net::TcpListener::bind("127.0.0.2:0").await.expect("a port");
     let address = serving.local_addr().expect("an address");
     let both = StaticDnsResolver(vec![unresponsive.address, address]);
-    assert_eq!(pick_reachable_address(&both, "db", 5432).await.expect("an answer"), Some(address.ip()));
-    // With one address, or a path, there is nothing to choose.
+    assert_eq!(pick_reachable_address(&both, "db", 5432).await.expect("one address is reachable"), Some(address.ip()));
+    // No address is picked if the host name has only one, or if the host is a Unix socket path.
     assert_eq!(
         pick_reachable_address(&StaticDnsResolver(vec![unresponsive.address]), "db", 5432).await.expect("an address"),
         None

@@ -1,5 +1,5 @@
-//! Timeline history. A server can follow another on a later timeline only if its own WAL does not extend past the fork
-//! point.
+//! Reads PostgreSQL timeline history. A standby can follow a server on a later timeline only if the standby's WAL does
+//! not extend past the point where that timeline forked.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,8 @@ use super::Lsn;
 const SEGMENT_NAME_LEN: usize = 24;
 const TIMELINE_DIGITS: usize = 8;
 
-/// The LSN at which this timeline ended, according to a later timeline's history file. `None` if it is not an ancestor.
+/// Returns the LSN at which `timeline` ended, according to the history file of a later timeline. Returns `None` if
+/// `timeline` is not an ancestor of that later timeline.
 pub fn switch_point(history: &str, timeline: u32) -> Option<Lsn> {
     history.lines().find_map(|line| {
         let mut fields = line.split_whitespace();
@@ -23,8 +24,9 @@ pub fn is_segment(name: &str) -> bool {
     name.len() == SEGMENT_NAME_LEN
 }
 
-/// The newest timeline that a server is on, judged by the files in `pg_wal`. A history file alone is not enough: a
-/// standby fetches it from its upstream, which may then reject the standby because their WAL has diverged.
+/// Returns the newest timeline that has both a history file and a WAL segment in `pg_wal`. A history file alone does
+/// not prove that the server is on that timeline, because a standby fetches it even if its WAL has diverged from the
+/// upstream's.
 pub fn newest(files: &[String]) -> Option<u32> {
     let segments = files.iter().filter(|name| is_segment(name));
     let with_segments: BTreeSet<u32> =

@@ -5,7 +5,7 @@ use std::{fs, io};
 
 use baton_model::outcome::Fault;
 
-use super::{LocalPgServer, PgServerSnapshot, Signal};
+use super::{LocalPgServer, LocalPgServerStatus, Signal};
 
 pub(super) const AUTO_CONF_FILE: &str = "postgresql.auto.conf";
 
@@ -80,7 +80,7 @@ impl LocalPgServer {
     }
 
     /// Writes the settings. A running server reloads them immediately, and a stopped one reads them at startup.
-    pub fn write_settings(&self, snapshot: &PgServerSnapshot, settings: &[PgSetting<'_>]) -> Result<(), Fault> {
+    pub fn write_settings(&self, snapshot: &LocalPgServerStatus, settings: &[PgSetting<'_>]) -> Result<(), Fault> {
         let path = self.data.join(AUTO_CONF_FILE);
         let written = fs::read_to_string(&path)
             .and_then(|text| self.write_file(&path, with_settings(&text, settings).as_bytes(), 0o600));
@@ -99,11 +99,11 @@ mod tests {
     #[test]
     fn marking_server_as_standby_clears_leftover_recovery_targets() {
         let home = tempfile::tempdir().expect("a directory");
-        let (uid, gid) = ownership::of(&home.path().metadata().expect("it is there"));
+        let (uid, gid) = ownership::of(&home.path().metadata().expect("the directory exists"));
         let data = home.path().to_owned();
         let (name, service, owner) = ("15/main".to_owned(), String::new(), String::new());
         let server = LocalPgServer { name, data, service, version: 15, owner, uid, gid };
-        server.set_standby_signal(true).expect("it has no such file");
+        server.set_standby_signal(true).expect("a missing postgresql.auto.conf is accepted");
         let file = home.path().join(AUTO_CONF_FILE);
         let restored =
             "restore_command = 'get %f'\nrecovery_target_time = '2024-05-01'\nrecovery_target_action = 'promote'\n";
@@ -112,7 +112,7 @@ mod tests {
         assert_eq!(fs::read_to_string(&file).expect("read"), restored, "a primary ignores recovery targets");
         server.set_standby_signal(true).expect("marked");
         assert_eq!(server.auto_conf_value("recovery_target_time").as_deref(), Some(""));
-        assert_eq!(server.auto_conf_value("recovery_target"), None, "only what is there is cleared");
+        assert_eq!(server.auto_conf_value("recovery_target"), None, "only settings that were present are cleared");
         assert_eq!(server.auto_conf_value("restore_command").as_deref(), Some("get %f"));
     }
 
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn last_occurrence_of_setting_wins() {
+    fn config_parser_uses_last_value_of_repeated_setting() {
         let text = "data_directory = '/a'\t\t# use data in another directory\n#data_directory = '/c'\nport 5433 # x\ndata_directory='/b'\n";
         assert_eq!(value_of(text, "data_directory").as_deref(), Some("/b"));
         assert_eq!(value_of(text, "port").as_deref(), Some("5433"));

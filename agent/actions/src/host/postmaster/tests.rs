@@ -10,10 +10,10 @@ fn process(pid: i32) -> ProcessInfo {
 }
 
 /// Builds the status of a server whose postmaster has pid 10. `pids` are the live processes.
-pub(crate) fn server_status(state: PgControlState, pids: &[i32], status: &str, is_marked: bool) -> PgServerSnapshot {
+pub(crate) fn server_status(state: PgControlState, pids: &[i32], status: &str, is_marked: bool) -> LocalPgServerStatus {
     let control = PgControlData { system: 1, state, checkpoint: Lsn(1), timeline: 1 };
     let lock = PostmasterPidFile { pid: Some(10), port: Some(5432), socket: None, status: status.to_owned() };
-    PgServerSnapshot {
+    LocalPgServerStatus {
         control,
         processes: pids.iter().map(|pid| process(*pid)).collect(),
         has_standby_signal: is_marked,
@@ -23,8 +23,8 @@ pub(crate) fn server_status(state: PgControlState, pids: &[i32], status: &str, i
 }
 
 /// Returns the same server status after a promotion request.
-pub(crate) fn promoted(snapshot: PgServerSnapshot) -> PgServerSnapshot {
-    PgServerSnapshot { promoted: Some("10 1".to_owned()), ..snapshot }
+pub(crate) fn promoted(snapshot: LocalPgServerStatus) -> LocalPgServerStatus {
+    LocalPgServerStatus { promoted: Some("10 1".to_owned()), ..snapshot }
 }
 
 #[test]
@@ -32,13 +32,14 @@ fn server_counts_as_writable_unless_files_show_standby() {
     let cases: [(PgControlState, &[i32], &str, bool, PgServerMode); 13] = [
         (PgControlState::InProduction, &[], "ready", false, PgServerMode::Down),
         (PgControlState::InProduction, &[10, 11], "ready", false, PgServerMode::Writable),
-        // The standby marker was created while the server runs, and applies only from the next start.
+        // `standby.signal` was created while the primary was running. It takes effect only at the next start.
         (PgControlState::InProduction, &[10, 11], "ready", true, PgServerMode::Writable),
         (PgControlState::InRecovery, &[10, 11], "ready", true, PgServerMode::ReadOnly),
         // The server crashed as a primary and is now starting as a standby.
         (PgControlState::InProduction, &[10], "starting", true, PgServerMode::ReadOnly),
         (PgControlState::InProduction, &[10], "starting", false, PgServerMode::Writable),
-        // The postmaster has not written its status yet. The supervisor once raised a false alert for such a standby.
+        // A standby is starting, and its postmaster has not written a status to the pid file yet. Baton once raised a
+        // false alert for this state.
         (PgControlState::InProduction, &[10], "", true, PgServerMode::ReadOnly),
         (PgControlState::StoppedInRecovery, &[10], "", false, PgServerMode::Writable),
         (PgControlState::Stopped, &[10], "starting", false, PgServerMode::Writable),
@@ -55,16 +56,16 @@ fn server_counts_as_writable_unless_files_show_standby() {
 }
 
 #[test]
-fn promoting_server_counts_as_primary_until_restart() {
+fn promotion_request_makes_standby_count_as_writable_until_restart() {
     let mode_of = |state: PgControlState, pids: &[i32], postmaster: &str| {
         let snapshot =
-            PgServerSnapshot { promoted: Some(postmaster.to_owned()), ..server_status(state, pids, "ready", true) };
+            LocalPgServerStatus { promoted: Some(postmaster.to_owned()), ..server_status(state, pids, "ready", true) };
         (snapshot.mode(), snapshot.accepts_writes())
     };
     assert_eq!(
         mode_of(PgControlState::InRecovery, &[10, 11], "10 1"),
         (PgServerMode::Writable, false),
-        "it still replays"
+        "the server is still replaying WAL"
     );
     assert_eq!(mode_of(PgControlState::InProduction, &[10, 11], "10 1"), (PgServerMode::Writable, true));
     assert_eq!(mode_of(PgControlState::StoppedInRecovery, &[], "10 1"), (PgServerMode::Down, false));
@@ -72,14 +73,14 @@ fn promoting_server_counts_as_primary_until_restart() {
     assert_eq!(mode_of(PgControlState::InRecovery, &[10, 11], "10 0"), (PgServerMode::ReadOnly, false));
 }
 
-/// `pg_rewind` recovers a crashed server in single-user mode. On a host that must not accept writes, the agent used to
-/// kill that process repeatedly.
+/// Regression test: `pg_rewind` recovers a crashed server in single-user mode. The agent mistook that process for a
+/// writable server on a standby host, and killed it repeatedly.
 #[test]
 fn single_user_recovery_does_not_count_as_writable() {
     let of = |pid: i32, pids: &[i32]| {
         let known = server_status(PgControlState::InProduction, pids, "", false);
         let lock = PostmasterPidFile { pid: Some(pid), ..known.lock.clone() };
-        PgServerSnapshot { lock, ..known }.mode()
+        LocalPgServerStatus { lock, ..known }.mode()
     };
     assert_eq!(of(-10, &[10]), PgServerMode::ReadOnly);
     assert_eq!(of(-10, &[]), PgServerMode::Down);
@@ -111,7 +112,7 @@ fn wal_end_is_known_only_for_cleanly_stopped_primary() {
 }
 
 #[test]
-fn postmaster_pid_file_provides_port_and_socket() {
+fn port_and_socket_are_parsed_from_postmaster_pid_file() {
     let text = "4711\n/var/lib/postgresql/15/main\n1766200000\n5433\n/run/postgresql\nlocalhost\n  1234  5\nready   \n";
     let lock = PostmasterPidFile::parse(text);
     let expected = PostmasterPidFile {
@@ -129,22 +130,22 @@ fn postmaster_pid_file_provides_port_and_socket() {
 #[test]
 fn recloned_server_keeps_own_certificate() {
     let home = tempfile::tempdir().expect("a directory");
-    let (uid, gid) = ownership::of(&home.path().metadata().expect("it is there"));
+    let (uid, gid) = ownership::of(&home.path().metadata().expect("the directory exists"));
     let (data, copy) = (home.path().join("data"), home.path().join("copy"));
     for (directory, host) in [(&data, "pg1"), (&copy, "pg2")] {
-        fs::create_dir(directory).expect("made");
+        fs::create_dir(directory).expect("the directory is created");
         fs::write(directory.join("server.crt"), host).expect("written");
     }
     fs::write(data.join("server.key"), "pg1").expect("written");
     std::os::unix::fs::symlink(home.path().join("renewed.key"), copy.join("server.key")).expect("linked");
     let (name, service, owner) = ("15/main".to_owned(), String::new(), String::new());
     let server = LocalPgServer { name, data: data.clone(), service, version: 15, owner, uid, gid };
-    server.copy_host_specific_files(&data, &copy).expect("kept");
+    server.copy_host_specific_files(&data, &copy).expect("the files are copied");
     assert_eq!(fs::read_to_string(copy.join("server.crt")).expect("read"), "pg1");
     assert!(copy.join("server.key").is_symlink(), "the symlink to the renewed key is preserved");
 }
 
-/// Regression: a writable EDB server was reported as down.
+/// Regression test: a running EDB Postgres server was reported as down, because its executable has a different name.
 #[tokio::test]
 async fn server_is_found_under_every_executable_name() {
     use std::process::Command;
@@ -158,9 +159,9 @@ async fn server_is_found_under_every_executable_name() {
         assert!(copied.success(), "{copied:?}");
         let mut server = Command::new(&program).arg("600").current_dir(&directory).spawn().expect("it starts");
         let found = processes::find_by_working_directory(&directory, &SERVER_PROGRAM_NAMES).await;
-        server.kill().expect("it lives");
-        server.wait().expect("it ends");
-        assert_eq!(found.expect("an answer").len(), usize::from(is_server), "{name}");
+        server.kill().expect("the process is still running");
+        server.wait().expect("the process exits");
+        assert_eq!(found.expect("the process table is readable").len(), usize::from(is_server), "{name}");
     }
 }
 
@@ -171,7 +172,7 @@ async fn unsupported_server_version_is_distinguished_from_missing_server() {
     let data = home.path().display().to_string();
     let place = PgServer::Installation(PgInstallation { data, service: "postgresql".to_owned() });
     let find = || LocalPgServer::find(&place, Duration::from_secs(10));
-    assert!(find().await.expect_err("there is none").remedy.contains("Set server to a cluster"));
+    assert!(find().await.expect_err("the server is not installed").remedy.contains("Set server to a cluster"));
     for (version, remedy) in [("9.6", Some("pg_upgrade")), ("12", Some("pg_upgrade")), ("13", None)] {
         fs::write(home.path().join("PG_VERSION"), format!("{version}\n")).expect("written");
         let refused = find().await.err().map(|fault| fault.remedy);

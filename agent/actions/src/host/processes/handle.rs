@@ -18,7 +18,7 @@ use super::{ProcessInfo, is_process_alive, start_ticks, table::protected_pids};
 /// Interval between checks whether a process has exited.
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Identifies the process: a pidfd, or only the pid on older kernels.
+/// A reference to a process: a pidfd, or just the pid on kernels that lack pidfds.
 #[derive(Debug)]
 enum RawProcessHandle {
     Pidfd(OwnedFd),
@@ -64,8 +64,9 @@ impl RawProcessHandle {
     }
 }
 
-/// Signals the process with this pid if `is_target` returns true. To guard against pid reuse, `is_target` is called
-/// while a pidfd is open, or else right before the signal. Does nothing if the process has exited.
+/// Sends a signal to the process with this pid if `is_target` confirms that it is the intended process. To guard
+/// against pid reuse, `is_target` is called while a pidfd is open, or on older kernels right before the signal. Does
+/// nothing if the process has exited.
 pub fn signal_if(pid: i32, signal: Signal, is_target: impl FnOnce() -> bool) -> rustix::io::Result<()> {
     let Some(pid) = Pid::from_raw(pid) else { return Ok(()) };
     RawProcessHandle::open(pid)?.map_or(Ok(()), |handle| handle.signal(signal, is_target))
@@ -111,7 +112,8 @@ pub enum ProcessExitWaiter {
 }
 
 impl ProcessExitWaiter {
-    /// Creates a waiter. The parent must not reap the process in the meantime.
+    /// Creates a waiter for the exit of a child process. The child must not be reaped during this call, or its pid
+    /// could be reused.
     pub fn of(pid: Pid) -> Self {
         let raw_pid = pid.as_raw_nonzero().get();
         let start_time = start_ticks(raw_pid);
@@ -160,21 +162,26 @@ mod tests {
         let mut child = Command::new("sleep").arg("60").spawn().expect("started");
         let raw_pid = child.id().cast_signed();
         let pid = Pid::from_raw(raw_pid).expect("a number");
-        let start_time = start_ticks(raw_pid).expect("it runs");
-        let handle =
-            RawProcessHandle::from_pidfd_result(pid, Err(Errno::NOSYS)).expect("no failure").expect("it is there");
+        let start_time = start_ticks(raw_pid).expect("the child is running");
+        let handle = RawProcessHandle::from_pidfd_result(pid, Err(Errno::NOSYS))
+            .expect("no failure")
+            .expect("the process exists");
         assert_eq!(handle.signal(Signal::KILL, || start_ticks(raw_pid) == Some(start_time - 1)), Ok(()));
-        assert_eq!(start_ticks(raw_pid), Some(start_time), "another process had this number");
+        assert_eq!(
+            start_ticks(raw_pid),
+            Some(start_time),
+            "a process with a different start time must not be signalled"
+        );
         let exit = handle.exit(raw_pid, Some(start_time));
         assert!(matches!(exit, ProcessExitWaiter::Polling { .. }), "{exit:?}");
         assert_eq!(handle.signal(Signal::KILL, || start_ticks(raw_pid) == Some(start_time)), Ok(()));
         exit.wait().await;
         assert_eq!(start_ticks(raw_pid), None);
-        assert_eq!(child.wait().expect("it has ended").signal(), Some(Signal::KILL.as_raw()));
+        assert_eq!(child.wait().expect("the child has exited").signal(), Some(Signal::KILL.as_raw()));
     }
 
     #[test]
-    fn only_no_such_process_error_means_process_has_exited() {
+    fn pidfd_errors_other_than_esrch_are_not_treated_as_process_exit() {
         let pid = Pid::from_raw(1).expect("a number");
         assert!(matches!(RawProcessHandle::from_pidfd_result(pid, Err(Errno::SRCH)), Ok(None)));
         for error in [Errno::PERM, Errno::MFILE, Errno::INVAL] {

@@ -1,5 +1,7 @@
-//! Matches processes against a selector. The result may be unknown: a process that is hung in the kernel cannot be
-//! read. It is never killed by mistake and never counts as exited.
+//! Matches processes against a runbook's process selector (program, arguments and user).
+//!
+//! A process that is hung in the kernel cannot be read, so it may be unknown whether it matches. Such a process is
+//! never killed by mistake, and never counts as exited.
 
 use std::{
     cell::Cell,
@@ -16,10 +18,11 @@ use super::{
 };
 use crate::host::real_path::{PathAccessHook, real_path};
 
-/// Timeout for a user lookup in the directory service. After it, the cached result is used.
+/// Timeout for looking up a user in the directory service. If it expires, the cached result of an earlier lookup is
+/// used.
 const USER_LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Why a selector cannot be used.
+/// Why a process selector cannot be used to search for processes.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProcessSelectorError {
     #[error("the selector has no program, arguments or user, so it would match every process")]
@@ -43,7 +46,8 @@ pub struct ProcessMatcher {
 }
 
 impl ProcessMatcher {
-    /// Checks that at least one condition is given.
+    /// Creates a matcher. Fails if the selector has no program, arguments or user, because it would match every
+    /// process.
     pub fn new(selector: &ProcessSelector) -> Result<Self, ProcessSelectorError> {
         let given = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
         let (program, arguments_contain) = (given(&selector.program), given(&selector.arguments_contain));
@@ -72,12 +76,12 @@ impl ProcessMatcher {
         let timeout_error = Cell::new(None);
         let recording_enter = |path: &Path| enter(path).inspect_err(|error| timeout_error.set(Some(error.to_string())));
         let by_path = self.program.as_deref().map(Path::new).filter(|program| program.is_absolute());
-        let leads_to = by_path.and_then(|program| real_path(program, &recording_enter).ok());
-        ResolvedProcessMatcher { matcher: self, resolved_path: leads_to, uid, resolve_error: timeout_error.take() }
+        let resolved_path = by_path.and_then(|program| real_path(program, &recording_enter).ok());
+        ResolvedProcessMatcher { matcher: self, resolved_path, uid, resolve_error: timeout_error.take() }
     }
 }
 
-/// A selector with the real path of its program.
+/// A process matcher whose program path has had its symlinks resolved, and whose user has been looked up.
 pub(super) struct ResolvedProcessMatcher<'a> {
     matcher: &'a ProcessMatcher,
     resolved_path: Option<PathBuf>,

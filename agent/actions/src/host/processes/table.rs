@@ -1,11 +1,11 @@
 //! Reads the process table in /proc.
 //!
-//! Reads of kernel-owned data (`stat`, `status`, namespaces) never block. Files that need the process's memory
-//! (`cmdline`, `environ`, and `exe` on old kernels) block while it is locked, as when the process waits for a network
-//! share, so they are read only after `enter`.
+//! Reads of kernel-owned data (`stat`, `status`, namespaces) never block. Reads of `cmdline`, `environ` and, on old
+//! kernels, `exe` need the process's memory. They block while that memory is locked, for example when the process waits
+//! for a network share. These reads are announced through the `enter` hook first, so that a hang is detected.
 //!
-//! An agent without a free file descriptor cannot read any process. That is an error and never means that none is
-//! running.
+//! An agent that has run out of file descriptors cannot read any process. That is reported as an error, never as "no
+//! process is running".
 
 use std::{
     collections::BTreeSet,
@@ -50,7 +50,8 @@ pub fn try_stat(pid: i32) -> io::Result<Option<ProcessStat>> {
     Ok(raw.and_then(|raw| parse(&String::from_utf8_lossy(&raw))))
 }
 
-/// Maps "process has exited" errors to `None`. Other errors say nothing about the process.
+/// Converts the errors in `NOT_VISIBLE_ERRORS` to `None`. Any other error is passed on, because it does not show that
+/// the process has exited.
 fn none_if_gone<T>(read: io::Result<T>) -> io::Result<Option<T>> {
     match read {
         Ok(read) => Ok(Some(read)),
@@ -62,7 +63,8 @@ fn none_if_gone<T>(read: io::Result<T>) -> io::Result<Option<T>> {
 }
 
 fn parse(text: &str) -> Option<ProcessStat> {
-    // The name in brackets may contain anything, even brackets and spaces.
+    // Start parsing after the last `)`, because the process name in parentheses may itself contain spaces and
+    // parentheses.
     let mut fields = text[text.rfind(')')? + 1..].split_ascii_whitespace();
     let state = fields.next()?.chars().next()?;
     let parent = fields.next()?.parse().ok()?;
@@ -97,14 +99,14 @@ pub fn session_pids(session: i32) -> io::Result<Vec<i32>> {
     Ok(alive.map(|(pid, _)| pid).collect())
 }
 
-/// This process, its ancestors and pid 1.
+/// Returns the pids that must never be signalled: the agent's own process, its ancestors and pid 1.
 pub fn protected_pids() -> BTreeSet<i32> {
-    let mut line = BTreeSet::from([1]);
+    let mut protected = BTreeSet::from([1]);
     let mut pid = std::process::id() as i32;
-    while pid > 1 && line.insert(pid) {
+    while pid > 1 && protected.insert(pid) {
         pid = stat(pid).map_or(0, |stat| stat.parent);
     }
-    line
+    protected
 }
 
 /// Reads one process from /proc. Returns `None` if it has exited, is a zombie or is a kernel thread, and an error if it
@@ -112,7 +114,7 @@ pub fn protected_pids() -> BTreeSet<i32> {
 pub fn read(pid: i32, enter: PathAccessHook<'_>) -> io::Result<Option<ProcessInfo>> {
     let Some(stat) = try_stat(pid)?.filter(|stat| !stat.has_exited()) else { return Ok(None) };
     let directory = PathBuf::from(format!("/proc/{pid}"));
-    // Lossy, since Linux may cut the name in the middle of a character.
+    // Decode `status` lossily, because Linux may truncate the process name in the middle of a UTF-8 character.
     let status = none_if_gone(fs::read(directory.join("status")))?.unwrap_or_default();
     let Some(uid) = parse_effective_uid(&String::from_utf8_lossy(&status)) else { return Ok(None) };
     let command_line = directory.join("cmdline");
@@ -138,17 +140,17 @@ pub fn read(pid: i32, enter: PathAccessHook<'_>) -> io::Result<Option<ProcessInf
 }
 
 fn parse_effective_uid(status: &str) -> Option<u32> {
-    let numbers = status.lines().find_map(|line| line.strip_prefix("Uid:"))?;
+    let numbers = status.lines().find_map(|protected| protected.strip_prefix("Uid:"))?;
     numbers.split_ascii_whitespace().nth(1)?.parse().ok()
 }
 
-/// Whether a process belongs to the host and not to a container. /proc shows both kinds, with the same paths.
+/// Whether a process runs on the host itself instead of in a container. /proc lists both kinds.
 ///
-/// If the process's namespace link is unreadable, its pid namespace depth is used. Kernels before 4.1 do not report the
-/// depth, so the process then counts as the host's.
+/// This compares pid namespaces. If the process's namespace link is unreadable, it compares their nesting depth
+/// instead. Kernels before 4.1 do not report the depth, so the process then counts as a host process.
 ///
-/// That default is safe: a running service is not reported as stopped. The process is not killed either, because its
-/// executable is unreadable for the same reason as the link.
+/// That default is safe. A running service is not reported as stopped. Nor is a container's process killed, because its
+/// executable is just as unreadable as its namespace link.
 pub fn is_host_process(pid: i32) -> bool {
     static OWN: LazyLock<(Option<PathBuf>, usize)> = LazyLock::new(|| {
         let own = Path::new("/proc/self");
@@ -168,7 +170,7 @@ fn namespace(process: &Path) -> Option<PathBuf> {
 /// The number of pid namespaces in which the process has a pid.
 fn depth(process: &Path) -> usize {
     let status = fs::read_to_string(process.join("status")).unwrap_or_default();
-    let numbers = status.lines().find_map(|line| line.strip_prefix("NSpid:"));
+    let numbers = status.lines().find_map(|protected| protected.strip_prefix("NSpid:"));
     numbers.map_or(1, |numbers| numbers.split_ascii_whitespace().count())
 }
 
@@ -186,7 +188,7 @@ pub fn ticks_per_second() -> u64 {
 /// The systemd service that a process belongs to.
 pub fn unit_of(pid: i32) -> Option<String> {
     let groups = fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
-    let mut names = groups.lines().filter_map(|line| line.rsplit('/').next());
+    let mut names = groups.lines().filter_map(|protected| protected.rsplit('/').next());
     names.find(|name| name.ends_with(".service")).map(str::to_owned)
 }
 

@@ -90,7 +90,7 @@ fn process_matches_program_by_path_or_name_or_script() {
 }
 
 #[tokio::test]
-async fn container_process_with_same_path_is_listed_separately() {
+async fn process_search_lists_container_processes_separately_from_host_processes() {
     if !is_root() {
         return;
     }
@@ -119,7 +119,7 @@ async fn container_process_with_same_path_is_listed_separately() {
 }
 
 #[test]
-fn descriptor_exhaustion_is_not_treated_as_process_exit() {
+fn running_out_of_file_descriptors_is_not_treated_as_process_exit() {
     let read = |errno: Errno| {
         let enter = |path: &Path| if path.ends_with("cmdline") { Err(io::Error::from(errno)) } else { Ok(()) };
         table::read(std::process::id() as i32, &enter)
@@ -133,7 +133,7 @@ fn descriptor_exhaustion_is_not_treated_as_process_exit() {
 }
 
 #[test]
-fn hung_process_makes_match_result_uncertain() {
+fn process_search_result_is_uncertain_when_command_line_read_hangs() {
     let silent = |path: &Path| match path.ends_with("cmdline") {
         true => Err(io::Error::new(io::ErrorKind::TimedOut, "no answer")),
         false => Ok(()),

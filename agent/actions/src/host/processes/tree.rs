@@ -1,6 +1,7 @@
-//! Tracks a program and its descendants across sessions. `su -c` and `setsid` start a new session, and a process that
-//! has left the original one can be traced only through its live parents. So all descendants are recorded before the
-//! first signal.
+//! Tracks a program and its descendant processes across Unix sessions.
+//!
+//! `su -c` and `setsid` start a new session. A process that has left the original session can be traced only while its
+//! parents are alive, so all descendants are recorded before the first signal is sent.
 
 use std::{collections::BTreeMap, io};
 
@@ -65,7 +66,7 @@ impl ProcessTree {
 /// Signals every process in a session, including those that a shell, `timeout` or a wrapper has moved to another
 /// process group. The session id must still be in use: the leader is unreaped, or another member is known to be alive.
 pub fn signal_session(leader: Pid, signal: Signal) {
-    // ESRCH: the whole process group has already exited.
+    // Ignore errors. ESRCH only means that the whole process group has already exited.
     let _ = kill_process_group(leader, signal);
     let session = leader.as_raw_nonzero().get();
     let is_other = |pid: &i32| stat(*pid).is_some_and(|stat| stat.session == session && stat.group != session);

@@ -1,9 +1,10 @@
-//! Classifies the output of database clients that could not use their server: nothing is listening, the login was
-//! refused, or the server is busy.
+//! Classifies the error output of database client programs: no server is listening, the login was refused, or the
+//! server is busy.
 //!
-//! Used only for groups whose files do not define how to verify that a component is stopped. A refused client usually
-//! exits with the same code as one whose server is down, and some exit with 0. Programs run with `LANG=C.UTF-8`, so
-//! clients print English. Servers may not: PostgreSQL rejects a password in the language of its `lc_messages`.
+//! Baton uses this only if the group file does not define how to verify that a component is stopped. Exit codes are not
+//! enough: a refused client usually exits with the same code as one whose server is down, and some exit with 0. Clients
+//! print English, because they run with `LANG=C.UTF-8`. Server messages may be in another language, such as
+//! PostgreSQL's `lc_messages`.
 
 use std::fs;
 
@@ -32,7 +33,7 @@ const LOGIN_REJECTED_PATTERNS: &[&str] = &[
     "ora-28000",
     "ora-28001",
     "password has expired",
-    // Language-independent: `pg_hba.conf` has no entry for the client, or rejects it.
+    // PostgreSQL names this file, in every language, when it has no entry for the client or rejects the client.
     "pg_hba.conf",
     "requires authentication",
     "ssl error",
@@ -58,8 +59,8 @@ const SERVER_BUSY_PATTERNS: &[&str] = &[
 /// The errno that MariaDB and MySQL clients append to "can't connect to": ENOENT or ECONNREFUSED, sometimes followed by
 /// its text.
 const NO_LISTENER_ERRNOS: &[&str] = &["(2)", "(2 ", "(111)"];
-/// The errno EINPROGRESS. MariaDB's client prints it whenever it did not connect immediately, even if there is no
-/// route.
+/// The errno EINPROGRESS, as it appears in an error of MariaDB's client. The client prints it whenever it could not
+/// connect immediately, even if there is no route to the host.
 const IN_PROGRESS_ERRNO: &str = "(115";
 
 /// Whether the server is up and rejected the client.
@@ -89,7 +90,8 @@ pub async fn found_no_listener(result: &ProgramOutput) -> bool {
 
 fn reports_no_listener(output: &str) -> bool {
     const PATTERNS: &[&str] = &["connection refused", "econnrefused", "no such file or directory"];
-    // A name may have two addresses. If nothing listens on one, the server may still have answered on the other.
+    // A host name may have two addresses. If the server answered on either one, it is running, even though the other
+    // address refused the connection.
     let is_answer = |line: &str| has_any(line, &["connection to server", "fatal:"]) && !has_any(line, PATTERNS);
     if output.lines().any(is_answer) {
         return false;
@@ -115,9 +117,9 @@ fn pending_connect_host(output: &str) -> Option<&str> {
 /// Whether a server listens on a socket named in the client's output. The socket file may be gone while the server
 /// runs, if /tmp was cleaned.
 fn has_socket_listener(output: &str) -> bool {
-    /// The flag of a socket that accepts connections.
+    /// The value of the Flags column in `/proc/net/unix` for a listening socket.
     const LISTENS: &str = "00010000";
-    // If the table cannot be read, the socket may be in use.
+    // If `/proc/net/unix` cannot be read, assume that a server is listening.
     let Ok(sockets) = fs::read("/proc/net/unix") else { return true };
     String::from_utf8_lossy(&sockets).lines().any(|line| {
         let mut fields = line.split_ascii_whitespace();
@@ -141,9 +143,9 @@ mod tests {
 
     use super::*;
 
-    /// The client messages for a missing server in this test are copied from Debian 12.
+    /// The sample messages for a server that is not running were copied from real clients on Debian 12.
     #[test]
-    fn rejected_login_is_distinguished_from_no_listener() {
+    fn client_output_distinguishes_rejected_login_from_stopped_server() {
         let refused = [
             (
                 "NOAUTH Authentication required.\n",
@@ -216,7 +218,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn pending_connection_proves_no_listener_only_for_local_host() {
+    async fn mariadb_einprogress_error_means_server_stopped_only_on_local_host() {
         let message = |host: &str| format!("ERROR 2002 (HY000): Can't connect to server on '{host}' (115)\n");
         assert_eq!(pending_connect_host(&message("db2").to_lowercase()), Some("db2"));
         assert!(!reports_no_listener(&message("db2").to_lowercase()));

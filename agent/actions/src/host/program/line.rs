@@ -7,8 +7,8 @@ use crate::secrets::passwords;
 const BRIEF_CHARS_MAX: usize = 80;
 /// Character limit for an error or a note.
 const SHORT_CHARS_MAX: usize = 160;
-/// Character limit for a plan. It must distinguish two processes of the same program, and a Java server's command line
-/// can be kilobytes long.
+/// Maximum length of a command line shown in a plan. It is large so that two processes of the same program can be told
+/// apart. A Java server's command line can be kilobytes long.
 const LONG_CHARS_MAX: usize = 600;
 
 /// Formats a command line for a status line.
@@ -31,7 +31,8 @@ pub fn long(arguments: &[String]) -> String {
     elide_middle(&passwords::mask_arguments(arguments), LONG_CHARS_MAX)
 }
 
-/// Collapses the text to one line and elides its middle, since the end often identifies the server.
+/// Collapses the text to one line. If it is too long, cuts out the middle, because the end of a command line often
+/// identifies the server.
 fn elide_middle(text: &str, characters_max: usize) -> String {
     let line = text.split_whitespace().collect::<Vec<_>>().join(" ");
     let count = line.chars().count();
@@ -49,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_command_line_is_elided_and_redacted() {
+    fn long_command_line_is_shortened_and_its_password_hidden() {
         let mut arguments = vec!["/usr/bin/java".to_owned(), "-Ddb.password=hunter2".to_owned()];
         arguments.extend((0..200).map(|number| format!("-Dä{number}=1\n")));
         arguments.push("com.example.Server".to_owned());

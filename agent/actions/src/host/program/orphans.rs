@@ -1,6 +1,8 @@
-//! Kills programs that outlived a killed agent. Each session is recorded in the task's directory when it starts. An
-//! interrupted task is observed only after all its processes are gone, or a late effect could invalidate the
-//! observation.
+//! Kills programs that kept running after the agent was killed.
+//!
+//! Each program's Unix session is recorded in the task's directory when it starts. A restarted agent kills those
+//! sessions before it checks what the interrupted task did. Otherwise a leftover process could change the host after
+//! the check.
 
 use std::{
     fs, io,
@@ -42,10 +44,10 @@ pub fn record_session(context: &ActionContext, leader: Pid) {
     }
 }
 
-/// Records a session before its program runs. Opened before the fork.
+/// Records a program's Unix session in the task's directory before the program runs. Create it before the fork.
 ///
-/// The child writes the record itself. If the agent wrote it and were killed right after the spawn, the program would
-/// never be found.
+/// The child process writes the record itself. If the agent wrote it and were killed right after the spawn, the program
+/// would never be found.
 pub struct ProcessSessionRecorder {
     file: fs::File,
     /// The part of the session record that is written after the pid.
@@ -53,7 +55,7 @@ pub struct ProcessSessionRecorder {
 }
 
 impl ProcessSessionRecorder {
-    /// Opens the file. `None` for a dry run: it has no task, and no agent would look for its programs later.
+    /// Opens the task's file of session records. Returns `None` in a dry run, which has no task directory.
     pub fn open(context: &ActionContext) -> io::Result<Option<Self>> {
         let Some(directory) = context.directory() else { return Ok(None) };
         let file = fs::OpenOptions::new().append(true).create(true).open(directory.join(FILE_NAME))?;
@@ -99,25 +101,25 @@ pub async fn kill_orphans(directory: &Path, task: &TaskId, timeout: Duration) ->
         Err(error) => return Err(error),
     };
     let boot = boot_id();
-    // After a reboot the recorded pids mean nothing.
+    // Ignore sessions recorded before the last reboot, because their pids may now belong to other processes.
     let recorded =
         text.lines().filter_map(|line| line.split_once(' ')).filter(|(_, recorded_boot)| *recorded_boot == boot);
     let leaders: Vec<Pid> = recorded.filter_map(|(id, _)| Pid::from_raw(id.parse().ok()?)).collect();
-    let mark = task_env_entry(task);
+    let task_env = task_env_entry(task);
     let kill_all = move |call: &BlockingCallHandle| -> io::Result<usize> {
         let mut killed = 0;
         for leader in &leaders {
-            killed += kill_session(*leader, &mark, timeout, call)?;
+            killed += kill_session(*leader, &task_env, timeout, call)?;
         }
         Ok(killed)
     };
     blocking::run_blocking_call(timeout, kill_all).await.map_err(io::Error::other)?
 }
 
-fn kill_session(leader: Pid, mark: &str, timeout: Duration, call: &BlockingCallHandle) -> io::Result<usize> {
+fn kill_session(leader: Pid, task_env: &str, timeout: Duration, call: &BlockingCallHandle) -> io::Result<usize> {
     let started = Instant::now();
-    let initial_count = count_task_processes(leader, mark, call)?;
-    while count_task_processes(leader, mark, call)? > 0 {
+    let initial_count = count_task_processes(leader, task_env, call)?;
+    while count_task_processes(leader, task_env, call)? > 0 {
         signal_session(leader, Signal::KILL);
         if started.elapsed() > timeout {
             return Err(io::Error::other(format!("cannot kill the processes of session {}", leader.as_raw_nonzero())));
@@ -127,16 +129,16 @@ fn kill_session(leader: Pid, mark: &str, timeout: Duration, call: &BlockingCallH
     Ok(initial_count)
 }
 
-/// Counts the session's live processes that have this task's id in their environment. The session id may have been
-/// reused; the task id is unique.
-fn count_task_processes(leader: Pid, mark: &str, call: &BlockingCallHandle) -> io::Result<usize> {
+/// Counts the session's live processes that have this task's id in their environment. Checking the task id avoids
+/// killing an unrelated session that has reused the session id.
+fn count_task_processes(leader: Pid, task_env: &str, call: &BlockingCallHandle) -> io::Result<usize> {
     let mut found = 0;
     for pid in processes::session(leader)? {
         let environment = Path::new("/proc").join(pid.to_string()).join("environ");
-        // A process that hangs cannot be read, and may belong to this task.
+        // Fail if reading a process's environment hangs, because that process may belong to this task.
         call.enter(&environment)?;
         let environment = fs::read(&environment).unwrap_or_default();
-        found += usize::from(environment.split(|byte| *byte == 0).any(|entry| entry == mark.as_bytes()));
+        found += usize::from(environment.split(|byte| *byte == 0).any(|entry| entry == task_env.as_bytes()));
     }
     Ok(found)
 }

@@ -1,6 +1,8 @@
-//! A program's session: the program and all its descendants, except daemons, which have left both their session and
-//! their parent. All must be gone before a task reports its outcome. Signalling the process group is not enough:
-//! `timeout`, `set -m` and many wrappers start children in a new group, and `su -c` even in a new session.
+//! Tracks and terminates a program together with all its descendants, which must be gone before a task reports its
+//! outcome. Daemons are exempt, because they have left both their session and their parent.
+//!
+//! Signalling the process group is not enough. `timeout`, `set -m` and many wrappers start children in a new group, and
+//! `su -c` even starts a new session.
 
 use std::{collections::BTreeSet, io, sync::mpsc, time::Duration};
 
@@ -19,7 +21,8 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval between checks for surviving processes.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A process session that is killed on drop, unless its program has been [reaped](Session::reaped).
+/// A program and its descendant processes. They are all killed on drop, unless [`ProgramSession::mark_reaped`] was
+/// called.
 pub struct ProgramSession {
     leader: Pid,
     tree: ProcessTree,
@@ -30,13 +33,13 @@ pub struct ProgramSession {
 }
 
 impl ProgramSession {
-    /// Takes over a program that was just started in a session of its own.
+    /// Starts tracking a program that was just spawned in its own session.
     pub fn of(program: &Child, thread: Option<mpsc::Sender<()>>) -> io::Result<Self> {
-        let leader = program.id().and_then(|id| Pid::from_raw(id as i32)).expect("it was not waited for yet");
+        let leader = program.id().and_then(|id| Pid::from_raw(id as i32)).expect("the child has not been reaped yet");
         Ok(Self { leader, tree: ProcessTree::new(leader), reaped: false, _thread: thread })
     }
 
-    /// Takes over a program and records its session, so that the agent can kill it after a crash and restart.
+    /// Starts tracking a program, and records its session on disk so that a restarted agent can kill it.
     pub fn recorded(program: &Child, context: &ActionContext) -> io::Result<Self> {
         let session = Self::of(program, None)?;
         orphans::record_session(context, session.leader);
@@ -78,7 +81,8 @@ impl Drop for ProgramSession {
         if self.reaped {
             return;
         }
-        // A killed process cannot fork, so the kill is complete when a pass finds no new process.
+        // Kill and rescan until a scan finds no new process. A killed process cannot fork, so none can be missed after
+        // that.
         let mut killed = BTreeSet::new();
         loop {
             let before = killed.len();

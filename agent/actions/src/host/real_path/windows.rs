@@ -7,18 +7,19 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Hook called with each path before it is accessed. An error from it is treated as the result of that access.
+/// A callback that is called with each path just before the path is accessed, for example to detect hung I/O. If it
+/// returns an error, the access fails with that error.
 pub type PathAccessHook<'a> = &'a dyn Fn(&Path) -> io::Result<()>;
 
 /// The errors for a share whose server does not answer, for a removed share, and for an unreachable network.
 const UNREACHABLE_ERRORS: [i32; 8] = [51, 53, 59, 64, 67, 121, 1231, 1232];
 
-/// Allows every path. For threads that may block.
+/// A [`PathAccessHook`] that does nothing. Use it only on threads that are allowed to block.
 pub fn allow_any_path(_: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// The path must be absolute, and without `..`.
+/// Resolves the links in a path. The path must be absolute and must not contain `..`.
 pub fn real_path(path: &Path, enter: PathAccessHook<'_>) -> io::Result<PathBuf> {
     let mut missing = Vec::new();
     for ancestor in path.ancestors() {
@@ -29,7 +30,8 @@ pub fn real_path(path: &Path, enter: PathAccessHook<'_>) -> io::Result<PathBuf> 
                 return Ok(real);
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound || is_share_unreachable(&error) => {
-                // Refused, because the target of a dangling link could be created later, unchecked.
+                // Reject a dangling symlink, because its target could be created later without being checked against
+                // the policy.
                 if ancestor.symlink_metadata().is_ok_and(|found| found.is_symlink()) {
                     return Err(io::Error::other("the path is a dangling symlink"));
                 }
@@ -41,7 +43,8 @@ pub fn real_path(path: &Path, enter: PathAccessHook<'_>) -> io::Result<PathBuf> 
     Ok(path.to_owned())
 }
 
-/// `\\?\C:\a` is `C:\a`, and `\\?\UNC\server\share` is `\\server\share`.
+/// Removes the `\\?\` prefix that `canonicalize` adds on Windows. `\\?\C:\a` becomes `C:\a`, and `\\?\UNC\server\share`
+/// becomes `\\server\share`.
 pub fn strip_verbatim_prefix(path: &Path) -> PathBuf {
     let text = path.to_string_lossy();
     let plain = match (text.strip_prefix(r"\\?\UNC\"), text.strip_prefix(r"\\?\")) {
@@ -52,8 +55,8 @@ pub fn strip_verbatim_prefix(path: &Path) -> PathBuf {
     PathBuf::from(plain)
 }
 
-/// Whether a network share is unreachable or timed out. The caller then gets the real I/O error and not a policy
-/// denial.
+/// Whether the error means that a network share is unreachable or timed out. Such a path is left unresolved, so that
+/// the user sees the real I/O error instead of a denial by the agent's policy.
 fn is_share_unreachable(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::TimedOut
         || error.raw_os_error().is_some_and(|code| UNREACHABLE_ERRORS.contains(&code))

@@ -1,4 +1,4 @@
-//! File access through a directory file descriptor.
+//! Reads and replaces files on Linux, relative to an open directory file descriptor.
 
 use std::{
     ffi::OsString,
@@ -20,9 +20,10 @@ use rustix::{
     io::Errno,
 };
 
-use super::{ExtendedAttribute, FileAttributes, FileOwner, FileWriteResult, ReplaceFileError, failed};
+use super::{ExtendedAttribute, FileOwner, FileWriteResult, NewFileAttributes, ReplaceFileError, failed};
 
-/// The POSIX ACL attribute. If present, the mode's group bits limit what it grants.
+/// The name of the extended attribute that holds a file's POSIX ACL. If a file has an ACL, the group bits of its mode
+/// limit what the ACL grants.
 const ACL_ATTRIBUTE: &str = "system.posix_acl_access";
 /// Extended attributes that hold signatures of the old content, and so must not be copied to the new file.
 const CONTENT_SIGNATURE_ATTRIBUTES: [&str; 2] = ["security.ima", "security.evm"];
@@ -34,8 +35,8 @@ pub struct DirEntryHandle {
 }
 
 impl DirEntryHandle {
-    /// The path must be the symlink-free one returned by the policy. Fails with `NotFound` if the directory does not
-    /// exist.
+    /// Opens the directory that contains `path`. The path must contain no symlinks, like the one that the policy check
+    /// returns. Fails with `NotFound` if the directory does not exist.
     pub fn of(path: &Path) -> io::Result<Self> {
         let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "the path has no file name"));
@@ -83,7 +84,8 @@ impl DirEntryHandle {
     /// Checks that this process can create files in the directory, as far as possible without creating one.
     pub fn check_writable(&self) -> io::Result<()> {
         match fs::accessat(&self.directory, ".", Access::WRITE_OK | Access::EXEC_OK, AtFlags::EACCESS) {
-            // A sandbox that blocks this system call also returns these errors.
+            // Treat the directory as writable if the check itself is unavailable. A sandbox that blocks this system
+            // call returns these errors.
             Err(Errno::PERM | Errno::NOSYS) => Ok(()),
             result => Ok(result?),
         }
@@ -94,7 +96,7 @@ impl DirEntryHandle {
     pub fn replace(
         &self,
         bytes: &[u8],
-        metadata: &FileAttributes<'_>,
+        metadata: &NewFileAttributes<'_>,
         should_commit: impl FnOnce() -> io::Result<bool>,
     ) -> Result<FileWriteResult, ReplaceFileError> {
         self.remove_stale_temp_files();
@@ -198,8 +200,8 @@ pub fn mode_and_owner(found: &Metadata) -> (u32, u32, u32) {
     (found.mode() & 0o7777, found.uid(), found.gid())
 }
 
-/// Returns the owner to set on a restored file. Only root can change owners; an agent that is not root already owned
-/// the original.
+/// Returns the ownership to give a file that is restored from a backup. The original owner is required only if the
+/// agent runs as root, because only root can change owners.
 pub fn restored_owner(user: u32, group: u32) -> FileOwner {
     match rustix::process::geteuid().is_root() {
         true => FileOwner::Exactly(user, group),
@@ -289,7 +291,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn chown_failure_is_fatal_only_for_explicit_owner() {
+    fn chown_failure_is_ignored_only_when_owner_is_optional() {
         for error in [Errno::PERM, Errno::INVAL, Errno::OPNOTSUPP] {
             let refused = || Err(io::Error::from(error));
             assert!(tolerate_chown_error(FileOwner::IfAllowed(5, 5), refused()).is_ok(), "{error}");

@@ -1,5 +1,5 @@
-//! File access by path. The policy has resolved all links in it, and adding a new one requires write access to a parent
-//! directory.
+//! Reads and replaces files on Windows, by path. The policy check has already resolved all links in the path, and
+//! adding a new link requires write access to a parent directory.
 //!
 //! Windows has ACLs instead of modes. A new file inherits the ACL of the file that it replaces.
 
@@ -14,9 +14,9 @@ use std::{
 
 use baton_platform::{atomic_file, private_files};
 
-use super::{ExtendedAttribute, FileAttributes, FileOwner, FileWriteResult, ReplaceFileError, failed};
+use super::{ExtendedAttribute, FileOwner, FileWriteResult, NewFileAttributes, ReplaceFileError, failed};
 
-/// The only two supported modes: readable by others, or private.
+/// The only Unix file modes that can be requested on Windows: readable by other users, or private.
 const SUPPORTED_MODES: [u32; 2] = [0o644, 0o600];
 
 /// A file name within a directory.
@@ -27,8 +27,8 @@ pub struct DirEntryHandle {
 }
 
 impl DirEntryHandle {
-    /// The path must be the link-free one returned by the policy. Fails with `NotFound` if the directory does not
-    /// exist.
+    /// Checks the directory that contains `path`. The path must contain no links, like the one that the policy check
+    /// returns. Fails with `NotFound` if the directory does not exist.
     pub fn of(path: &Path) -> io::Result<Self> {
         let (Some(directory), Some(name)) = (path.parent(), path.file_name()) else {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "the path has no file name"));
@@ -67,7 +67,7 @@ impl DirEntryHandle {
         Ok((0, 0))
     }
 
-    /// Does nothing: only an attempt shows whether this process can create files here.
+    /// Does nothing. On Windows, the only way to find out whether a directory is writable is to create a file in it.
     pub fn check_writable(&self) -> io::Result<()> {
         Ok(())
     }
@@ -77,7 +77,7 @@ impl DirEntryHandle {
     pub fn replace(
         &self,
         bytes: &[u8],
-        wanted: &FileAttributes<'_>,
+        wanted: &NewFileAttributes<'_>,
         is_unchanged: impl FnOnce() -> io::Result<bool>,
     ) -> Result<FileWriteResult, ReplaceFileError> {
         let is_new = wanted.attributes.is_none();
@@ -122,7 +122,7 @@ impl DirEntryHandle {
             let path = self.directory.join(name);
             match private_files::options().write(true).create_new(true).open(&path) {
                 Ok(file) => return Ok((file, path)),
-                // Left by a killed process with the same pid: try the next name.
+                // A killed process with the same pid left a file of this name, so try the next name.
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
                 Err(error) => return Err(error),
             }
@@ -144,7 +144,7 @@ impl FileVersion {
     }
 }
 
-/// The mode, user and group of a file, which are the same for all files on Windows.
+/// Returns a fixed Unix mode, uid and gid, because Windows files have none of these.
 pub fn mode_and_owner(_: &Metadata) -> (u32, u32, u32) {
     (SUPPORTED_MODES[0], 0, 0)
 }
@@ -154,7 +154,8 @@ pub fn restored_owner(user: u32, group: u32) -> FileOwner {
     FileOwner::IfAllowed(user, group)
 }
 
-/// No extended attributes: [`DirEntryHandle::replace`] copies the access control list itself.
+/// Returns an empty list. On Windows, [`DirEntryHandle::replace`] copies the ACL itself, so no extended attributes are
+/// needed.
 pub fn attributes(_: &File) -> Vec<ExtendedAttribute> {
     Vec::new()
 }

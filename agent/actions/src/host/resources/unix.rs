@@ -7,14 +7,14 @@ use sysinfo::{CpuRefreshKind, RefreshKind, System};
 
 use super::DiskSpace;
 
-/// The error for too many open files.
+/// The OS error codes for too many open files, per process and system-wide.
 pub const OUT_OF_FILES_ERRORS: [i32; 2] = [Errno::MFILE.raw_os_error(), Errno::NFILE.raw_os_error()];
-/// Remedy fragment for "too many open files".
+/// The advice inserted into a "too many open files" error message.
 pub const OPEN_FILES_REMEDY: &str = "raise LimitNOFILE in the agent's systemd unit";
 /// Remedy for a failure to read memory and load.
 pub const READ_LOAD_REMEDY: &str = "Check that the agent can read /proc/meminfo, /proc/stat and /proc/loadavg.";
 
-/// Reads memory and the number of processors.
+/// Creates the `sysinfo` handle that is used to read memory and the number of processors.
 pub fn gauge() -> Option<System> {
     System::new_with_specifics(RefreshKind::nothing().with_cpu(CpuRefreshKind::nothing())).ok()
 }

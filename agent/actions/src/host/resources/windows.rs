@@ -11,12 +11,13 @@ use super::DiskSpace;
 
 /// The errors for too many open files and for too many sockets.
 pub const OUT_OF_FILES_ERRORS: [i32; 2] = [4, 10_024];
-/// Remedy fragment for "too many open files".
+/// The advice inserted into a "too many open files" error message.
 pub const OPEN_FILES_REMEDY: &str = "find the program on this host that holds them, and restart it";
 /// Remedy for a failure to read memory and load.
 pub const READ_LOAD_REMEDY: &str = "Restart the agent, then retry the step.";
 
-/// Reads memory only. For processors, the library uses performance counters, which are turned off on some hosts.
+/// Creates the `sysinfo` handle that is used to read memory. It is not used for processors, because `sysinfo` reads
+/// those from performance counters, which some hosts disable.
 pub fn gauge() -> Option<System> {
     System::new().ok()
 }
@@ -25,12 +26,13 @@ pub fn processors(_: &System) -> usize {
     std::thread::available_parallelism().map_or(0, usize::from)
 }
 
-/// Cumulative CPU time since boot: idle and total.
+/// Computes CPU load on Windows. It stores the idle and total CPU time since boot, as of the previous read.
 #[derive(Default)]
 pub struct CpuLoadReader((u64, u64));
 
 impl CpuLoadReader {
-    /// How many processors were busy since the last call. Processes that wait for one do not count.
+    /// Returns the average number of busy processors since the last call. Unlike the Linux load average, it does not
+    /// count processes that are waiting for a processor.
     pub fn read(&mut self) -> Option<f64> {
         let mut times = [FILETIME::default(); 3];
         let [idle, kernel, user] = &mut times;
@@ -49,9 +51,9 @@ impl CpuLoadReader {
 }
 
 pub fn disk(path: &Path) -> io::Result<DiskSpace> {
-    // The call accepts only directories.
+    // `GetDiskFreeSpaceExW` accepts only directories, so use a file's parent directory.
     let directory = if path.is_file() { path.parent().unwrap_or(path) } else { path };
-    // A share must end with a separator. This adds it.
+    // `join("")` appends a trailing separator, which Windows requires for the path of a network share.
     let name: Vec<u16> = directory.join("").as_os_str().encode_wide().chain([0]).collect();
     let mut disk = DiskSpace { bytes: 0, free_bytes: 0 };
     // SAFETY: the name is NUL-terminated and the output pointers are valid.

@@ -12,8 +12,8 @@ pub use super::systemd::ServiceStateChangeStream;
 /// Remedy for a service whose manager does not track its processes.
 pub const UNTRACKED_PROCESSES_REMEDY: &str = "Specify the systemd unit, or add a process probe to the component.";
 
-/// `Auto` means systemd if the host was booted with it, and SysV otherwise. If systemd does not respond, only services
-/// with an init script are available.
+/// Returns the requested service manager. `Auto` selects systemd if the host was booted with it, and SysV otherwise. If
+/// `Auto` finds systemd unresponsive, it falls back to SysV, so only services with an init script can be controlled.
 pub async fn manager(manager: &ServiceManagerSpec, context: &ActionContext) -> Result<Box<dyn ServiceManager>, Fault> {
     let host = context.host();
     let sysv = SysvServiceManager::new(&host.init_scripts);

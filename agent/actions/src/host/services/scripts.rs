@@ -1,12 +1,12 @@
 //! Services controlled by commands: SysV init scripts, and custom start, stop and status commands.
 //!
-//! Both use the LSB exit codes: 0 running, 1 and 2 dead with a stale pid or lock file, 3 stopped, 4 unknown. Any other
-//! code counts as unknown, never as stopped. A command that itself fails also exits with 1 or 2, so for a custom
-//! command only 3 means stopped, and a script that prints its usage gives no information.
+//! Both use the LSB status exit codes: 0 running, 1 and 2 dead with a stale pid or lock file, 3 stopped, 4 unknown. Any
+//! other code counts as unknown, never as stopped. A command that itself fails also exits with 1 or 2, so for a custom
+//! command only 3 means stopped. If a script prints its usage message, the state is unknown.
 //!
-//! The `status` of many scripts always exits with 0. If systemd sees no process of the service, that 0 counts only with
-//! output saying that it is running. A daemon may also have left its cgroup: then the pid file named in the script
-//! overrides the script's output.
+//! Many init scripts exit with 0 from `status` in every case. So if systemd sees no process of the service, exit code 0
+//! counts only if the output also says that the service is running. A daemon may also have left its cgroup, so a live
+//! process in the script's pid file overrides the script's answer.
 
 use std::{
     fs,
@@ -30,7 +30,8 @@ const SKIP_SYSTEMD_REDIRECT: (&str, &str) = ("SYSTEMCTL_SKIP_REDIRECT", "1");
 
 pub struct SysvServiceManager {
     pub scripts: PathBuf,
-    /// The error from an unresponsive systemd. If set, a service without a script may still exist.
+    /// The error from connecting to systemd, if it did not respond. In that case, a service without an init script may
+    /// still exist as a systemd unit.
     pub systemd_error: Option<Fault>,
     /// Whether starts and stops run the init script directly instead of going through systemd.
     pub(super) bypass_systemd: bool,
@@ -90,7 +91,7 @@ fn is_failure(line: &str) -> bool {
 /// because the process writes the file right after it starts.
 const PID_FILE_TOLERANCE: Duration = Duration::from_secs(2);
 
-/// The process that a pid file names.
+/// A live process found through a pid file, and whether it is certain to be the service's own.
 enum PidFileProcess {
     Alive(String),
     /// The process seems to have started after the file was written: either the pid was reused or the clock was
@@ -119,8 +120,9 @@ fn pid_file_process(script: &Path) -> Option<PidFileProcess> {
     })
 }
 
-/// Whether the file was written before this boot. After a clock change, older files may wrongly seem to predate the
-/// boot, so the mtime of `/proc`, which shows the clock at boot, is checked too.
+/// Whether a file with this modification time was written before the current boot. A clock change can make the boot
+/// time computed from the uptime too late. So the mtime of `/proc`, which records the clock at boot, is checked too,
+/// and the earlier time is used.
 fn predates_boot(written: SystemTime) -> bool {
     let by_now = SystemTime::now().checked_sub(processes::uptime());
     let by_then = fs::metadata("/proc").and_then(|processes| processes.modified()).ok();
@@ -153,7 +155,7 @@ fn check_exit_status(
     let code = if verb == "start" { "BTN-0503" } else { "BTN-0504" };
     Err(ActionFailure::Failed(Fault::new(
         code,
-        format!("{label} ended with {}{}", output.format_status(), output.last_line_suffix(context)),
+        format!("service command {label} ended with {}{}", output.format_status(), output.last_line_suffix(context)),
         "Fix the cause, then retry the step.",
     )))
 }
@@ -206,8 +208,8 @@ impl SysvServiceManager {
         check_exit_status(&output, &self.command_line(name, verb).join(" "), verb, context)
     }
 
-    /// The state of a service for which systemd has no process: it was started by hand, has left its control group, or
-    /// is down.
+    /// Asks the init script for the state of a service for which systemd sees no process. Such a service was started
+    /// manually, has left its control group, or is down.
     pub(super) async fn state_outside_systemd(
         &self,
         name: &str,
@@ -260,8 +262,8 @@ impl SysvServiceManager {
                     (state, Some(PidFileProcess::Uncertain(reason))) => {
                         (ManagedServiceState::Unknown(format!("{}; but {reason}", state.text())), false)
                     }
-                    // The status command itself has failed, so the answer is unknown. If systemd has a unit for the
-                    // service, systemd's answer is used.
+                    // The status command could not run properly, so the service's state is unknown. If systemd has a
+                    // unit for the service, the caller uses systemd's answer instead.
                     (ManagedServiceState::Stopped(text), None) if status_command_failed(&output) => {
                         (ManagedServiceState::Unknown(text), false)
                     }
@@ -302,7 +304,8 @@ async fn is_masked(name: &str, context: &ActionContext) -> bool {
     systemd.is_masked(name.strip_suffix(".sh").unwrap_or(name)).await.unwrap_or(false)
 }
 
-/// Many scripts fail when asked to stop a service that is already stopped. That counts as success.
+/// Ignores a failed stop command if the service is stopped anyway. Many init scripts fail when asked to stop a service
+/// that is already stopped.
 fn ignore_already_stopped(
     stopped: Result<(), ActionFailure>,
     state: Result<ManagedServiceState, Fault>,

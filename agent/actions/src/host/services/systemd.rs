@@ -1,8 +1,8 @@
-//! Controls systemd over D-Bus.
+//! Controls systemd services over D-Bus.
 //!
-//! A start or stop is a job, and systemd reports its end and its result. The state "active" alone proves nothing: a
-//! unit may stay active after its process has ended. Then its init script, the processes that it left, or the units
-//! that are part of it decide.
+//! systemd runs each start or stop as a job, and reports the result when the job ends. A unit can stay "active" after
+//! its process has exited. The state of such a unit is derived from its init script, its remaining processes, or its
+//! `PartOf` units.
 
 use std::{collections::BTreeSet, path::Path};
 
@@ -29,8 +29,8 @@ mod startup;
 
 use bus::{ManagerProxy, ServiceProxy, UnitProxy, bus_failure, call_systemd, empty_if_unsupported, systemd_error_name};
 pub use changes::ServiceStateChangeStream;
-use jobs::SystemdJob;
-use parts::{SystemdPartOfUnit, SystemdWrapperUnitState};
+use jobs::SystemdJobKind;
+use parts::{SystemdChildUnit, SystemdWrapperUnitState};
 pub use startup::SystemdUnitStartupInfo;
 
 /// Maximum depth to which nested systemd wrapper units are followed. Without a limit, units that are `PartOf` each
@@ -50,8 +50,9 @@ enum SystemdUnitKind {
     /// The unit has its own processes while it runs.
     Plain,
     /// A systemd target, or a service that stays active after its commands have exited. `parts` are the units that are
-    /// `PartOf` it. If `is_shared` is true, other groups' units are among them, so it must stay up.
-    Wrapper { parts: Vec<SystemdPartOfUnit>, is_shared: bool },
+    /// `PartOf` this wrapper. `is_shared` is true if units of other failover groups are also `PartOf` the wrapper, in
+    /// which case it must not be stopped.
+    Wrapper { parts: Vec<SystemdChildUnit>, is_shared: bool },
     /// The unit was generated from this init script. Only the script knows about daemons that were started manually or
     /// have left their cgroup.
     Script(SysvServiceManager, String),
@@ -182,7 +183,8 @@ impl SystemdManager {
         })
     }
 
-    /// Classifies a unit, to decide where its state comes from when it has no process of its own.
+    /// Classifies a systemd unit as a plain service, a wrapper for other units, or an init script. The kind decides how
+    /// the state is determined when the unit has no process of its own.
     async fn classify_unit(
         &self,
         unit: &UnitProxy<'static>,
@@ -226,14 +228,14 @@ impl SystemdManager {
         let mut parts = Vec::new();
         for unit in own.into_iter().take(PARTS_MAX) {
             let (state, _) = self.evaluate_state(&unit, context, depth + 1).await?;
-            parts.push(SystemdPartOfUnit { wanted: wanted.contains(&unit), unit, state });
+            parts.push(SystemdChildUnit { wanted: wanted.contains(&unit), unit, state });
         }
         Ok(SystemdUnitKind::Wrapper { parts, is_shared: !others.is_empty() })
     }
 
     /// Returns the systemd units that are `PartOf` a wrapper unit. For any other kind of unit the list is empty, even
     /// if some units stop with it.
-    async fn parts(&self, name: &str, context: &ActionContext) -> Result<Vec<SystemdPartOfUnit>, Fault> {
+    async fn parts(&self, name: &str, context: &ActionContext) -> Result<Vec<SystemdChildUnit>, Fault> {
         let unit = self.unit(name).await?;
         Ok(match self.classify_unit(&unit, name, context, 0).await? {
             SystemdUnitKind::Wrapper { parts, .. } => parts,
@@ -242,7 +244,7 @@ impl SystemdManager {
     }
 
     async fn processes(&self, unit: &str) -> Result<Vec<String>, Fault> {
-        // A target has no processes, and no control group to ask about.
+        // A systemd target has no processes and no control group.
         if unit.ends_with(".target") {
             return Ok(Vec::new());
         }
@@ -251,7 +253,7 @@ impl SystemdManager {
             match self.manager.get_unit_processes(unit).await {
                 Ok(listed) => Ok(Some(listed)),
                 Err(error) if systemd_error_name(&error) == Some("NoSuchUnit") => Ok(Some(Vec::new())),
-                // This systemd is too old to list processes, as in RHEL 7.
+                // Older systemd versions, such as the one in RHEL 7, lack the `GetUnitProcesses` method.
                 Err(zbus::Error::FDO(error)) if matches!(*error, zbus::fdo::Error::UnknownMethod(_)) => Ok(None),
                 Err(error) => Err(error),
             }
@@ -323,12 +325,12 @@ impl ServiceManager for SystemdManager {
         let active = call_systemd(&format!("report the state of {name}"), unit.active_state()).await?;
         let kind = self.classify_unit(&unit, name, context, 0).await?;
         if active != "active" {
-            self.run_job(name, SystemdJob::Start, context).await?;
+            self.run_job(name, SystemdJobKind::Start, context).await?;
         } else if !matches!(&kind, SystemdUnitKind::Wrapper { parts, .. } if !parts.is_empty()) {
             // Starting a systemd unit that stayed active after its process exited has no effect. Restart it instead,
             // unless its processes may still be running.
             match (self.evaluate_state(name, context, 0).await?.0, &kind) {
-                (ManagedServiceState::Stopped(_), _) => self.run_job(name, SystemdJob::Restart, context).await?,
+                (ManagedServiceState::Stopped(_), _) => self.run_job(name, SystemdJobKind::Restart, context).await?,
                 (ManagedServiceState::Untracked(_), SystemdUnitKind::Script(sysv, script)) => {
                     self.wait_for_permit(&unit, name, context).await?;
                     sysv.start_if_not_running(script, context).await?;
@@ -336,11 +338,11 @@ impl ServiceManager for SystemdManager {
                 _ => {}
             }
         }
-        // Starting a wrapper unit triggers the units that it wants, but systemd does not wait for them, so handle each
-        // one here.
+        // Starting a wrapper unit also starts the units that it lists in `Wants=` or `Requires=`, but systemd does not
+        // wait for them. Start and verify each of those units explicitly.
         for part in self.parts(name, context).await?.into_iter().filter(|part| part.wanted) {
             if !matches!(part.state, ManagedServiceState::Running(_)) {
-                self.run_job(&part.unit, SystemdJob::Start, context).await?;
+                self.run_job(&part.unit, SystemdJobKind::Start, context).await?;
                 self.verify_start(&part.unit, context).await?;
             }
         }
@@ -355,7 +357,7 @@ impl ServiceManager for SystemdManager {
         // Stopping a systemd unit also stops all units that are `PartOf` it, so do not stop a wrapper that other groups
         // share.
         if !matches!(kind, SystemdUnitKind::Wrapper { is_shared: true, .. }) {
-            self.run_job(name, SystemdJob::Stop, context).await?;
+            self.run_job(name, SystemdJobKind::Stop, context).await?;
             if !matches!(active.as_str(), "inactive" | "failed") {
                 stopped.push(unit_name(name));
             }
@@ -364,7 +366,7 @@ impl ServiceManager for SystemdManager {
             // systemd reports the wrapper as stopped before the servers that are part of it have ended.
             SystemdUnitKind::Wrapper { parts, .. } => {
                 for part in parts.into_iter().filter(|part| !matches!(part.state, ManagedServiceState::Stopped(_))) {
-                    self.run_job(&part.unit, SystemdJob::Stop, context).await?;
+                    self.run_job(&part.unit, SystemdJobKind::Stop, context).await?;
                     stopped.push(part.unit);
                 }
             }
@@ -402,7 +404,7 @@ impl ServiceManager for SystemdManager {
     async fn kill(&self, name: &str, context: &ActionContext) -> Result<(), Fault> {
         let kind = async { self.classify_unit(&self.unit(name).await?, name, context, 0).await };
         // If killing one systemd unit fails, the others are still killed.
-        let (mut units, mut ended) = (vec![unit_name(name)], Ok(()));
+        let (mut units, mut result) = (vec![unit_name(name)], Ok(()));
         match kind.await {
             Ok(SystemdUnitKind::Wrapper { parts, is_shared }) => {
                 if is_shared {
@@ -412,18 +414,18 @@ impl ServiceManager for SystemdManager {
             }
             Ok(SystemdUnitKind::Plain | SystemdUnitKind::Script(..)) => {}
             Err(fault) => {
-                // If the unit's members cannot be listed, killing it could also kill services that belong to other
-                // groups.
+                // If the `PartOf` units cannot be listed, do not kill the unit, because that could also kill services
+                // of other failover groups.
                 if !context.host().other_groups_units.is_empty() {
                     units.clear();
                 }
-                ended = Err(fault);
+                result = Err(fault);
             }
         }
         for unit in units {
-            ended = ended.and(self.kill_unit(&unit).await);
+            result = result.and(self.kill_unit(&unit).await);
         }
-        ended
+        result
     }
 
     async fn changes(&self, name: &str, context: &ActionContext) -> Result<Option<ServiceStateChangeStream>, Fault> {

@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 
 use super::{
-    SqlServerConnectionTarget, SqlServerEncryption, SqlServerSessionLabel,
+    SqlServerConnectionTarget, SqlServerEncryptionMode, SqlServerSessionLabel,
     number::{self, SqlServerErrorClass},
 };
 
@@ -33,20 +33,20 @@ pub enum SqlServerError {
     /// The certificate or the encryption does not meet the target's settings.
     #[error("{who}: cannot establish a secure connection: {reason}")]
     Insecure { who: SqlServerSessionLabel, reason: String },
-    /// Both sides support TLS but share no version or cipher. Most servers then just close the connection, as does a
-    /// server that is shutting down.
+    /// The agent and the server both support TLS, but share no version or cipher. Most servers then just close the
+    /// connection, which looks the same as a server that is shutting down.
     #[error("{who}: no common cipher: the instance closed the connection during the TLS handshake ({reason})")]
     Handshake { who: SqlServerSessionLabel, reason: String },
-    #[error("login to {who} was refused: {said}")]
-    Login { who: SqlServerSessionLabel, said: SqlServerErrorMessage },
+    #[error("login to {who} was refused: {server_error}")]
+    Login { who: SqlServerSessionLabel, server_error: SqlServerErrorMessage },
     /// A listener or a read-only route redirected the connection to another instance than the one that was named.
     #[error("{who} redirects the connection to {to} instead of serving it")]
     Routed { who: SqlServerSessionLabel, to: String },
     #[error("{who}: connected to instance {found:?}, expected {expected:?}")]
     OtherInstance { who: SqlServerSessionLabel, expected: String, found: String },
     /// The server refused the statement.
-    #[error("{who}: {said}")]
-    Statement { who: SqlServerSessionLabel, said: SqlServerErrorMessage },
+    #[error("{who}: {server_error}")]
+    Statement { who: SqlServerSessionLabel, server_error: SqlServerErrorMessage },
     /// The session ended, so it is unknown whether the statement took effect.
     #[error("{who}: the connection was lost during the statement: {reason}")]
     Broken { who: SqlServerSessionLabel, number: Option<u32>, reason: String },
@@ -56,7 +56,7 @@ pub enum SqlServerError {
     Unreadable { who: SqlServerSessionLabel, reason: String },
     #[error("{who}: no response before the task's deadline")]
     TimedOut { who: SqlServerSessionLabel },
-    #[error("{who}: cancelled")]
+    #[error("{who}: the operation was cancelled")]
     Cancelled { who: SqlServerSessionLabel },
 }
 
@@ -64,7 +64,7 @@ impl SqlServerError {
     /// The server's error number, if it sent one.
     pub fn number(&self) -> Option<u32> {
         match self {
-            SqlServerError::Statement { said: server_error, .. } | SqlServerError::Login { said: server_error, .. } => {
+            SqlServerError::Statement { server_error, .. } | SqlServerError::Login { server_error, .. } => {
                 Some(server_error.number)
             }
             SqlServerError::Broken { number, .. } => *number,
@@ -72,7 +72,8 @@ impl SqlServerError {
         }
     }
 
-    /// Classifies the error. A broken session counts as ended even without an error number.
+    /// Classifies the error by how to react to it. A lost connection is classified as `Ended`, even if the server sent
+    /// no error number.
     pub fn class(&self) -> SqlServerErrorClass {
         match self {
             SqlServerError::Broken { .. } => SqlServerErrorClass::Ended,
@@ -119,10 +120,10 @@ impl SqlServerError {
                     server_error.message =
                         format!("{} (requested database: {:?})", server_error.message, target.database);
                 }
-                SqlServerError::Login { who: label, said: server_error }
+                SqlServerError::Login { who: label, server_error }
             }
             tiberius::error::Error::Io { kind, message }
-                if target.encryption != SqlServerEncryption::Plaintext && is_handshake_failure(kind, &message) =>
+                if target.encryption != SqlServerEncryptionMode::Plaintext && is_handshake_failure(kind, &message) =>
             {
                 SqlServerError::Handshake { who: label, reason: message }
             }
@@ -135,8 +136,7 @@ impl SqlServerError {
         match error {
             tiberius::error::Error::Server(token) => {
                 let server_error = parse_error_token(&token);
-                // The server ends the session with these errors: the statement under way may or may not have taken
-                // effect.
+                // These errors terminate the session, so the running statement may or may not have taken effect.
                 if server_error.level >= 20 || number::class(server_error.number) == SqlServerErrorClass::Ended {
                     SqlServerError::Broken {
                         who: label,
@@ -144,7 +144,7 @@ impl SqlServerError {
                         reason: server_error.to_string(),
                     }
                 } else {
-                    SqlServerError::Statement { who: label, said: server_error }
+                    SqlServerError::Statement { who: label, server_error }
                 }
             }
             tiberius::error::Error::Io { message, .. } => {
@@ -170,8 +170,8 @@ fn parse_error_token(token: &tiberius::error::TokenError) -> SqlServerErrorMessa
     }
 }
 
-/// Whether the error is typical for a server that shares no cipher with the client: a TLS alert, or only the end of the
-/// connection.
+/// Whether the error suggests that the server shares no cipher with the client: the server sent a TLS alert or just
+/// closed the connection.
 fn is_handshake_failure(kind: ErrorKind, message: &str) -> bool {
     const PATTERNS: [&str; 4] =
         ["tls handshake eof", "received fatal alert", "peer is incompatible", "received corrupt message"];
@@ -179,7 +179,7 @@ fn is_handshake_failure(kind: ErrorKind, message: &str) -> bool {
         || PATTERNS.iter().any(|server_error| message.contains(server_error))
 }
 
-/// Removes the library's advice about its own settings, which does not help an operator.
+/// Removes the client library's advice about its own settings from a TLS error, because it does not help an operator.
 fn strip_library_advice(reason: &str) -> String {
     reason.split(" To connect anyway").next().unwrap_or(reason).trim().to_owned()
 }

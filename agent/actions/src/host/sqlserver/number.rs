@@ -1,8 +1,10 @@
 //! Classifies SQL Server error numbers. The number is the only reliable part of an error, because the messages are
-//! localized. The list follows Microsoft's database engine errors; the classes are Baton's. An unlisted number never
-//! allows a caller to continue.
+//! localized.
+//!
+//! The numbers come from Microsoft's list of database engine errors, and the classes are Baton's own. A caller must
+//! never continue after an error whose number is not listed.
 
-/// How to react to an error.
+/// A category of SQL Server errors that tells the caller how to react.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SqlServerErrorClass {
     /// The cause is transient: retry after a delay.
@@ -10,7 +12,7 @@ pub enum SqlServerErrorClass {
     /// The statement ran on the wrong instance, or the instance is in the wrong state. Read the availability group's
     /// state again.
     WrongInstanceOrState,
-    /// An operator must decide.
+    /// The error cannot be handled automatically, so an operator must decide what to do.
     Operator,
     /// A permission or a setting is missing, so a retry does not help.
     Permission,
@@ -23,7 +25,7 @@ pub enum SqlServerErrorClass {
     Unlisted,
 }
 
-/// The class of a number.
+/// Classifies a SQL Server error number.
 pub fn class(number: u32) -> SqlServerErrorClass {
     match number {
         // Transient errors while accessing a database.
@@ -121,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_reporting_completed_work_are_classified_as_informational() {
+    fn errors_for_already_completed_work_are_classified_as_informational() {
         for number in [41122, 3153, 6106, 4326] {
             assert_eq!(class(number), SqlServerErrorClass::Information, "{number}");
         }

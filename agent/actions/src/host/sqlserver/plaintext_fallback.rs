@@ -1,6 +1,7 @@
-//! Remembers instances that cannot encrypt even the login, because they share no cipher with us. Each failed attempt is
-//! an error in the instance's log, and a sampled instance is asked every few seconds. After an hour encryption is tried
-//! again, since the instance may have been updated.
+//! Remembers SQL Server instances that share no cipher with the agent and therefore need a plaintext login.
+//!
+//! Every failed TLS attempt writes an error to the instance's log, and a monitored instance is polled every few
+//! seconds. Encryption is therefore retried only after an hour, in case the instance was updated.
 
 use std::{
     collections::BTreeMap,

@@ -1,6 +1,7 @@
-//! A result row: cells by column name, in types independent of the server's integer width. The client library refuses
-//! to read a `tinyint` as an `int`, and a view's column may be either. A number with more digits than a float can hold
-//! stays text.
+//! A SQL Server result row, with values accessed by column name.
+//!
+//! Integers of all widths map to one type, because the client library refuses to read a `tinyint` as an `int`, and a
+//! view's column may be either. A number with more digits than a float can hold stays text.
 
 use baton_encoding::to_hex;
 use serde_json::{Value, json};
@@ -8,7 +9,7 @@ use tiberius::ColumnData;
 
 /// One value in a SQL Server result row.
 #[derive(Debug, Clone, PartialEq)]
-pub enum SqlServerCell {
+pub enum SqlServerColumnValue {
     Null,
     Bit(bool),
     Int(i64),
@@ -21,43 +22,45 @@ pub enum SqlServerCell {
     Bytes(Vec<u8>),
 }
 
-/// The cells of a row in the order of its columns. Names are compared without regard to case.
+/// The values of a result row, in column order. Column names are matched case-insensitively.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct SqlServerRow(pub Vec<(String, SqlServerCell)>);
+pub struct SqlServerRow(pub Vec<(String, SqlServerColumnValue)>);
 
 impl SqlServerRow {
-    /// The cell in this column; `Null` if there is no such column.
-    pub fn cell(&self, name: &str) -> &SqlServerCell {
-        const NONE: &SqlServerCell = &SqlServerCell::Null;
+    /// Returns the value in the named column, or `Null` if there is no such column.
+    pub fn cell(&self, name: &str) -> &SqlServerColumnValue {
+        const NONE: &SqlServerColumnValue = &SqlServerColumnValue::Null;
         self.0.iter().find(|(column, _)| column.eq_ignore_ascii_case(name)).map_or(NONE, |(_, cell)| cell)
     }
 
-    /// The cell as text; numbers and times are converted.
+    /// Returns the named column as text. Numbers and times are converted.
     pub fn text(&self, name: &str) -> Option<String> {
         match self.cell(name) {
-            SqlServerCell::Null => None,
-            SqlServerCell::Text(text) | SqlServerCell::Number(text) | SqlServerCell::Time(text) => Some(text.clone()),
-            SqlServerCell::Int(value) => Some(value.to_string()),
-            SqlServerCell::Float(value) => Some(value.to_string()),
-            SqlServerCell::Bit(value) => Some(value.to_string()),
-            SqlServerCell::Bytes(bytes) => Some(hexadecimal(bytes)),
+            SqlServerColumnValue::Null => None,
+            SqlServerColumnValue::Text(text)
+            | SqlServerColumnValue::Number(text)
+            | SqlServerColumnValue::Time(text) => Some(text.clone()),
+            SqlServerColumnValue::Int(value) => Some(value.to_string()),
+            SqlServerColumnValue::Float(value) => Some(value.to_string()),
+            SqlServerColumnValue::Bit(value) => Some(value.to_string()),
+            SqlServerColumnValue::Bytes(bytes) => Some(hexadecimal(bytes)),
         }
     }
 
-    /// Returns an integer cell of any width.
+    /// Returns the named column as an integer, whatever its SQL integer type.
     pub fn int(&self, name: &str) -> Option<i64> {
         match self.cell(name) {
-            SqlServerCell::Int(value) => Some(*value),
-            SqlServerCell::Number(digits) => digits.parse().ok(),
-            SqlServerCell::Bit(value) => Some(i64::from(*value)),
+            SqlServerColumnValue::Int(value) => Some(*value),
+            SqlServerColumnValue::Number(digits) => digits.parse().ok(),
+            SqlServerColumnValue::Bit(value) => Some(i64::from(*value)),
             _ => None,
         }
     }
 
     pub fn flag(&self, name: &str) -> Option<bool> {
         match self.cell(name) {
-            SqlServerCell::Bit(value) => Some(*value),
-            SqlServerCell::Int(value) => Some(*value != 0),
+            SqlServerColumnValue::Bit(value) => Some(*value),
+            SqlServerColumnValue::Int(value) => Some(*value != 0),
             _ => None,
         }
     }
@@ -65,8 +68,8 @@ impl SqlServerRow {
     /// A log sequence number: `numeric(25,0)`.
     pub fn lsn(&self, name: &str) -> Option<u128> {
         match self.cell(name) {
-            SqlServerCell::Number(digits) | SqlServerCell::Text(digits) => digits.parse().ok(),
-            SqlServerCell::Int(value) => u128::try_from(*value).ok(),
+            SqlServerColumnValue::Number(digits) | SqlServerColumnValue::Text(digits) => digits.parse().ok(),
+            SqlServerColumnValue::Int(value) => u128::try_from(*value).ok(),
             _ => None,
         }
     }
@@ -81,7 +84,7 @@ impl SqlServerRow {
     }
 
     pub(super) fn read(row: &tiberius::Row) -> Result<Self, String> {
-        let cells = row.cells().map(|(column, data)| match SqlServerCell::read(data) {
+        let cells = row.cells().map(|(column, data)| match SqlServerColumnValue::read(data) {
             Ok(cell) => Ok((column.name().to_owned(), cell)),
             Err(why) => Err(format!("column {:?}: {why}", column.name())),
         });
@@ -89,41 +92,46 @@ impl SqlServerRow {
     }
 }
 
-impl SqlServerCell {
-    /// The cell as data for `register`. Numbers that JSON parsers would round are written as text.
+impl SqlServerColumnValue {
+    /// Converts the value to JSON, for a runbook step's `register` variable. Numbers that JSON parsers would round are
+    /// written as strings.
     pub fn json(&self) -> Value {
         match self {
-            SqlServerCell::Null => Value::Null,
-            SqlServerCell::Bit(value) => json!(value),
-            SqlServerCell::Int(value) => json!(value),
-            SqlServerCell::Float(value) => json!(value),
-            SqlServerCell::Number(text) | SqlServerCell::Text(text) | SqlServerCell::Time(text) => json!(text),
-            SqlServerCell::Bytes(bytes) => json!(hexadecimal(bytes)),
+            SqlServerColumnValue::Null => Value::Null,
+            SqlServerColumnValue::Bit(value) => json!(value),
+            SqlServerColumnValue::Int(value) => json!(value),
+            SqlServerColumnValue::Float(value) => json!(value),
+            SqlServerColumnValue::Number(text)
+            | SqlServerColumnValue::Text(text)
+            | SqlServerColumnValue::Time(text) => json!(text),
+            SqlServerColumnValue::Bytes(bytes) => json!(hexadecimal(bytes)),
         }
     }
 
     fn read(data: &ColumnData<'_>) -> Result<Self, String> {
         let cell = match data {
-            ColumnData::U8(value) => value.map(|value| SqlServerCell::Int(value.into())),
-            ColumnData::I16(value) => value.map(|value| SqlServerCell::Int(value.into())),
-            ColumnData::I32(value) => value.map(|value| SqlServerCell::Int(value.into())),
-            ColumnData::I64(value) => value.map(SqlServerCell::Int),
-            ColumnData::F32(value) => value.map(|value| SqlServerCell::Float(value.into())),
-            ColumnData::F64(value) => value.map(SqlServerCell::Float),
-            ColumnData::Bit(value) => value.map(SqlServerCell::Bit),
-            ColumnData::String(value) => value.as_ref().map(|text| SqlServerCell::Text(text.to_string())),
-            ColumnData::Guid(value) => value.map(|guid| SqlServerCell::Text(guid.to_string())),
-            ColumnData::Binary(value) => value.as_ref().map(|bytes| SqlServerCell::Bytes(bytes.to_vec())),
+            ColumnData::U8(value) => value.map(|value| SqlServerColumnValue::Int(value.into())),
+            ColumnData::I16(value) => value.map(|value| SqlServerColumnValue::Int(value.into())),
+            ColumnData::I32(value) => value.map(|value| SqlServerColumnValue::Int(value.into())),
+            ColumnData::I64(value) => value.map(SqlServerColumnValue::Int),
+            ColumnData::F32(value) => value.map(|value| SqlServerColumnValue::Float(value.into())),
+            ColumnData::F64(value) => value.map(SqlServerColumnValue::Float),
+            ColumnData::Bit(value) => value.map(SqlServerColumnValue::Bit),
+            ColumnData::String(value) => value.as_ref().map(|text| SqlServerColumnValue::Text(text.to_string())),
+            ColumnData::Guid(value) => value.map(|guid| SqlServerColumnValue::Text(guid.to_string())),
+            ColumnData::Binary(value) => value.as_ref().map(|bytes| SqlServerColumnValue::Bytes(bytes.to_vec())),
             ColumnData::Numeric(value) => {
-                value.map(|number| SqlServerCell::Number(format_decimal(number.value(), number.scale())))
+                value.map(|number| SqlServerColumnValue::Number(format_decimal(number.value(), number.scale())))
             }
-            ColumnData::Xml(value) => value.as_ref().map(|xml| SqlServerCell::Text(xml.to_string())),
+            ColumnData::Xml(value) => value.as_ref().map(|xml| SqlServerColumnValue::Text(xml.to_string())),
             ColumnData::DateTime(value) => match value {
-                Some(time) => Some(SqlServerCell::Time(format_legacy_datetime(time.days(), time.seconds_fragments())?)),
+                Some(time) => {
+                    Some(SqlServerColumnValue::Time(format_legacy_datetime(time.days(), time.seconds_fragments())?))
+                }
                 None => None,
             },
             ColumnData::SmallDateTime(value) => match value {
-                Some(time) => Some(SqlServerCell::Time(format_datetime(
+                Some(time) => Some(SqlServerColumnValue::Time(format_datetime(
                     DAYS_TO_1900 + i64::from(time.days()),
                     i64::from(time.seconds_fragments()) * 60 * NANO,
                     0,
@@ -131,17 +139,17 @@ impl SqlServerCell {
                 None => None,
             },
             ColumnData::Date(value) => match value {
-                Some(date) => Some(SqlServerCell::Time(date_from_days(i64::from(date.days()))?.to_string())),
+                Some(date) => Some(SqlServerColumnValue::Time(date_from_days(i64::from(date.days()))?.to_string())),
                 None => None,
             },
             ColumnData::Time(value) => match value {
-                Some(time) => Some(SqlServerCell::Time(
+                Some(time) => Some(SqlServerColumnValue::Time(
                     time_from_nanoseconds(nanoseconds(time.increments(), time.scale())?)?.to_string(),
                 )),
                 None => None,
             },
             ColumnData::DateTime2(value) => match value {
-                Some(at) => Some(SqlServerCell::Time(format_datetime(
+                Some(at) => Some(SqlServerColumnValue::Time(format_datetime(
                     i64::from(at.date().days()),
                     nanoseconds(at.time().increments(), at.time().scale())?,
                     at.time().scale(),
@@ -149,11 +157,11 @@ impl SqlServerCell {
                 None => None,
             },
             ColumnData::DateTimeOffset(value) => match value {
-                Some(at) => Some(SqlServerCell::Time(with_offset(at)?)),
+                Some(at) => Some(SqlServerColumnValue::Time(with_offset(at)?)),
                 None => None,
             },
         };
-        Ok(cell.unwrap_or(SqlServerCell::Null))
+        Ok(cell.unwrap_or(SqlServerColumnValue::Null))
     }
 }
 
@@ -218,7 +226,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cell_conversion_preserves_precision_and_server_time() {
+    fn column_values_convert_to_json_without_losing_precision() {
         let table = [
             (ColumnData::Numeric(Some(Numeric::new_with_scale(34_000_000_025_600_001, 0))), json!("34000000025600001")),
             (ColumnData::Numeric(Some(Numeric::new_with_scale(-5, 3))), json!("-0.005")),
@@ -234,12 +242,12 @@ mod tests {
             (ColumnData::Binary(Some(vec![0, 255].into())), json!("0x00FF")),
         ];
         for (data, expected) in table {
-            assert_eq!(SqlServerCell::read(&data).expect("read").json(), expected, "{data:?}");
+            assert_eq!(SqlServerColumnValue::read(&data).expect("read").json(), expected, "{data:?}");
         }
         let at = ms::DateTime2::new(ms::Date::new(DAYS_TO_1900 as u32), ms::Time::new(36_000_000_000, 7));
         let east = ms::DateTimeOffset::new(at, 120);
         assert_eq!(
-            SqlServerCell::read(&ColumnData::DateTimeOffset(Some(east))).expect("read").json(),
+            SqlServerColumnValue::read(&ColumnData::DateTimeOffset(Some(east))).expect("read").json(),
             json!("1900-01-01T03:00:00+02:00")
         );
     }
@@ -247,10 +255,10 @@ mod tests {
     #[test]
     fn row_column_lookup_ignores_case() {
         let row = SqlServerRow(vec![
-            ("Role".to_owned(), SqlServerCell::Int(1)),
-            ("lsn".to_owned(), SqlServerCell::Number("34000000025600001".to_owned())),
-            ("spid".to_owned(), SqlServerCell::Text("51".to_owned())),
-            ("SPID".to_owned(), SqlServerCell::Text("52".to_owned())),
+            ("Role".to_owned(), SqlServerColumnValue::Int(1)),
+            ("lsn".to_owned(), SqlServerColumnValue::Number("34000000025600001".to_owned())),
+            ("spid".to_owned(), SqlServerColumnValue::Text("51".to_owned())),
+            ("SPID".to_owned(), SqlServerColumnValue::Text("52".to_owned())),
         ]);
         assert_eq!(
             (row.int("role"), row.lsn("LSN"), row.flag("absent")),

@@ -4,10 +4,10 @@ use std::sync::{Arc, Mutex};
 
 use baton_sqlserver::{
     interface::{
-        LoginRequest, LoginResult, ResultColumn, Spid, SqlBackend, SqlResponsePart, SqlServerMessage,
+        ResultSetColumn, SqlBackend, SqlLoginRequest, SqlLoginResult, SqlResponsePart, SqlServerMessage, SqlSessionId,
         SqlSessionRequest, SqlType, SqlValue,
     },
-    tds::{self, ServerCertificate, ServerEncryptionMode as Offered, TdsServerOptions, prelogin},
+    tds::{self, ServerCertificate, ServerEncryptionMode, TdsServerOptions, prelogin},
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -28,10 +28,10 @@ enum ScriptedLoginBehavior {
 }
 
 struct ScriptedSqlServer {
-    door: ScriptedLoginBehavior,
+    login_behavior: ScriptedLoginBehavior,
     statements: Mutex<Vec<String>>,
-    /// Ends the newest session, as KILL does.
-    cut: Mutex<CancellationToken>,
+    /// Cancelling this token terminates the newest session, like SQL Server's KILL.
+    kill_session: Mutex<CancellationToken>,
     attention: CancellationToken,
 }
 
@@ -45,28 +45,28 @@ impl SqlBackend for ScriptedSqlServer {
         "SQL7"
     }
 
-    async fn log_in(&self, login: LoginRequest) -> LoginResult {
-        match &self.door {
-            ScriptedLoginBehavior::Open => LoginResult::Accepted {
+    async fn log_in(&self, login: SqlLoginRequest) -> SqlLoginResult {
+        match &self.login_behavior {
+            ScriptedLoginBehavior::Open => SqlLoginResult::Accepted {
                 spid: 57,
                 database: if login.database.is_empty() { "master".to_owned() } else { login.database },
                 messages: Vec::new(),
                 disconnect: {
                     let cut = CancellationToken::new();
-                    *self.cut.lock().expect("not poisoned") = cut.clone();
+                    *self.kill_session.lock().expect("not poisoned") = cut.clone();
                     cut
                 },
             },
             ScriptedLoginBehavior::Refuses(number, text) => {
-                LoginResult::Refused(vec![message(*number, 14, text), message(18456, 14, "Login failed.")])
+                SqlLoginResult::Refused(vec![message(*number, 14, text), message(18456, 14, "Login failed.")])
             }
-            ScriptedLoginBehavior::Routes(host) => LoginResult::Routed { host: (*host).to_owned(), port: 1433 },
+            ScriptedLoginBehavior::Routes(host) => SqlLoginResult::Routed { host: (*host).to_owned(), port: 1433 },
         }
     }
 
     async fn execute(
         &self,
-        _: Spid,
+        _: SqlSessionId,
         request: SqlSessionRequest,
         answers: mpsc::Sender<SqlResponsePart>,
         cancelled: CancellationToken,
@@ -83,18 +83,18 @@ impl SqlBackend for ScriptedSqlServer {
         let script = match text.as_str() {
             text if text.contains("@@SERVERNAME") => vec![
                 SqlResponsePart::Columns(vec![
-                    ResultColumn {
+                    ResultSetColumn {
                         name: "server_name".to_owned(),
                         kind: SqlType::NVarChar { length: 128 },
                         nullable: true,
                     },
-                    ResultColumn { name: "session_id".to_owned(), kind: SqlType::SmallInt, nullable: false },
+                    ResultSetColumn { name: "session_id".to_owned(), kind: SqlType::SmallInt, nullable: false },
                 ]),
                 SqlResponsePart::Row(vec![SqlValue::Text("SQL7".to_owned()), SqlValue::SmallInt(57)]),
                 SqlResponsePart::Done { rows: Some(1), failed: false },
             ],
             "KILLED" => {
-                self.cut.lock().expect("not poisoned").cancel();
+                self.kill_session.lock().expect("not poisoned").cancel();
                 std::future::pending::<()>().await;
                 Vec::new()
             }
@@ -129,8 +129,8 @@ impl SqlBackend for ScriptedSqlServer {
         }
     }
 
-    async fn reset(&self, _: Spid) {}
-    async fn log_out(&self, _: Spid) {}
+    async fn reset(&self, _: SqlSessionId) {}
+    async fn log_out(&self, _: SqlSessionId) {}
 }
 
 struct TestSqlServerInstance {
@@ -146,11 +146,15 @@ impl Drop for TestSqlServerInstance {
 }
 
 impl TestSqlServerInstance {
-    async fn start(door: ScriptedLoginBehavior, encryption: Offered, certificate: Option<ServerCertificate>) -> Self {
+    async fn start(
+        login_behavior: ScriptedLoginBehavior,
+        encryption: ServerEncryptionMode,
+        certificate: Option<ServerCertificate>,
+    ) -> Self {
         let server = Arc::new(ScriptedSqlServer {
-            door,
+            login_behavior,
             statements: Mutex::default(),
-            cut: Mutex::default(),
+            kill_session: Mutex::default(),
             attention: CancellationToken::new(),
         });
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
@@ -162,7 +166,7 @@ impl TestSqlServerInstance {
     }
 
     async fn open() -> Self {
-        Self::start(ScriptedLoginBehavior::Open, Offered::None, None).await
+        Self::start(ScriptedLoginBehavior::Open, ServerEncryptionMode::None, None).await
     }
 
     fn target(&self) -> SqlServerConnectionTarget {
@@ -172,7 +176,7 @@ impl TestSqlServerInstance {
             database: "master".to_owned(),
             user: "baton".to_owned(),
             password: Some(Secret::new("Geheim-1".to_owned())),
-            encryption: SqlServerEncryption::Off,
+            encryption: SqlServerEncryptionMode::Off,
             instance: Some("SQL7".to_owned()),
             connect_timeout: Duration::from_secs(5),
         }
@@ -198,22 +202,19 @@ async fn open_error(target: &SqlServerConnectionTarget) -> SqlServerError {
 async fn login_error_reports_first_server_error_number() {
     let instance = TestSqlServerInstance::start(
         ScriptedLoginBehavior::Refuses(18456, "Login failed for user 'baton'."),
-        Offered::None,
+        ServerEncryptionMode::None,
         None,
     )
     .await;
     let error = open_error(&instance.target()).await;
-    assert!(
-        matches!(&error, SqlServerError::Login { said: server_error, .. } if server_error.number == 18456),
-        "{error}"
-    );
+    assert!(matches!(&error, SqlServerError::Login { server_error, .. } if server_error.number == 18456), "{error}");
     for part in ["SQL7 at 127.0.0.1", "login baton", "18456"] {
         assert!(error.to_string().contains(part), "{part:?} in {error}");
     }
     assert!(!format!("{error:?} {:?}", instance.target()).contains("Geheim"), "no password in what is shown");
     let closed = TestSqlServerInstance::start(
         ScriptedLoginBehavior::Refuses(4060, "Cannot open database \"POM\"."),
-        Offered::None,
+        ServerEncryptionMode::None,
         None,
     )
     .await;
@@ -223,7 +224,8 @@ async fn login_error_reports_first_server_error_number() {
 
 #[tokio::test]
 async fn listener_redirect_is_not_followed() {
-    let instance = TestSqlServerInstance::start(ScriptedLoginBehavior::Routes("SQL9"), Offered::None, None).await;
+    let instance =
+        TestSqlServerInstance::start(ScriptedLoginBehavior::Routes("SQL9"), ServerEncryptionMode::None, None).await;
     let error = open_error(&instance.target()).await;
     assert!(matches!(&error, SqlServerError::Routed { to, .. } if to == "SQL9:1433"), "{error}");
 }
@@ -268,7 +270,7 @@ async fn killed_session_makes_statement_outcome_unknown() {
             "{statement}: {error}"
         );
         assert!(error.is_uncertain() && session.is_closed(), "{statement}");
-        let again = session.batch("ANYTHING").await.expect_err("nothing more can be asked");
+        let again = session.batch("ANYTHING").await.expect_err("the session is closed");
         assert!(matches!(again, SqlServerError::Broken { .. }), "{again}");
     }
 }
@@ -279,11 +281,15 @@ async fn failed_statement_reports_first_error_and_keeps_session() {
     let mut session = instance.session().await;
     let error = session.batch("DENIED").await.expect_err("refused");
     assert!(
-        matches!(&error, SqlServerError::Statement { said: server_error, .. } if server_error.number == 300)
+        matches!(&error, SqlServerError::Statement { server_error, .. } if server_error.number == 300)
             && !error.is_uncertain(),
         "{error}"
     );
-    assert_eq!(session.batch("PAIR").await.expect_err("refused").number(), Some(3101), "3013 only follows");
+    assert_eq!(
+        session.batch("PAIR").await.expect_err("refused").number(),
+        Some(3101),
+        "the follow-up error 3013 is not reported"
+    );
     assert_eq!(session.execute("UPDATE", &["x".into()]).await.expect("executed"), 3);
 }
 
@@ -297,14 +303,16 @@ async fn timed_out_statement_is_cancelled_on_server() {
     });
     let error = session.batch("SLOW").await.expect_err("too slow");
     assert!(matches!(error, SqlServerError::TimedOut { .. }), "{error}");
-    timeout(TEST_TIMEOUT, instance.server.attention.cancelled()).await.expect("the server was told");
+    timeout(TEST_TIMEOUT, instance.server.attention.cancelled())
+        .await
+        .expect("the server received the attention signal");
     session.set_limits(limits());
     session.batch("NEXT").await.expect("the session can be used again");
     assert_eq!(instance.server.statements.lock().expect("not poisoned").last().map(String::as_str), Some("NEXT"));
 }
 
 #[tokio::test]
-async fn session_to_frozen_server_is_dropped_on_cancel() {
+async fn cancelling_statement_on_frozen_server_closes_session() {
     let instance = TestSqlServerInstance::open().await;
     let mut session = instance.session().await;
     let cancel = CancellationToken::new();
@@ -370,11 +378,15 @@ async fn forward(client: TcpStream, server: TcpStream, recording: Arc<Mutex<Vec<
 
 #[tokio::test]
 async fn login_is_encrypted_when_possible_even_with_encryption_off() {
-    for (offered, readable) in [(Offered::Available, false), (Offered::Forced, false), (Offered::None, true)] {
+    for (offered, readable) in [
+        (ServerEncryptionMode::Available, false),
+        (ServerEncryptionMode::Forced, false),
+        (ServerEncryptionMode::None, true),
+    ] {
         let instance = TestSqlServerInstance::start(ScriptedLoginBehavior::Open, offered, None).await;
         let listener = RecordingProxy::in_front_of(&instance).await;
         let target = SqlServerConnectionTarget { port: listener.port, ..instance.target() };
-        assert_eq!(target.encryption, SqlServerEncryption::Off);
+        assert_eq!(target.encryption, SqlServerEncryptionMode::Off);
         for _ in 0..2 {
             let opened = SqlServerSession::open(&target, &limits()).await;
             assert_eq!(opened.map(|session| session.id()).map_err(|error| error.to_string()), Ok(57), "{offered:?}");
@@ -383,7 +395,8 @@ async fn login_is_encrypted_when_possible_even_with_encryption_off() {
     }
 }
 
-/// Starts a server that begins the TLS handshake and aborts it with these bytes on seeing the client's ciphers.
+/// Starts a server that aborts the TLS handshake: after receiving the client's cipher list, it sends the bytes in
+/// `last` and disconnects.
 async fn start_server_without_common_cipher(last: &'static [u8]) -> u16 {
     async fn packet(client: &mut TcpStream) -> std::io::Result<()> {
         let mut header = [0; 8];
@@ -400,9 +413,9 @@ async fn start_server_without_common_cipher(last: &'static [u8]) -> u16 {
             let mut answer = vec![4, 1, length[0], length[1], 0, 0, 1, 0];
             answer.extend_from_slice(&reply);
             packet(&mut client).await.expect("a prelogin");
-            client.write_all(&answer).await.expect("told");
-            packet(&mut client).await.expect("its ciphers");
-            client.write_all(last).await.expect("told");
+            client.write_all(&answer).await.expect("reply sent");
+            packet(&mut client).await.expect("the client's cipher list");
+            client.write_all(last).await.expect("reply sent");
         }
     });
     port
@@ -417,7 +430,7 @@ async fn cipher_mismatch_is_distinguished_from_unreachable_server() {
         let port = start_server_without_common_cipher(last).await;
         let error = open_error(&SqlServerConnectionTarget {
             port,
-            encryption: SqlServerEncryption::Trust,
+            encryption: SqlServerEncryptionMode::Trust,
             ..instance.target()
         })
         .await;
@@ -458,45 +471,49 @@ impl SqlServerTestCa {
 }
 
 #[tokio::test]
-async fn certificate_requires_trusted_ca_and_matching_name() {
+async fn server_certificate_must_have_trusted_ca_and_matching_name() {
     let ours = SqlServerTestCa::new();
     let theirs = SqlServerTestCa::new();
-    let instance =
-        TestSqlServerInstance::start(ScriptedLoginBehavior::Open, Offered::Available, Some(ours.certificate())).await;
-    let with = |encryption: SqlServerEncryption| SqlServerConnectionTarget { encryption, ..instance.target() };
+    let instance = TestSqlServerInstance::start(
+        ScriptedLoginBehavior::Open,
+        ServerEncryptionMode::Available,
+        Some(ours.certificate()),
+    )
+    .await;
+    let with = |encryption: SqlServerEncryptionMode| SqlServerConnectionTarget { encryption, ..instance.target() };
     for good in [
-        SqlServerEncryption::Verify(ours.verification_for(Some("sql7.example"))),
-        SqlServerEncryption::Strict(ours.verification_for(Some("sql7.example"))),
-        SqlServerEncryption::Trust,
+        SqlServerEncryptionMode::Verify(ours.verification_for(Some("sql7.example"))),
+        SqlServerEncryptionMode::Strict(ours.verification_for(Some("sql7.example"))),
+        SqlServerEncryptionMode::Trust,
     ] {
         let opened = SqlServerSession::open(&with(good.clone()), &limits()).await;
         assert_eq!(opened.map(|session| session.id()).map_err(|error| error.to_string()), Ok(57), "{good:?}");
     }
     for bad in [
-        SqlServerEncryption::Verify(ours.verification_for(None)),
-        SqlServerEncryption::Verify(ours.verification_for(Some("sql8.example"))),
-        SqlServerEncryption::Verify(theirs.verification_for(Some("sql7.example"))),
-        SqlServerEncryption::Strict(theirs.verification_for(Some("sql7.example"))),
-        SqlServerEncryption::Verify(super::CertificateVerificationSettings::default()),
+        SqlServerEncryptionMode::Verify(ours.verification_for(None)),
+        SqlServerEncryptionMode::Verify(ours.verification_for(Some("sql8.example"))),
+        SqlServerEncryptionMode::Verify(theirs.verification_for(Some("sql7.example"))),
+        SqlServerEncryptionMode::Strict(theirs.verification_for(Some("sql7.example"))),
+        SqlServerEncryptionMode::Verify(super::CertificateVerificationSettings::default()),
     ] {
         let error = open_error(&with(bad.clone())).await;
         assert!(matches!(error, SqlServerError::Insecure { .. }), "{bad:?}: {error}");
         assert!(!error.to_string().contains("trust_cert"), "no advice about the client's own settings: {error}");
     }
     let nowhere = super::CertificateVerificationSettings { ca_file: Some("/nowhere/ca.pem".to_owned()), name: None };
-    assert!(matches!(open_error(&with(SqlServerEncryption::Verify(nowhere))).await, SqlServerError::CaFile { .. }));
+    assert!(matches!(open_error(&with(SqlServerEncryptionMode::Verify(nowhere))).await, SqlServerError::CaFile { .. }));
     let plain = TestSqlServerInstance::open().await;
     let error =
-        open_error(&SqlServerConnectionTarget { encryption: SqlServerEncryption::Trust, ..plain.target() }).await;
+        open_error(&SqlServerConnectionTarget { encryption: SqlServerEncryptionMode::Trust, ..plain.target() }).await;
     assert!(matches!(error, SqlServerError::Insecure { .. }), "a server without TLS: {error}");
 
     // With `Prefer`, encryption is tried and not required.
     for (target, open) in [
-        (with(SqlServerEncryption::Prefer(ours.verification_for(Some("sql7.example")))), false),
-        (with(SqlServerEncryption::Prefer(theirs.verification_for(Some("sql7.example")))), true),
+        (with(SqlServerEncryptionMode::Prefer(ours.verification_for(Some("sql7.example")))), false),
+        (with(SqlServerEncryptionMode::Prefer(theirs.verification_for(Some("sql7.example")))), true),
         (
             SqlServerConnectionTarget {
-                encryption: SqlServerEncryption::Prefer(ours.verification_for(None)),
+                encryption: SqlServerEncryptionMode::Prefer(ours.verification_for(None)),
                 ..plain.target()
             },
             true,

@@ -1,4 +1,4 @@
-//! Socket options of Linux.
+//! Linux socket options for SQL Server connections.
 
 use std::io;
 
@@ -7,7 +7,7 @@ use tokio::net::TcpStream;
 
 use super::DEAD_PEER_TIMEOUT;
 
-/// Enables TCP keepalives. Without them, a host that lost power would be waited for until the deadline.
+/// Enables TCP keepalives. Without them, the agent would wait until the task's deadline for a server that lost power.
 pub fn enable_keepalive(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     sockopt::set_socket_keepalive(stream, true)?;

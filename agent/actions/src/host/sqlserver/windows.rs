@@ -1,4 +1,4 @@
-//! Socket options of Windows.
+//! Windows socket options for SQL Server connections.
 
 use std::io;
 
@@ -7,10 +7,10 @@ use tokio::net::TcpStream;
 
 use super::DEAD_PEER_TIMEOUT;
 
-/// Enables TCP keepalives. Without them, a host that lost power would be waited for until the deadline.
+/// Enables TCP keepalives. Without them, the agent would wait until the task's deadline for a server that lost power.
 pub fn enable_keepalive(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    // Windows sends ten probes before it gives up.
+    // Windows sends ten keepalive probes before it drops the connection.
     let keepalive = TcpKeepalive::new().with_time(DEAD_PEER_TIMEOUT / 3).with_interval(DEAD_PEER_TIMEOUT / 15);
     SockRef::from(stream).set_tcp_keepalive(&keepalive)
 }

@@ -1,4 +1,5 @@
-//! On Windows, PostgreSQL servers cannot be managed through their files, and slons not at all.
+//! Rejects the actions that Windows does not support: managing PostgreSQL servers through their files, and starting or
+//! stopping Slony's slon daemons.
 
 use baton_model::outcome::Fault;
 
@@ -6,7 +7,7 @@ pub fn check(action: &str) -> Result<(), Fault> {
     if !action.starts_with("pg.") && !["slony.start", "slony.stop"].contains(&action) {
         return Ok(());
     }
-    let message = format!("{action} requires a Linux host, but this host runs Windows.");
+    let message = format!("action {action} requires a Linux host, but this host runs Windows.");
     Err(Fault::new(
         "BTN-0562",
         message,

@@ -39,7 +39,7 @@ impl PrivateTestCa {
         Self { certificate, issuer: Issuer::new(params, key) }
     }
 
-    fn page(&self, params: CertificateParams) -> TestHttpsServer {
+    fn issue_server_certificate(&self, params: CertificateParams) -> TestHttpsServer {
         let key = KeyPair::generate().unwrap();
         let certificate = params.signed_by(&key, &self.issuer).unwrap();
         TestHttpsServer { certificate, key }
@@ -53,7 +53,7 @@ struct TestHttpsServer {
 }
 
 impl TestHttpsServer {
-    /// Serves the page with the given TLS versions, and returns its port.
+    /// Starts serving HTTPS with the given TLS versions, and returns the port and the server task.
     async fn serve(self, versions: &[&'static rustls::SupportedProtocolVersion]) -> (u16, JoinHandle<()>) {
         let key = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(self.key.serialize_der()));
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
@@ -98,7 +98,7 @@ async fn https_check_verifies_ca_file_and_host_name() {
     let others = ["Other Authority", "Example Authority"]
         .map(|name| (name, fixture.file(name, PrivateTestCa::new(name).certificate.pem())));
     for versions in [&[&rustls::version::TLS13], &[&rustls::version::TLS12]] {
-        let (port, serving) = authority.page(params("localhost")).serve(versions).await;
+        let (port, serving) = authority.issue_server_certificate(params("localhost")).serve(versions).await;
         let url = format!("https://localhost:{port}/monitor");
         let request = |ca_file: &str| json!({ "url": url, "ca_file": ca_file, "body_contains": "running" });
         assert_eq!(observe_http(&fixture, request(&ca_file)).await, Ok(format!("{url} returned status 200")));
@@ -171,7 +171,7 @@ async fn expired_certificate_error_shows_expiry_date() {
     let ca_file = fixture.file("ca.pem", authority.certificate.pem());
     let mut old = params("localhost");
     (old.not_before, old.not_after) = (rcgen::date_time_ymd(2020, 1, 1), rcgen::date_time_ymd(2021, 2, 3));
-    let (port, _serving) = authority.page(old).serve(rustls::ALL_VERSIONS).await;
+    let (port, _serving) = authority.issue_server_certificate(old).serve(rustls::ALL_VERSIONS).await;
     let url = format!("https://localhost:{port}/monitor");
     let error = observe_http(&fixture, json!({ "url": url, "ca_file": ca_file })).await.unwrap_err();
     assert!(error.contains("it has expired") && error.contains("valid until Feb  3 "), "{error}");

@@ -1,7 +1,7 @@
 //! Looks up users on Windows, where they are identified by a SID such as `S-1-5-18` that survives a rename.
 //!
-//! A lookup may need a domain controller, which may not respond. Each SID gets a process-local number, so that users
-//! are compared as on Linux.
+//! A lookup may need a domain controller, which may not respond. Each SID is mapped to a synthetic uid, valid only
+//! within this process, so that users can be compared as on Linux.
 
 use std::{
     io,
@@ -19,7 +19,7 @@ use windows_sys::Win32::{
 
 use super::blocking::{BlockingCallError, run_blocking_call};
 
-/// A user. Groups have no numbers here.
+/// A Windows user. `gid` and `groups` are unused, because Windows groups have no numeric ids.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OsUser {
     pub name: String,
@@ -29,17 +29,17 @@ pub struct OsUser {
     pub groups: Vec<u32>,
 }
 
-/// The number for a process whose user is not known.
+/// The uid reported for a process whose owner is unknown.
 pub const UNKNOWN_UID: u32 = u32::MAX;
 
-/// Service accounts, under names that work in every language.
+/// The built-in Windows service accounts and their SIDs. These names work in every system language.
 const WELL_KNOWN_ACCOUNTS: [(&str, &str); 3] =
     [("SYSTEM", "S-1-5-18"), ("LocalService", "S-1-5-19"), ("NetworkService", "S-1-5-20")];
 
-/// All SIDs so far. The index of each is its number.
+/// All SIDs seen so far. A SID's index in this table is its synthetic uid.
 static SID_TABLE: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
-/// The number of a SID in this process.
+/// Returns the synthetic uid of a SID, assigning a new one if needed.
 pub fn uid_of_sid(sid: &str) -> u32 {
     let mut table = SID_TABLE.lock().unwrap_or_else(PoisonError::into_inner);
     let number = table.iter().position(|known| known == sid).unwrap_or_else(|| {
@@ -49,7 +49,7 @@ pub fn uid_of_sid(sid: &str) -> u32 {
     u32::try_from(number).unwrap_or(UNKNOWN_UID)
 }
 
-/// Finds a user by name, for threads that must not hang.
+/// Looks up a user by name on a separate thread with a timeout, so that the caller never hangs.
 pub async fn find(name: &str, timeout: Duration) -> io::Result<Option<OsUser>> {
     let account = name.to_owned();
     let result = run_blocking_call(timeout, move |call| {
@@ -75,12 +75,12 @@ pub fn is_agent_user(name: &str) -> bool {
     known.or_else(|| by_name(name).map(|user| user.uid)) == Some(agent_uid)
 }
 
-/// The number of the agent's own user.
+/// Returns the synthetic uid of the user that the agent runs as.
 pub fn agent_uid() -> u32 {
     private_files::own_user().map_or(UNKNOWN_UID, |sid| uid_of_sid(&sid))
 }
 
-/// Finds a user in the host's own files. Windows has none.
+/// Always returns `None`, because Windows has no equivalent of `/etc/passwd`.
 pub fn find_local(_: &str) -> Option<OsUser> {
     None
 }

@@ -1,5 +1,5 @@
-//! Property test: applies orders, leader changes, raised fences and crashes to the pure decision functions in random
-//! order.
+//! Property test: feeds task orders, leader changes, fencing token increases and crashes to the agent's pure decision
+//! functions in random sequence.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,8 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// An event that an agent may see. `term` and `index` are kept small so that they collide.
+/// A random event for the simulated agent. `term` and `index` come from small ranges, so that events often share the
+/// same values.
 #[derive(Debug, Clone)]
 enum AgentEvent {
     Order { from: u8, term: u64, index: u64, run: u64, step: u64 },
@@ -37,7 +38,7 @@ fn event() -> impl Strategy<Value = AgentEvent> {
 /// A minimal agent built on the pure decision functions, with a record of its actions.
 #[derive(Default)]
 struct SimulatedAgent {
-    ledger: JournalLedger,
+    ledger: JournalContents,
     alive: Vec<TaskId>,
     begun: BTreeMap<TaskId, u32>,
     acknowledged: Option<LeaderTerm>,
@@ -51,14 +52,14 @@ struct SimulatedAgent {
 }
 
 impl SimulatedAgent {
-    fn lift(&mut self, run: RunId, index: u64) {
+    fn record_raised_fence(&mut self, run: RunId, index: u64) {
         for marks in [&mut self.marks, &mut self.raised] {
             let mark = marks.entry(run.clone()).or_default();
             *mark = (*mark).max(index);
         }
     }
 
-    fn confirmed(&mut self, order: &TaskOrder, changes: Vec<JournalChange>) {
+    fn record_resent_task_order(&mut self, order: &TaskOrder, changes: Vec<JournalChange>) {
         commit(&mut self.ledger, changes);
         let wanted = self.accepted_index.entry(order.task.clone()).or_default();
         *wanted = (*wanted).max(order.fence.index);
@@ -85,7 +86,7 @@ impl SimulatedAgent {
                         );
                         prop_assert!(
                             index >= self.marks.get(&order.task.run).copied().unwrap_or(0),
-                            "older than the mark"
+                            "accepted a task order with a stale log index"
                         );
                         prop_assert!(run >= self.floor, "accepted an order for a finished run");
                         prop_assert!(!self.finished_runs.contains_key(&order.task), "performed twice");
@@ -99,12 +100,12 @@ impl SimulatedAgent {
                         self.alive.push(order.task);
                     }
                     TaskOrderDecision::ObserveFirst(changes) => {
-                        self.confirmed(&order, changes);
+                        self.record_resent_task_order(&order, changes);
                         self.alive.push(order.task);
                     }
                     TaskOrderDecision::AlreadyRunning(changes) => {
                         prop_assert!(self.alive.contains(&order.task));
-                        self.confirmed(&order, changes);
+                        self.record_resent_task_order(&order, changes);
                     }
                     TaskOrderDecision::RepeatOutcome(_) => prop_assert!(self.finished_runs.contains_key(&order.task)),
                     TaskOrderDecision::Refuse { .. } => {}
@@ -123,7 +124,7 @@ impl SimulatedAgent {
                         commit(&mut self.ledger, changes);
                         self.acknowledged = Some(leader_term);
                         self.floor = self.floor.max(floor);
-                        self.lift(run, index);
+                        self.record_raised_fence(run, index);
                     }
                     Err(_) => prop_assert!(self.acknowledged.is_some_and(|seen| leader_term <= seen)),
                 }
@@ -134,7 +135,7 @@ impl SimulatedAgent {
                 {
                     prop_assert_eq!(Some(LeaderTerm { generation: 1, term }), self.acknowledged);
                     commit(&mut self.ledger, changes);
-                    self.lift(run, index);
+                    self.record_raised_fence(run, index);
                 }
             }
             AgentEvent::Begin { pick } => {
@@ -168,7 +169,7 @@ impl SimulatedAgent {
                     .get(&task)
                     .and_then(JournaledTaskState::order)
                     .cloned()
-                    .expect("alive tasks have one");
+                    .expect("a running task has a task order");
                 self.alive.retain(|alive| *alive != task);
                 self.finished_runs.insert(task.clone(), true);
                 commit(
@@ -201,9 +202,9 @@ proptest! {
 
     #[test]
     fn tasks_never_run_twice_or_with_stale_fencing_token(events in prop::collection::vec(event(), 1..80)) {
-        let mut world = SimulatedAgent::default();
+        let mut agent = SimulatedAgent::default();
         for event in events {
-            world.step(event)?;
+            agent.step(event)?;
         }
     }
 }

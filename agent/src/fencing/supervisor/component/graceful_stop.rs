@@ -35,7 +35,8 @@ impl ComponentSupervisor {
         let component = self.watched.component.clone();
         let within = stopping.within.map_or(DEFAULT_STOP_TIMEOUT, |within| within.to_std());
         let context = self.performer.context(within);
-        // `within` is set if the group has a lease. Fencing then depends on this stop, so use `act_unverified`.
+        // In a group with a lease (`within` is set), fencing depends on this stop. `act_unverified` fails unless the
+        // action's result proves that the component stopped.
         let acting = if stopping.within.is_some() { perform.act_unverified(&context) } else { perform.act(&context) };
         let stop_result = run_until_abandoned(&context, acting).await;
         let stop_result = match stop_result {
@@ -44,7 +45,7 @@ impl ComponentSupervisor {
                 Err(sanitize_fault(&context, fault))
             }
             None => {
-                let message = format!("{} timed out after {within:?}", action.name());
+                let message = format!("stop action {} timed out after {within:?}", action.name());
                 Err(Fault::new("BTN-0448", message, "Check on the host what keeps it from stopping."))
             }
         };
@@ -71,8 +72,9 @@ impl ComponentSupervisor {
             }
             (Ok(DryRunObservation::Differs { change }), Ok(summary)) => {
                 self.mark_seen_running();
-                let message =
-                    format!("{component} was stopped ({summary}), but is still running or has restarted: {change}");
+                let message = format!(
+                    "component {component} was stopped ({summary}), but is still running or has restarted: {change}"
+                );
                 Err(Fault::new("BTN-0448", message, "Check whether another process on the host restarts it."))
             }
             (Ok(DryRunObservation::CannotTell { .. }) | Err(_), Ok(summary)) => {
@@ -85,8 +87,8 @@ impl ComponentSupervisor {
         }
     }
 
-    /// Verifies a stop that has no check of its own. If the probe still sees the component running, waits briefly for
-    /// it to exit.
+    /// Uses the health probe to verify a stop action that cannot check its own result. If the probe still sees the
+    /// component running, waits briefly for it to exit.
     async fn verify_stop_with_probe(
         &mut self,
         stopping: &RequiredComponentStop,
@@ -134,8 +136,10 @@ impl ComponentSupervisor {
         }
     }
 
-    /// Verifies a stop command whose success does not prove that the component stopped. Only a process or service probe
-    /// counts as proof, because a probe command's exit code or timeout is equally ambiguous.
+    /// Checks whether the component has stopped after a stop command with an ambiguous result.
+    ///
+    /// A failing probe counts as proof only if it watches a process or service. The exit code or timeout of a command
+    /// probe is as ambiguous as that of the stop command.
     async fn verify_unproven_stop(
         &mut self,
         stopping: &RequiredComponentStop,
@@ -177,7 +181,8 @@ impl ComponentSupervisor {
             Ok(summary) => self.recorder.record_precautionary_stop(stopping, &summary),
             Err(fault) => self.recorder.record_failure(&fault),
         }
-        let message = format!("abandoned the stop of {}: it may be allowed to run again", self.watched.component);
+        let message =
+            format!("abandoned the stop of component {}: it may be allowed to run again", self.watched.component);
         Fault::new("BTN-0448", message, "No action is needed. The agent checks it again automatically.")
     }
 }

@@ -1,9 +1,9 @@
-//! Determines whether a component is running, using both the stop action's check and the health probe. The probe can
-//! override the check.
+//! Determines whether a component is running, by combining the stop action's own check with the health probe.
 //!
-//! A stop action sees only the processes that it would stop. It misses a server that was started manually, or runs in
-//! another systemd unit or a container. A probe that targets another host cannot override the check. Once the probe has
-//! seen the component running, a probe timeout does not prove that it has stopped.
+//! A stop action sees only the processes that it would stop. It misses a server that was started manually, or that runs
+//! in another systemd unit or a container. The component therefore also counts as running if the health probe sees it,
+//! unless the probe targets another host. Once the probe has seen the component running, a probe timeout does not prove
+//! that it has stopped.
 
 use std::time::Duration;
 
@@ -15,8 +15,8 @@ use baton_model::{
 
 use super::ComponentSupervisor;
 use crate::{
-    action::{HostAction, process::AMBIGUOUS_PROCESS_REMEDY, wait::http::HttpTarget},
-    assignments::{ComponentResourceFootprint, may_serve_stopped},
+    action::{HostAction, process::AMBIGUOUS_PROCESS_REMEDY, wait::http::ParsedHttpUrl},
+    assignments::{ComponentHostResources, may_serve_stopped},
     fencing::stray_processes,
     host::{addresses, processes::ProcessInfo},
     host_state::ComponentKey,
@@ -30,10 +30,10 @@ impl ComponentSupervisor {
     /// Runs the stop action's check. If that finds nothing but the probe sees the component, it counts as running.
     pub(super) async fn observe(
         &mut self,
-        perform: &dyn HostAction,
+        host_action: &dyn HostAction,
         timeout: Duration,
     ) -> Result<DryRunObservation, Fault> {
-        let note = match self.performer.observe(perform, timeout).await {
+        let note = match self.performer.observe(host_action, timeout).await {
             Ok(DryRunObservation::InPlace { note }) => note,
             other => {
                 // If the stop action now sees the component running, it agrees with the probe and is able to stop the
@@ -68,13 +68,13 @@ impl ComponentSupervisor {
                 return None;
             }
         };
-        let is_here = match &self.watched.probe {
+        let targets_this_host = match &self.watched.probe {
             Ok(probe) => probe_targets_this_host(probe).await,
             Err(_) => true,
         };
         let others = self.other_groups_components();
         let own = match &self.watched.probe {
-            _ if !is_here => None,
+            _ if !targets_this_host => None,
             Ok(ComponentProbe::Process(selector)) => {
                 stray_processes::own_processes(selector, &others).await.map(|left| {
                     let describe =
@@ -98,10 +98,10 @@ impl ComponentSupervisor {
     }
 
     /// Returns evidence that the component is still running, from the stop action's check or the probe.
-    pub(super) async fn running_evidence(&mut self, perform: Option<&dyn HostAction>) -> Option<String> {
+    pub(super) async fn running_evidence(&mut self, host_action: Option<&dyn HostAction>) -> Option<String> {
         let timeout = self.watched.timeout.to_std().min(CROSS_CHECK_TIMEOUT);
-        if let Some(perform) = perform {
-            match self.observe(perform, timeout).await {
+        if let Some(host_action) = host_action {
+            match self.observe(host_action, timeout).await {
                 Ok(DryRunObservation::InPlace { .. }) => return None,
                 Ok(DryRunObservation::Differs { change }) => return Some(change),
                 Ok(DryRunObservation::CannotTell { .. }) | Err(_) => {}
@@ -119,8 +119,8 @@ impl ComponentSupervisor {
 
 /// Returns whether the probe matches a component that another group may run on this host. Called when this component's
 /// own systemd unit is stopped.
-fn probes_other_group(watched: &AssignedComponent, others: &[(ComponentKey, ComponentResourceFootprint)]) -> bool {
-    let probed = ComponentResourceFootprint::of(&AssignedComponent { stop: None, ..watched.clone() });
+fn probes_other_group(watched: &AssignedComponent, others: &[(ComponentKey, ComponentHostResources)]) -> bool {
+    let probed = ComponentHostResources::of(&AssignedComponent { stop: None, ..watched.clone() });
     others.iter().any(|(_, other)| other.overlaps(&probed))
 }
 
@@ -129,7 +129,7 @@ async fn probe_targets_this_host(probe: &ComponentProbe) -> bool {
     let (host, port) = match probe {
         ComponentProbe::Service(_) | ComponentProbe::Process(_) | ComponentProbe::Command(_) => return true,
         ComponentProbe::Tcp(port) => (port.host.clone(), port.port),
-        ComponentProbe::Http(page) => match HttpTarget::parse(&page.url) {
+        ComponentProbe::Http(page) => match ParsedHttpUrl::parse(&page.url) {
             Ok(target) => (target.host, target.port),
             Err(_) => return true,
         },
@@ -148,13 +148,13 @@ mod tests {
 
     async fn count_own_processes(
         server: &DummyServerProcess,
-        others: &[(ComponentKey, ComponentResourceFootprint)],
+        others: &[(ComponentKey, ComponentHostResources)],
     ) -> Option<usize> {
         stray_processes::own_processes(&server.selector, others).await.map(|left| left.len())
     }
 
     #[tokio::test]
-    async fn stop_verification_probe_ignores_processes_of_other_groups() {
+    async fn stop_verification_ignores_processes_of_other_groups() {
         let (one, other) = (DummyServerProcess::start().await, DummyServerProcess::start().await);
         let watched = |server: &DummyServerProcess| AssignedComponent {
             probe: Ok(ComponentProbe::Process(server.selector.clone())),
@@ -162,13 +162,13 @@ mod tests {
         };
         let theirs = |server: &DummyServerProcess| {
             let watched = watched(server);
-            (("other".parse().expect("a name"), watched.component.clone()), ComponentResourceFootprint::of(&watched))
+            (("other".parse().expect("a name"), watched.component.clone()), ComponentHostResources::of(&watched))
         };
         assert_eq!(count_own_processes(&one, &[theirs(&other), theirs(&one)]).await, None);
         assert_eq!(count_own_processes(&one, &[theirs(&other)]).await, Some(1));
         // Both groups use this program, but the other group's server runs in its own systemd unit.
         let stop = StopAction { action: "service.stop".to_owned(), params: serde_json::json!({ "name": "pg-b" }) };
-        let in_a_unit = ComponentResourceFootprint::of(&AssignedComponent { stop: Some(stop), ..watched(&one) });
+        let in_a_unit = ComponentHostResources::of(&AssignedComponent { stop: Some(stop), ..watched(&one) });
         assert_eq!(count_own_processes(&one, &[(theirs(&one).0, in_a_unit)]).await, Some(1));
     }
 

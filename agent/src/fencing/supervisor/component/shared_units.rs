@@ -1,8 +1,8 @@
 //! Protects other groups' servers on the same host from being stopped along with this component.
 //!
-//! One unit can cover several servers, as Debian's `postgresql` does. A server that another group names by its own unit
-//! is excluded. If both groups name the same unit, ownership is ambiguous, so the unit is left running and reported.
-//! The exception is lease expiry: the unit is then stopped, because the new primary does not wait for this host.
+//! One systemd unit can cover several servers, as Debian's `postgresql` unit does. A server that another group names by
+//! its own unit is left out of the stop. If both groups name the same unit, the agent leaves it running and reports the
+//! conflict. On lease expiry the unit is stopped anyway, because the new primary will not wait for this host.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use baton_model::{
 
 use super::{ComponentSupervisor, RETRY_MAX};
 use crate::{
-    assignments::ComponentResourceFootprint,
+    assignments::ComponentHostResources,
     host_state::{ComponentStopReason, SupervisorAction},
 };
 
@@ -40,20 +40,20 @@ impl ComponentSupervisor {
             }
             let other = state.supervisor_actions(now_ms).into_iter().find(|((group, _), watched, duty)| {
                 let may_run = group != own && watched.exclusive && matches!(duty, SupervisorAction::Probe(_));
-                may_run
-                    && ComponentResourceFootprint::of(watched).units().iter().any(|unit| is_same_unit(unit, &stop.name))
+                may_run && ComponentHostResources::of(watched).units().iter().any(|unit| is_same_unit(unit, &stop.name))
             });
             other.map(|(key, _, _)| key)
         })?;
         let message = format!(
-            "not stopping {}: it is also component {component} of group {group}, which is allowed to run on \
+            "not stopping service {}: it is also component {component} of group {group}, which is allowed to run on \
              this host",
             stop.name
         );
         Some(Fault::new("BTN-0457", message, "Give each group its own systemd unit, such as postgresql@15-main."))
     }
 
-    /// Skips the stop, because the component's state is unknown or it must not be touched.
+    /// Skips the stop and reports `fault` instead. This happens if the component's state is unknown, or if stopping it
+    /// would affect another group.
     pub(super) fn skip_stop(&mut self, fault: &Fault) -> Duration {
         self.stop_required_since_ms = None;
         self.host_state.set_preflight_result(&self.recorder.key, Some(fault.to_string()));

@@ -33,13 +33,13 @@ pub(super) struct StopPreflightCache {
 }
 
 impl ComponentSupervisor {
-    /// Logs a warning if the host policy does not allow the health probe, even if probes are not yet subject to the
-    /// policy. Each loaded policy is checked once.
+    /// Logs a warning if the host policy would forbid the health probe, even if the policy does not yet apply to
+    /// probes. The check runs once each time the policy is loaded.
     pub(super) fn check_probe_against_policy(&mut self) {
         let policy = self.performer.policy.load_full();
-        let is_compared = self.checked_policy.as_ref().is_some_and(|last| Arc::ptr_eq(last, &policy));
+        let is_checked = self.checked_policy.as_ref().is_some_and(|last| Arc::ptr_eq(last, &policy));
         // Skip the check if this policy was already checked, or on a simulated host, which cannot start threads.
-        if is_compared || self.performer.host.simulator.is_some() {
+        if is_checked || self.performer.host.simulator.is_some() {
             return;
         }
         self.checked_policy = Some(policy.clone());
@@ -64,31 +64,31 @@ impl ComponentSupervisor {
         let has_lease = self.host_state.read(|state, _| state.assigned().lease(group).is_some());
         let (now_ms, policy) = (self.host_state.now_ms(), self.performer.policy.load_full());
         let is_cached = self.probe_error.is_none()
-            && self.preflight.last_success.as_ref().is_some_and(|(good_ms, checked_policy)| {
-                now_ms.saturating_sub(*good_ms) < CACHE_TTL_MS && Arc::ptr_eq(checked_policy, &policy)
+            && self.preflight.last_success.as_ref().is_some_and(|(last_success_ms, checked_policy)| {
+                now_ms.saturating_sub(*last_success_ms) < CACHE_TTL_MS && Arc::ptr_eq(checked_policy, &policy)
             });
         if !self.watched.exclusive || !has_lease || is_cached {
             return;
         }
-        let unable = self.preflight_error().await;
-        self.preflight.last_success = unable.is_none().then_some((now_ms, policy));
-        self.host_state.set_preflight_result(&self.recorder.key, unable);
+        let error = self.preflight_error().await;
+        self.preflight.last_success = error.is_none().then_some((now_ms, policy));
+        self.host_state.set_preflight_result(&self.recorder.key, error);
     }
 
     async fn preflight_error(&mut self) -> Option<String> {
-        let (action, perform) = match self.prepare_stop_action().await {
+        let (action, host_action) = match self.prepare_stop_action().await {
             Ok(known) => known,
             Err(fault) => return Some(fault.to_string()),
         };
         let timeout = self.watched.timeout.to_std().min(PREFLIGHT_TIMEOUT);
-        match self.performer.observe(perform.as_ref(), timeout).await {
+        match self.performer.observe(host_action.as_ref(), timeout).await {
             Err(fault) => return Some(fault.to_string()),
             Ok(DryRunObservation::InPlace { note }) => {
                 // The probe sees a running component that the stop action missed. Check again, in case the component
                 // has only just started.
                 if let Some(change) = self.cross_check_with_probe(&note).await
                     && let Ok(DryRunObservation::InPlace { .. }) =
-                        self.performer.observe(perform.as_ref(), timeout).await
+                        self.performer.observe(host_action.as_ref(), timeout).await
                 {
                     return Some(format!("{change}. {}", self.stray_process_remedy()));
                 }
@@ -100,11 +100,11 @@ impl ComponentSupervisor {
                 return Some(reason);
             }
             Ok(DryRunObservation::Differs { .. }) => {
-                if let Err(fault) = self.performer.check_permitted(perform.as_ref(), timeout).await {
+                if let Err(fault) = self.performer.check_permitted(host_action.as_ref(), timeout).await {
                     return Some(fault.to_string());
                 }
-                // The stop action's `unless` command may be a client too, so the server may have rejected it as it
-                // rejected the probe.
+                // The server rejected the health probe. It may also have rejected the stop action's `unless` command,
+                // whose result then cannot be trusted.
                 if let Some(fault) = self.rejected_client_fault(&action) {
                     return Some(fault.to_string());
                 }

@@ -13,7 +13,7 @@ use tokio::{sync::watch, time::Instant};
 use super::{ComponentSupervisor, EXIT_POLL_INTERVAL, EXIT_TIMEOUT, RETRY_MAX, UnverifiedComponentStop, is_changed};
 use crate::{
     action::HostAction,
-    assignments::ComponentResourceFootprint,
+    assignments::ComponentHostResources,
     fencing::supervisor::{ComponentSupervisorInput, kill::ComponentKillTarget},
     host_state::{ComponentKey, RequiredComponentStop},
     sanitize::sanitize_fault,
@@ -55,7 +55,7 @@ impl ComponentSupervisor {
     }
 
     /// The components that other groups may run on this host.
-    pub(super) fn other_groups_components(&self) -> Vec<(ComponentKey, ComponentResourceFootprint)> {
+    pub(super) fn other_groups_components(&self) -> Vec<(ComponentKey, ComponentHostResources)> {
         self.host_state.other_groups_components(&self.recorder.key.0)
     }
 
@@ -68,26 +68,28 @@ impl ComponentSupervisor {
     pub(super) async fn kill(
         &mut self,
         stopping: &RequiredComponentStop,
-        force: &ComponentKillTarget,
-        perform: Option<&dyn HostAction>,
+        target: &ComponentKillTarget,
+        host_action: Option<&dyn HostAction>,
     ) -> Result<String, Fault> {
         // Record the stop before killing the component, because the history must show that the stop was not graceful.
         self.recorder.record_stop_started(stopping).await;
         let context = self.performer.context(KILL_TIMEOUT);
-        let killed = match (force.kill(&context).await, perform) {
+        let killed = match (target.kill(&context).await, host_action) {
             (Ok(killed), _) => killed,
             (Err(fault), None) => return Err(sanitize_fault(&context, fault)),
             // The component may have just exited on its own.
-            (Err(fault), Some(perform)) => match self.observe(perform, EXIT_TIMEOUT).await {
+            (Err(fault), Some(host_action)) => match self.observe(host_action, EXIT_TIMEOUT).await {
                 Ok(DryRunObservation::InPlace { note }) => return Ok(note),
                 _ => return Err(sanitize_fault(&context, fault)),
             },
         };
         let deadline = Instant::now() + EXIT_TIMEOUT;
-        while let Some(detail) = self.running_evidence(perform).await {
+        while let Some(detail) = self.running_evidence(host_action).await {
             if Instant::now() >= deadline {
-                let message =
-                    format!("{} was killed ({killed}), but is still running: {detail}", self.watched.component);
+                let message = format!(
+                    "component {} was killed ({killed}), but is still running: {detail}",
+                    self.watched.component
+                );
                 return Err(Fault::new(
                     "BTN-0456",
                     message,
@@ -100,17 +102,17 @@ impl ComponentSupervisor {
         Ok(format!("by force, after the graceful stop timed out: {killed}"))
     }
 
-    /// Records a failed stop and returns the retry delay, capped by the stop timeout. `was_late` is whether the timeout
-    /// had expired before this attempt.
+    /// Records a failed stop and returns the delay before the next attempt. The delay never extends past the stop
+    /// timeout. The last argument says whether that timeout had already expired before this attempt.
     pub(super) fn record_stop_failure(
         &mut self,
         stopping: &RequiredComponentStop,
         fault: &Fault,
-        was_late: bool,
+        was_overdue: bool,
     ) -> Duration {
         self.recorder.record_failure(fault);
         self.host_state.set_preflight_result(&self.recorder.key, Some(fault.to_string()));
-        if !was_late && self.is_stop_overdue(stopping) {
+        if !was_overdue && self.is_stop_overdue(stopping) {
             return Duration::ZERO;
         }
         let elapsed_ms =

@@ -22,7 +22,7 @@ use super::*;
 use crate::{
     action::{ActionContext, ActionEffect, ActionFailure},
     host::{HostEnvironment, HostSimulator},
-    ledger::{AcceptedLeader, JournalLedger, StoredAssignments},
+    ledger::{AcceptedLeader, JournalContents, StoredRoleAssignments},
     policy::Policy,
     secrets::SecretStore,
     test_support::{DummyServerProcess, exclusive_component, wait_for},
@@ -85,10 +85,10 @@ impl MockComponent {
             forced: false,
         };
         let leader = AcceptedLeader { term: LeaderTerm { generation: 1, term: 2 }, coordinator: "c1".into() };
-        let assigned = Arc::new(StoredAssignments { generation: 1, index: 10, list: vec![assignment] });
+        let assigned = Arc::new(StoredRoleAssignments { generation: 1, index: 10, list: vec![assignment] });
         let clock = Arc::new(self.clock.clone());
         let host_state =
-            SharedHostState::new(clock.clone(), &JournalLedger { leader, assigned, ..JournalLedger::default() });
+            SharedHostState::new(clock.clone(), &JournalContents { leader, assigned, ..JournalContents::default() });
         self.clock.advance_ms(FIRST_MESSAGE_TIMEOUT.0);
         let allowed = "services = ['*']\nprograms = ['/**']\npostgres = ['15/main']";
         let policy = Policy::parse(Path::new("policy"), allowed).expect("a policy");
@@ -103,10 +103,10 @@ impl MockComponent {
         let (journal, _) = mpsc::channel(1);
         let host = "h1".parse().expect("a name");
         let recorder = ComponentStopRecorder { key, host, clock, journal, open: None };
-        let component_guard =
+        let component_supervisor =
             ComponentSupervisor::new(recorder, watched, performer, host_state.clone(), RandomSource::from_seed(1));
         let duty = host_state.read(|state, now_ms| state.supervisor_actions(now_ms))[0].2;
-        (component_guard, host_state, duty)
+        (component_supervisor, host_state, duty)
     }
 }
 
@@ -169,7 +169,7 @@ async fn probe_timeout_does_not_prove_component_stopped() {
         (Some(inconclusive), "in place"),
     ] {
         component.state().answer.clone_from(&answer);
-        let text = match supervisor.observe(&component, Duration::from_secs(60)).await.expect("it can be asked") {
+        let text = match supervisor.observe(&component, Duration::from_secs(60)).await.expect("the check succeeds") {
             DryRunObservation::InPlace { .. } => "in place",
             DryRunObservation::Differs { .. } => "differs",
             DryRunObservation::CannotTell { .. } => "cannot tell",
@@ -178,9 +178,10 @@ async fn probe_timeout_does_not_prove_component_stopped() {
     }
 }
 
-/// A replica that is running also passes the health probe, so the probe alone cannot show that the stop failed.
+/// A database that was demoted to a replica still passes the health probe, so a passing probe does not mean that the
+/// stop failed.
 #[tokio::test]
-async fn stop_actions_unless_check_takes_precedence_over_health_probe() {
+async fn health_probe_does_not_override_custom_check_of_stop_action() {
     let component = MockComponent::new(false, healthy_probe_result());
     let (ready, is_replica) = (json!({ "argv": ["/bin/pg_isready"] }), json!({ "argv": ["/bin/is-replica"] }));
     let service = json!({ "name": "postgresql" });
@@ -192,12 +193,13 @@ async fn stop_actions_unless_check_takes_precedence_over_health_probe() {
             component.supervisor(HostRole::Standby, serde_json::from_value(probe).expect("a probe"));
         let params = json!({ "argv": ["/bin/demote"], "unless": is_replica });
         supervisor.watched.stop = Some(StopAction { action: "exec.run".to_owned(), params });
-        let observed = supervisor.observe(&component, Duration::from_secs(60)).await.expect("it can be asked");
+        let observed = supervisor.observe(&component, Duration::from_secs(60)).await.expect("the check succeeds");
         assert!(matches!(observed, DryRunObservation::InPlace { .. }), "{text}: {observed:?}");
     }
 }
 
-/// This can happen after a reboot: a server that the agent had stopped restarts as a standby.
+/// After a reboot, a PostgreSQL server that the agent had stopped can restart as a read-only standby on the primary's
+/// host.
 #[tokio::test]
 async fn read_only_server_on_primary_host_is_unhealthy() {
     let component = MockComponent::new(false, healthy_probe_result());
@@ -238,7 +240,7 @@ async fn process_outside_stopped_systemd_unit_is_reported_but_not_killed() {
     tokio::spawn(supervisor.run(duties));
     wait_for(|| !component.state().calls.is_empty()).await;
     component.clock.advance_ms(STOP_TIMEOUT.0);
-    // Wait for two more calls to the mock, because any kill would happen between two stop attempts.
+    // Wait for two more stop attempts. If the supervisor were going to kill the process, it would do so between them.
     let before = component.state().calls.len();
     wait_for(|| component.state().calls.len() >= before + 2).await;
     assert!(foreign.is_running() && !component.state().calls.contains(&"kill"), "{:?}", component.state().calls);
@@ -257,7 +259,7 @@ fn assign_group_sharing_unit(host_state: &SharedHostState) -> RoleAssignment {
     let own = host_state.read(|state, _| state.assigned().list[0].clone());
     let other =
         RoleAssignment { group: "other".parse().expect("a name"), part: HostRole::Primary, lease: None, ..own.clone() };
-    host_state.assign(Arc::new(StoredAssignments { generation: 1, index: 11, list: vec![own.clone(), other] }));
+    host_state.assign(Arc::new(StoredRoleAssignments { generation: 1, index: 11, list: vec![own.clone(), other] }));
     own
 }
 
@@ -268,11 +270,21 @@ async fn systemd_unit_needed_by_another_group_is_not_stopped() {
     let own = assign_group_sharing_unit(&host_state);
     let (_sender, duties) = watch::channel(ComponentSupervisorInput::new(duty));
     tokio::spawn(supervisor.run(duties));
-    let seen = || host_state.health_since(0).0.into_iter().find(|seen| seen.group == own.group).expect("it is watched");
+    let seen = || {
+        host_state
+            .health_since(0)
+            .0
+            .into_iter()
+            .find(|seen| seen.group == own.group)
+            .expect("the component is monitored")
+    };
     wait_for(|| seen().what.contains("BTN-0457")).await;
     assert_eq!((component.state().calls.len(), seen().health), (0, ComponentHealth::Unknown));
-    assert!(!host_state.lease_reports()[0].quiet, "it may be this group's server");
-    host_state.assign(Arc::new(StoredAssignments { generation: 1, index: 12, list: vec![own.clone()] }));
+    assert!(
+        !host_state.lease_reports()[0].quiet,
+        "the host is not fenced, because the unit may run this group's server"
+    );
+    host_state.assign(Arc::new(StoredRoleAssignments { generation: 1, index: 12, list: vec![own.clone()] }));
     wait_for(|| !component.state().calls.is_empty()).await;
 }
 
@@ -290,12 +302,12 @@ async fn lease_expiry_stops_systemd_unit_shared_with_another_group() {
 async fn lease_renewal_resets_graceful_stop_timeout() {
     let component = MockComponent::new(true, healthy_probe_result());
     component.state().stop_ends = false;
-    let (supervisor, _, over) = component.supervisor(HostRole::Primary, postgres());
-    let (sender, duties) = watch::channel(ComponentSupervisorInput::new(over));
+    let (supervisor, _, lease_expired) = component.supervisor(HostRole::Primary, postgres());
+    let (sender, duties) = watch::channel(ComponentSupervisorInput::new(lease_expired));
     tokio::spawn(supervisor.run(duties));
     wait_for(|| component.state().calls == ["stop"]).await;
     // The lease is renewed, then expires again before the stop completes.
-    for duty in [SupervisorAction::Probe(10), over] {
+    for duty in [SupervisorAction::Probe(10), lease_expired] {
         sender.send_if_modified(|sender| sender.update(duty));
     }
     component.clock.advance_ms(STOP_TIMEOUT.0);

@@ -27,17 +27,16 @@ fn context() -> ActionContext {
         cancel: CancellationToken::new(),
         progress: None,
     });
-    context.expect("without a directory nothing is opened")
+    context.expect("a context without a directory opens no files")
 }
 
 #[tokio::test]
-async fn kill_targets_probed_process_only_as_last_resort() {
+async fn process_matched_by_probe_is_killed_only_as_last_resort() {
     let context = context();
     let mut server = DummyServerProcess::start().await;
     let probe = ComponentProbe::Process(server.selector.clone());
     let watched = AssignedComponent { probe: Ok(probe.clone()), ..exclusive_component() };
-    let theirs =
-        (("other".parse().expect("a name"), watched.component.clone()), ComponentResourceFootprint::of(&watched));
+    let theirs = (("other".parse().expect("a name"), watched.component.clone()), ComponentHostResources::of(&watched));
     let unit = json!({ "name": "pg-a", "manager": "systemd" });
     let unit = Action::parse("service.stop", &unit).expect("an action");
     let script = Action::parse("exec.run", &json!({ "argv": ["/opt/stop"] })).expect("an action");
@@ -49,6 +48,6 @@ async fn kill_targets_probed_process_only_as_last_resort() {
     }
     let force =
         ComponentKillTarget::for_component(Some(&script), Some(&probe), Vec::new()).expect("something can be killed");
-    force.kill(&context).await.expect("ended");
+    force.kill(&context).await.expect("the kill succeeds");
     wait_for(|| !server.is_running()).await;
 }

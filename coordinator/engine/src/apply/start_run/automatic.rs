@@ -1,5 +1,5 @@
-//! Checks whether a run may start automatically. The check uses the committed state, so that a leader's wrong decision
-//! starts nothing.
+//! Checks whether an automatic failover may start. The check is repeated against the committed state, so that a leader
+//! that decided wrongly cannot start a failover.
 
 use baton_model::{author::ChangeActor, outcome::Fault, plan::ExecutionPlan, time::TimeSpan};
 

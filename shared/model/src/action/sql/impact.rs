@@ -84,13 +84,13 @@ mod tests {
     fn reads() -> SqlQuerySideEffect {
         SqlQuerySideEffect::Reads
     }
-    fn hidden(construct: &str) -> SqlQuerySideEffect {
+    fn opaque(construct: &str) -> SqlQuerySideEffect {
         SqlQuerySideEffect::Opaque(construct.to_owned())
     }
     fn writes(construct: &str) -> SqlQuerySideEffect {
         SqlQuerySideEffect::Writes(construct.to_owned())
     }
-    fn acts(construct: &str) -> SqlQuerySideEffect {
+    fn non_transactional(construct: &str) -> SqlQuerySideEffect {
         SqlQuerySideEffect::NonTransactional(construct.to_owned())
     }
 
@@ -104,11 +104,11 @@ mod tests {
             ("show server_version", reads()),
             ("select substring(name for 3) from t", reads()),
             ("", reads()),
-            ("select pg_promote()", acts("pg_promote()")),
-            ("SELECT Pg_Catalog.PG_PROMOTE (wait => false)", acts("pg_promote()")),
-            ("select \"pg_switch_wal\"()", acts("pg_switch_wal()")),
-            ("select pg_terminate_backend(pid) from pg_stat_activity", acts("pg_terminate_backend()")),
-            ("insert into t values (nextval('s'))", acts("nextval()")),
+            ("select pg_promote()", non_transactional("pg_promote()")),
+            ("SELECT Pg_Catalog.PG_PROMOTE (wait => false)", non_transactional("pg_promote()")),
+            ("select \"pg_switch_wal\"()", non_transactional("pg_switch_wal()")),
+            ("select pg_terminate_backend(pid) from pg_stat_activity", non_transactional("pg_terminate_backend()")),
+            ("insert into t values (nextval('s'))", non_transactional("nextval()")),
             ("update t set n = n + 1 returning n", writes("UPDATE")),
             ("with gone as (delete from t returning n) select n from gone", writes("DELETE")),
             ("select * into copy from t", writes("INTO")),
@@ -117,11 +117,14 @@ mod tests {
             ("explain analyze update only t set n = 1", writes("UPDATE")),
             ("vacuum t", writes("VACUUM")),
             ("copy t to stdout", writes("COPY")),
-            ("copy t to program 'rm -r /'", acts("COPY with a file or a program")),
-            ("copy (select 1) to '/tmp/t'", acts("COPY with a file or a program")),
-            ("select pg_stat_reset_single_table_counters(1)", acts("pg_stat_reset_single_table_counters()")),
-            ("call refresh()", hidden("CALL")),
-            ("select * from dblink('db', 'select 1') as t(n int)", hidden("dblink()")),
+            ("copy t to program 'rm -r /'", non_transactional("COPY with a file or a program")),
+            ("copy (select 1) to '/tmp/t'", non_transactional("COPY with a file or a program")),
+            (
+                "select pg_stat_reset_single_table_counters(1)",
+                non_transactional("pg_stat_reset_single_table_counters()"),
+            ),
+            ("call refresh()", opaque("CALL")),
+            ("select * from dblink('db', 'select 1') as t(n int)", opaque("dblink()")),
         ] {
             assert_eq!(SqlQuerySideEffect::of(DatabaseKind::Postgres, sql), expected, "{sql}");
         }
@@ -137,21 +140,21 @@ mod tests {
             ("sp_helpdb", reads()),
             ("RESTORE HEADERONLY FROM DISK = 'x'", reads()),
             ("EXEC master..xp_fixeddrives", reads()),
-            ("EXEC dbo.check_all", hidden("check_all")),
-            ("EXEC @got = [dbo].[Check All] @a = 1", hidden("check all")),
-            ("check_all 1", hidden("check_all")),
-            ("EXEC ('DROP TABLE t')", hidden("EXEC")),
-            ("SELECT * FROM OPENQUERY(far, 'DELETE t')", hidden("OPENQUERY")),
+            ("EXEC dbo.check_all", opaque("check_all")),
+            ("EXEC @got = [dbo].[Check All] @a = 1", opaque("check all")),
+            ("check_all 1", opaque("check_all")),
+            ("EXEC ('DROP TABLE t')", opaque("EXEC")),
+            ("SELECT * FROM OPENQUERY(far, 'DELETE t')", opaque("OPENQUERY")),
             ("SELECT n FROM OPENQUERY([far], 'SELECT n FROM t WHERE a = ''DELETE''') AS f", reads()),
-            ("SELECT * FROM OPENQUERY(far, 'EXEC xp_cmdshell ''dir''')", acts("xp_cmdshell")),
-            ("SELECT * FROM OPENQUERY(far, '')", hidden("OPENQUERY")),
+            ("SELECT * FROM OPENQUERY(far, 'EXEC xp_cmdshell ''dir''')", non_transactional("xp_cmdshell")),
+            ("SELECT * FROM OPENQUERY(far, '')", opaque("OPENQUERY")),
             ("UPDATE t SET n = 1; SELECT 1 AS one", writes("UPDATE")),
             ("SELECT 1 AS one DROP TABLE t", writes("DROP")),
-            ("EXEC master.dbo.xp_cmdshell 'dir'", acts("xp_cmdshell")),
-            ("SELECT 1 AS one COMMIT", acts("COMMIT")),
-            ("KILL 53", acts("KILL")),
-            ("ALTER AVAILABILITY GROUP [pom] FAILOVER", acts("ALTER AVAILABILITY")),
-            ("SELECT NEXT VALUE FOR dbo.numbers AS n", acts("NEXT VALUE FOR")),
+            ("EXEC master.dbo.xp_cmdshell 'dir'", non_transactional("xp_cmdshell")),
+            ("SELECT 1 AS one COMMIT", non_transactional("COMMIT")),
+            ("KILL 53", non_transactional("KILL")),
+            ("ALTER AVAILABILITY GROUP [pom] FAILOVER", non_transactional("ALTER AVAILABILITY")),
+            ("SELECT NEXT VALUE FOR dbo.numbers AS n", non_transactional("NEXT VALUE FOR")),
         ] {
             assert_eq!(SqlQuerySideEffect::of(DatabaseKind::Sqlserver, sql), expected, "{sql}");
         }

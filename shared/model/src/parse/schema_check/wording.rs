@@ -109,7 +109,7 @@ impl<'a> SchemaValidator<'a, '_, '_> {
     }
 }
 
-/// Lowercases the first letter of a key's schema description, for use inside a sentence.
+/// Lowercases the first letter of a description so that it fits inside a sentence. A leading acronym is left unchanged.
 fn lowercase_first(text: &str) -> String {
     let mut chars = text.trim().chars();
     match chars.next() {

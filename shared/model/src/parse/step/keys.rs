@@ -17,7 +17,7 @@ use crate::{
     yaml::{YamlEntry, YamlNode},
 };
 
-/// Keys used by other tools, with their Baton equivalents.
+/// Step keys from other automation tools, such as Ansible, each with the Baton key to suggest instead.
 const FOREIGN_KEY_HINTS: &[(&str, &str)] = &[
     ("hosts", "on"),
     ("host", "on"),
@@ -139,7 +139,7 @@ impl StepParser<'_, '_> {
         step: &YamlNode,
         work: &YamlEntry,
         on_hosts: bool,
-        place: RunbookStepContext,
+        context: RunbookStepContext,
     ) -> String {
         let remedy = self.display_text(&entry.node, "\"refuse\"");
         if remedy.trim().is_empty() && entry.node.scalar().is_some() {
@@ -151,7 +151,7 @@ impl StepParser<'_, '_> {
                 "describe what the operator must do before the run can start",
             );
         }
-        if !place.precheck {
+        if !context.precheck {
             let message = "\"refuse\" is allowed only in prechecks";
             self.faults.add(entry.at, code::CONTRADICTION, message, "move the step to prechecks, or remove \"refuse\"");
         } else if !on_hosts {
@@ -166,9 +166,9 @@ impl StepParser<'_, '_> {
         remedy
     }
 
-    /// Rejects the `holds` key on a step that is not a precheck. The key says when a precheck is expected to pass.
-    pub(super) fn check_holds(&mut self, step: &YamlNode, place: RunbookStepContext) {
-        if let Some(entry) = step.entry("holds").filter(|_| !place.precheck) {
+    /// Rejects the `holds` key on a step that is not a precheck. `holds` specifies when a precheck is expected to pass.
+    pub(super) fn check_holds(&mut self, step: &YamlNode, context: RunbookStepContext) {
+        if let Some(entry) = step.entry("holds").filter(|_| !context.precheck) {
             let message = "\"holds\" is allowed only in prechecks";
             self.faults.add(entry.at, code::CONTRADICTION, message, "remove \"holds\"");
         }

@@ -9,7 +9,8 @@ pub(super) fn default_name(work: &StepOperationDefinition) -> String {
         StepOperationDefinition::Action(action) => {
             let target_keys = ["name", "path", "program", "to", "url", "host", "sql"];
             let target = target_keys.iter().find_map(|key| action.params.get(key)?.as_str());
-            // Leave out a target that refers to `host`, because the step has the same name on all hosts.
+            // Omit the action's target from the name if it uses the `host` variable, because a step has one name for
+            // all hosts.
             let target = target
                 .filter(|text| !expressions_of(text).iter().any(|expression| expression.references().contains("host")));
             let target = target.map(first_line);

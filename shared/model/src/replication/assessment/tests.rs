@@ -3,11 +3,12 @@ use serde_json::{Value, json};
 use super::*;
 use crate::replication::ReplicationProgress;
 
-/// One round of replication sampling: the time in seconds, then the fields that differ from a healthy result on the
-/// primary and on the standby. Null means that the host does not respond.
+/// One round of replication status queries, as `(second, primary, standby)`. Each JSON value holds the fields that
+/// differ from a healthy result, or is null if the host does not respond.
 type ReplicationSamplingRound = (u64, Value, Value);
 
-/// Replays the sampling rounds as the leader would, then assesses the standby.
+/// Feeds the query results of each round into the sample history, as the coordinator leader does. Returns the resulting
+/// assessment of the standby.
 fn assess_standby(
     source: &ReplicationStatusSource,
     healthy: [&Value; 2],
@@ -68,7 +69,7 @@ fn assess_with_limit(
 }
 
 #[test]
-fn postgresql_standby_is_assessed_from_samples_before_primary_outage() {
+fn postgresql_standby_problem_is_detected_from_replication_status_history() {
     use StandbyProblem::*;
     let primary = json!({ "role": "primary", "system": "7", "timeline": 2, "wal": 100 });
     let standby = json!({ "role": "standby", "system": "7", "timeline": 2, "replayed": 100, "upstream": "pg1:5432" });

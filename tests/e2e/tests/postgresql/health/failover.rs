@@ -6,9 +6,9 @@ use anyhow::{Context as _, Result, ensure};
 use baton_lab::{cluster::poll_until, postgresql::NAME};
 use serde_json::Value;
 
-use super::{TIMEOUT, TestCluster, replace, with_cluster};
+use super::{PostgresTestCluster, TIMEOUT, replace, with_cluster};
 
-fn replace_hung_primary(cluster: &TestCluster, old: usize, new: usize) -> Result<()> {
+fn replace_hung_primary(cluster: &PostgresTestCluster, old: usize, new: usize) -> Result<()> {
     cluster.wait_until_ready(new)?;
     cluster.insert(old)?;
     let (rows, previous) = (cluster.count_rows(old)?, cluster.newest_run()?);

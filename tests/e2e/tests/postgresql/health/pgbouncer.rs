@@ -17,7 +17,7 @@ use baton_lab::{
 };
 use tokio_postgres::{Config, NoTls};
 
-use super::{TIMEOUT, TestCluster, replace, with_cluster};
+use super::{PostgresTestCluster, TIMEOUT, replace, with_cluster};
 
 const MANUAL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/postgresql.md");
 
@@ -30,7 +30,7 @@ fn recipe(manual: &str) -> Vec<&str> {
 }
 
 /// Starts PgBouncer and its agent, and adds the recipe to the runbooks. Returns how clients connect.
-fn install(cluster: &mut TestCluster) -> Result<(TestChildProcess, Config)> {
+fn install(cluster: &mut PostgresTestCluster) -> Result<(TestChildProcess, Config)> {
     let home = cluster.directory.path().canonicalize()?.join("pgbouncer");
     let (primary, directory) = (cluster.server(0).clone(), home.display().to_string());
     let localize = |text: &&str| {
@@ -70,7 +70,7 @@ fn install(cluster: &mut TestCluster) -> Result<(TestChildProcess, Config)> {
     Ok((daemon, config))
 }
 
-/// One transaction through PgBouncer, on a new connection.
+/// Runs one transaction through PgBouncer, on a new connection.
 async fn execute(config: &Config, sql: &str) -> Result<()> {
     let (client, connection) = config.connect(NoTls).await?;
     tokio::spawn(connection);

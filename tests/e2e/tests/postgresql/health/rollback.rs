@@ -1,12 +1,13 @@
-//! The standby becomes unhealthy after a run was admitted. The old primary must end up accepting writes.
+//! Tests runs in which the standby becomes unhealthy after the prechecks have passed. The rollback must leave the old
+//! primary accepting writes.
 
 use anyhow::{Context as _, Result, ensure};
 use baton_lab::cluster::poll_until;
 
-use super::{TIMEOUT, TestCluster, replace, with_cluster};
+use super::{PostgresTestCluster, TIMEOUT, replace, with_cluster};
 
 /// Makes runs wait for a confirmation, so that a test can inject its fault after all checks have passed.
-fn apply_with_breakpoints(cluster: &TestCluster) -> Result<()> {
+fn apply_with_breakpoints(cluster: &PostgresTestCluster) -> Result<()> {
     cluster.apply("observe", |file, text| {
         let break_before = |step: &str| replace(&text, step, &format!("  - confirm: Continue\n{step}"));
         match file {
@@ -27,7 +28,7 @@ fn apply_with_breakpoints(cluster: &TestCluster) -> Result<()> {
 
 /// Runs a runbook with a fault at its breakpoint. The run must fail for `reason`, and be rolled back.
 fn expect_rollback(
-    cluster: &TestCluster,
+    cluster: &PostgresTestCluster,
     runbook: &str,
     reason: &str,
     fault: impl FnOnce() -> Result<()>,
@@ -77,7 +78,8 @@ fn failover_that_could_lose_data_rolls_back_to_old_primary() {
         cluster.server(1).boot()?;
         cluster.wait_for_replay(0, 1)?;
 
-        // A crashed primary is started as a standby to send its WAL, so the rollback has to promote it.
+        // The failover restarts a crashed primary as a standby in order to fetch its WAL. The rollback must therefore
+        // promote that server again.
         cluster.run("synchronous", &[])?.expect(0, &[])?;
         expect_rollback(cluster, "failover", "paused", || {
             cluster.sql(1, "SELECT pg_wal_replay_pause()")?;

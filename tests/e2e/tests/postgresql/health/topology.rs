@@ -1,11 +1,12 @@
-//! Delayed and cascading standbys, logical slots, and standbys at different positions.
+//! Tests PostgreSQL topologies with delayed standbys, cascading standbys, logical replication slots, and standbys at
+//! different WAL positions.
 
 use anyhow::{Result, ensure};
 use baton_lab::postgresql::NAME;
 
-use super::{TestCluster, with_cluster};
+use super::{PostgresTestCluster, with_cluster};
 
-fn synchronous_standbys(cluster: &TestCluster, primary: usize) -> Result<String> {
+fn synchronous_standbys(cluster: &PostgresTestCluster, primary: usize) -> Result<String> {
     cluster.query(primary, "current_setting('synchronous_standby_names')")
 }
 
@@ -56,7 +57,7 @@ fn plan_warns_when_another_standby_is_ahead_of_target() {
         cluster.run("switchover", &["--to", "a3"])?.expect(5, &["hot_standby"])?;
         cluster.sql(0, "ALTER SYSTEM RESET hot_standby")?;
 
-        // A cascading standby cannot be synchronous.
+        // Make pg2 a cascading standby of pg3. Baton must not choose a cascading standby as the synchronous one.
         let upstream = cluster.server(2);
         let conninfo = format!("host={} port={} user=postgres application_name=pg2", upstream.address, upstream.port);
         cluster.set(1, "primary_conninfo", &conninfo)?;

@@ -1,11 +1,12 @@
-//! For each standby problem: status reports it, and no switchover or failover makes the outage worse.
+//! Tests each kind of unhealthy PostgreSQL standby. `baton status` must report the problem, and no switchover or
+//! failover may make the outage worse.
 
 use std::fs;
 
 use anyhow::{Context as _, Result, ensure};
 use baton_lab::postgresql::NAME;
 
-use super::{ACCEPT_DATA_LOSS, TestCluster, with_cluster};
+use super::{ACCEPT_DATA_LOSS, PostgresTestCluster, with_cluster};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum InjectedStandbyFault {
@@ -18,7 +19,8 @@ enum InjectedStandbyFault {
     Diverged,
 }
 
-/// Each problem, with the assessment and a part of the reason that status must show.
+/// Each case holds the injected fault, the expected replication assessment, and a substring of the reason that `baton
+/// status` must show.
 const CASES: [(InjectedStandbyFault, &str, &str); 7] = [
     (InjectedStandbyFault::Stopped, "not_ready", "not running"),
     (InjectedStandbyFault::Frozen, "unknown", ""),
@@ -29,7 +31,12 @@ const CASES: [(InjectedStandbyFault, &str, &str); 7] = [
     (InjectedStandbyFault::Diverged, "not_ready", "timeline"),
 ];
 
-fn inject(cluster: &mut TestCluster, problem: InjectedStandbyFault, primary: usize, standby: usize) -> Result<()> {
+fn inject(
+    cluster: &mut PostgresTestCluster,
+    problem: InjectedStandbyFault,
+    primary: usize,
+    standby: usize,
+) -> Result<()> {
     let server = cluster.server(standby).clone();
     match problem {
         InjectedStandbyFault::Stopped => server.run_init_script("stop")?,
@@ -52,8 +59,13 @@ fn inject(cluster: &mut TestCluster, problem: InjectedStandbyFault, primary: usi
     cluster.insert(primary)
 }
 
-/// Returns the server that is primary afterwards.
-fn check_case(cluster: &mut TestCluster, case: (InjectedStandbyFault, &str, &str), primary: usize) -> Result<usize> {
+/// Injects one standby fault and checks the status, switchover and failover. Returns the index of the server that is
+/// primary afterwards.
+fn check_case(
+    cluster: &mut PostgresTestCluster,
+    case: (InjectedStandbyFault, &str, &str),
+    primary: usize,
+) -> Result<usize> {
     let ((problem, assessment, reason), standby) = (case, 1 - primary);
     cluster.wait_until_ready(standby)?;
     cluster.wait_for_alert("automatic/missed", false)?;
@@ -108,13 +120,13 @@ fn check_case(cluster: &mut TestCluster, case: (InjectedStandbyFault, &str, &str
     Ok(standby)
 }
 
-fn force_failover_and_rejoin(cluster: &TestCluster, primary: usize, standby: usize) -> Result<()> {
+fn force_failover_and_rejoin(cluster: &PostgresTestCluster, primary: usize, standby: usize) -> Result<()> {
     cluster.run("force", &[])?.expect(5, &["--accept-data-loss"])?;
     cluster.run("force", &[ACCEPT_DATA_LOSS])?.expect(0, &[])?;
     cluster.insert(standby)?;
     cluster.set(standby, "recovery_min_apply_delay", "0")?;
 
-    // The old primary may hold the only copy of the lost commits.
+    // The rejoin must require `--accept-data-loss`, because the old primary may hold the only copy of the lost commits.
     let input = format!("member={}", super::member(primary));
     cluster.run("rejoin", &["-i", &input])?.expect(5, &["--accept-data-loss"])?;
     cluster.rejoin(primary, &[ACCEPT_DATA_LOSS])?;

@@ -1,4 +1,5 @@
-//! A cluster with one leased service, and an operator who follows the procedures in `docs/disaster.md`.
+//! Test fixture for disaster recovery: a cluster that manages one primary-only service, with helpers that run the
+//! procedures in `docs/disaster.md`.
 
 use std::{fs, path::PathBuf, process::Command};
 
@@ -90,7 +91,7 @@ impl RecoveryTestCluster {
         self.shell(&format!("{line} {confirmation}"))
     }
 
-    /// Repeats the command until it is accepted: coordinators and agents need a moment to reconnect.
+    /// Retries an operator command until it succeeds, because coordinators and agents need a moment to reconnect.
     pub fn operator(&self, line: &str) -> CommandOutput {
         eventually(line, || {
             let output = self.try_operator(line);
@@ -100,14 +101,14 @@ impl RecoveryTestCluster {
 
     fn shell(&self, line: &str) -> CommandOutput {
         let programs = BatonBinaries::locate().expect("the programs are built").baton;
-        let path = format!("{}:/usr/bin:/bin", programs.parent().expect("a folder").display());
+        let path = format!("{}:/usr/bin:/bin", programs.parent().expect("a parent directory").display());
         let mut command = Command::new("/bin/sh");
         command.args(["-c", line]).current_dir(self.world.path(""));
         command.envs(self.world.cluster.environment()).env("PATH", path);
         CommandOutput::of(command.output().expect("the shell runs"))
     }
 
-    /// Runs the commands of a section of the manual.
+    /// Runs the commands listed under `heading` in `docs/disaster.md`.
     pub fn follow_manual_section(&mut self, heading: &str) {
         self.run_commands(procedure("disaster.md", heading));
     }
@@ -145,7 +146,7 @@ impl RecoveryTestCluster {
         assert_eq!(output.code, 0, "{line}: {output:?}");
     }
 
-    /// The wall clocks of coordinators that run with libfaketime.
+    /// Returns a handle that sets the wall clocks of coordinators running under libfaketime.
     pub fn clocks(&self) -> FakeClocks {
         FakeClocks::new(crate::clocks::faketime_library(), self.world.root().to_owned())
     }
@@ -201,7 +202,7 @@ impl RecoveryTestCluster {
         });
     }
 
-    /// Kills the coordinators and reverts their data directories.
+    /// Kills the coordinators and restores their data directories from the copies made by `snapshot`.
     pub fn revert(&mut self, names: &[&str]) {
         self.lose_disks(names);
         names.iter().for_each(|name| {
@@ -239,7 +240,7 @@ impl RecoveryTestCluster {
     /// Waits for the alert with this key, and returns it.
     pub fn wait_for_alert(&self, key: &str) -> Value {
         let find = |status: &Value| status["matters"].as_array()?.iter().find(|alert| alert["key"] == key).cloned();
-        find(&self.wait_for_status(key, |status| find(status).is_some())).expect("it was found")
+        find(&self.wait_for_status(key, |status| find(status).is_some())).expect("the awaited alert is in the status")
     }
 
     /// Asserts that member b is serving and is reported as primary, that three coordinators are voters, and that no

@@ -1,4 +1,4 @@
-//! Database mirroring cmdlets: which SQL Server holds the same-site copy of a pool's databases.
+//! Simulated database mirroring cmdlets. They manage the same-site SQL Server mirror of a chat pool's databases.
 
 use serde_json::{Value, json};
 
@@ -9,7 +9,7 @@ use crate::{
     world::{ChatPool, DatabaseMirror, LyncTopologyState},
 };
 
-/// The databases of a Persistent Chat pool, by their types.
+/// The databases of a Persistent Chat pool, as pairs of database type and database name.
 const DATABASES: [(&str, &str); 2] = [("PersistentChat", "mgc"), ("PersistentChatCompliance", "mgccomp")];
 
 pub fn install(
@@ -95,7 +95,8 @@ pub fn fail_over(
     Ok(Value::Null)
 }
 
-/// Returns the mirror state of the pool's current databases: of the given type, or of all types.
+/// Returns the mirror state of the pool's current databases. If `wanted` is set, only databases of that type are
+/// included.
 pub fn states(state: &LyncTopologyState, fqdn: &str, wanted: Option<&str>) -> Value {
     let principal = state.pools.iter().find(|pool| pool.fqdn == fqdn).map(current_sql_instance);
     let of_type = |(database_type, name): &(&str, &str)| {

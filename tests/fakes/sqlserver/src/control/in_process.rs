@@ -1,25 +1,25 @@
-//! Runs a whole simulation in one thread, with a clock that the test advances. It includes every instance, but uses no
-//! processes and no files except backups.
+//! Runs all simulated SQL Server instances in one thread, with a clock that the test advances. This mode starts no
+//! processes and writes no files except backups.
 //!
 //! Used by tests that control time, and by property tests that run thousands of simulations.
 
-use crate::interface::{LoginRequest, Spid, SqlResponsePart, SqlServerMessage, SqlSessionRequest, SqlValue};
+use crate::interface::{SqlLoginRequest, SqlResponsePart, SqlServerMessage, SqlSessionId, SqlSessionRequest, SqlValue};
 use crate::sql::batch::{SqlBatchExecutor, SqlBatchProgress, SqlExecutionContext, set_current_database};
-use crate::sql::session::SessionTable;
-use crate::world::{ProcessState, ProcessStates, SimulationState};
+use crate::sql::session::SqlSessionTable;
+use crate::world::{InstanceProcessState, ProcessStates, SimulationState};
 use std::collections::BTreeMap;
 
 pub struct InProcessSqlServerSimulator {
     pub world: SimulationState,
     pub alive: ProcessStates,
-    pub sessions: BTreeMap<String, SessionTable>,
+    pub sessions: BTreeMap<String, SqlSessionTable>,
 }
 
-/// The result of a request.
+/// The result of running a SQL batch in the simulator.
 #[derive(Debug, Clone, Default)]
 pub struct SqlRequestOutcome {
     pub answers: Vec<SqlResponsePart>,
-    /// The request timed out, its session was closed, or its instance died.
+    /// True if the batch did not finish because it timed out, its session was closed, or its instance died.
     pub unfinished: bool,
 }
 
@@ -71,8 +71,8 @@ impl InProcessSqlServerSimulator {
         }
         InProcessSqlServerSimulator {
             world,
-            alive: names.iter().map(|name| (name.clone(), ProcessState::Running)).collect(),
-            sessions: names.into_iter().map(|name| (name, SessionTable::default())).collect(),
+            alive: names.iter().map(|name| (name.clone(), InstanceProcessState::Running)).collect(),
+            sessions: names.into_iter().map(|name| (name, SqlSessionTable::default())).collect(),
         }
     }
 
@@ -95,23 +95,23 @@ impl InProcessSqlServerSimulator {
 
     /// Kills the instance's process.
     pub fn kill(&mut self, instance: &str) {
-        self.alive.insert(instance.to_owned(), ProcessState::Dead);
-        self.sessions.insert(instance.to_owned(), SessionTable::default());
+        self.alive.insert(instance.to_owned(), InstanceProcessState::Dead);
+        self.sessions.insert(instance.to_owned(), SqlSessionTable::default());
     }
 
     pub fn start(&mut self, instance: &str) {
-        self.alive.insert(instance.to_owned(), ProcessState::Running);
+        self.alive.insert(instance.to_owned(), InstanceProcessState::Running);
         let now = self.world.clock;
         self.world.start(instance, now);
     }
 
     /// Opens a session as `sa` in `master`.
-    pub fn log_in(&mut self, instance: &str) -> Spid {
+    pub fn log_in(&mut self, instance: &str) -> SqlSessionId {
         self.log_in_as(instance, "sa")
     }
 
-    pub fn log_in_as(&mut self, instance: &str, user: &str) -> Spid {
-        let login = LoginRequest {
+    pub fn log_in_as(&mut self, instance: &str, user: &str) -> SqlSessionId {
+        let login = SqlLoginRequest {
             user: user.to_owned(),
             password: String::new(),
             database: String::new(),
@@ -129,7 +129,7 @@ impl InProcessSqlServerSimulator {
     }
 
     /// Runs a batch to completion, for at most one simulated minute. The clock advances while the batch waits.
-    pub fn run(&mut self, instance: &str, spid: Spid, text: &str) -> SqlRequestOutcome {
+    pub fn run(&mut self, instance: &str, spid: SqlSessionId, text: &str) -> SqlRequestOutcome {
         let mut batch = SqlBatchExecutor::new(&SqlSessionRequest::Batch(text.to_owned()));
         let mut outcome = SqlRequestOutcome::default();
         let deadline = self.world.clock + 60_000;
@@ -154,8 +154,13 @@ impl InProcessSqlServerSimulator {
     }
 
     /// Runs one step of a batch; `None` if its session or process is gone.
-    pub fn step(&mut self, instance: &str, spid: Spid, batch: &mut SqlBatchExecutor) -> Option<SqlBatchProgress> {
-        if self.alive.get(instance) != Some(&ProcessState::Running) {
+    pub fn step(
+        &mut self,
+        instance: &str,
+        spid: SqlSessionId,
+        batch: &mut SqlBatchExecutor,
+    ) -> Option<SqlBatchProgress> {
+        if self.alive.get(instance) != Some(&InstanceProcessState::Running) {
             return None;
         }
         let sessions = self.sessions.get_mut(instance)?;

@@ -1,12 +1,12 @@
 //! Sets up log shipping in a new simulation, and lets tests trigger its jobs.
 
 use super::SqlServerSimulationController;
-use crate::directory::StateDirectoryError;
+use crate::directory::SimulationStateError;
 use crate::disk;
-use crate::sql::backup::media::BackupMedia;
-use crate::sql::backup::{self, BackupRequest};
+use crate::sql::backup::media::SqlBackupFile;
+use crate::sql::backup::{self, SqlBackupRequest};
 use crate::sql::shipping::jobs;
-use crate::sql::syntax::RestoreKind;
+use crate::sql::syntax::RestoreStatementKind;
 use crate::world::log::Guid;
 use crate::world::msdb::{
     LogShippingJobKind, LogShippingPrimary, LogShippingSecondary, LogShippingSecondaryDatabase, SqlAgentJob,
@@ -30,7 +30,7 @@ pub struct LogShippingSpec {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LogShippingJobSelector {
+pub enum LogShippingJobType {
     Backup,
     Copy,
     Restore,
@@ -69,18 +69,21 @@ pub(super) fn establish(world: &mut SimulationState, plan: &LogShippingSpec) {
     let full = disk::join_path(&plan.share, &format!("{}_full.bak", plan.database));
     let started = world.clock;
     let options = jobs::plain_backup(false);
-    let taken = BackupRequest { database: &plan.database, device: &full, user: "sa", started, options: &options };
+    let taken = SqlBackupRequest { database: &plan.database, device: &full, user: "sa", started, options: &options };
     backup::take_backup(world, &plan.primary, &taken).expect("the primary can be backed up");
-    let media = BackupMedia::read(&full).expect("the backup was just written");
+    let media = SqlBackupFile::read(&full).expect("the backup was just written");
     let set = media.set(None, &full).expect("the backup file contains one backup set");
     backup::begin_full_restore(world, &plan.secondary, &plan.database, set);
     let undo = disk::join_path(&plan.destination, &format!("{}.tuf", plan.database));
-    let end =
-        if plan.standby { backup::RestoreFinalState::Standby(undo) } else { backup::RestoreFinalState::NoRecovery };
-    let applied = backup::RestoreRequest {
+    let end = if plan.standby {
+        backup::DatabaseStateAfterRestore::Standby(undo)
+    } else {
+        backup::DatabaseStateAfterRestore::NoRecovery
+    };
+    let applied = backup::SqlRestoreRequest {
         database: &plan.database,
         user: "sa",
-        what: RestoreKind::Database,
+        what: RestoreStatementKind::Database,
         end: &end,
         replace: true,
         set,
@@ -147,18 +150,18 @@ pub fn run_job(
     world: &mut SimulationState,
     instance: &str,
     database: &str,
-    kind: LogShippingJobSelector,
+    kind: LogShippingJobType,
 ) -> Result<(), SqlError> {
     let msdb = &world.servers[instance].msdb;
     let secondary = msdb.secondary_of(database).map(|(entry, _)| entry);
     let job = match kind {
-        LogShippingJobSelector::Backup => msdb
+        LogShippingJobType::Backup => msdb
             .shipped_from
             .iter()
             .find(|entry| entry.database.eq_ignore_ascii_case(database))
             .map(|entry| entry.backup_job),
-        LogShippingJobSelector::Copy => secondary.map(|entry| entry.copy_job),
-        LogShippingJobSelector::Restore => secondary.map(|entry| entry.restore_job),
+        LogShippingJobType::Copy => secondary.map(|entry| entry.copy_job),
+        LogShippingJobType::Restore => secondary.map(|entry| entry.restore_job),
     };
     let job = job.ok_or_else(|| SqlError::new(14262, &["@job_name", database]))?;
     jobs::run(world, instance, None, job);
@@ -175,8 +178,8 @@ impl SqlServerSimulationController {
         &self,
         instance: &str,
         database: &str,
-        kind: LogShippingJobSelector,
-    ) -> Result<Result<(), SqlError>, StateDirectoryError> {
+        kind: LogShippingJobType,
+    ) -> Result<Result<(), SqlError>, SimulationStateError> {
         self.change(|world| run_job(world, instance, database, kind))
     }
 }

@@ -1,45 +1,47 @@
-//! The BACKUP and RESTORE statements: preconditions, duration and effects.
+//! Simulates the BACKUP and RESTORE statements: their preconditions, duration and effects.
 //!
-//! A log backup is matched by its LSNs and recovery path, never by its name. A cancelled restore leaves the database in
-//! RESTORING. The file format is in [`media`].
+//! Whether a log backup can be restored depends on its LSNs and recovery path, never on its file name. A cancelled
+//! restore leaves the database in the RESTORING state. The file format is in [`media`].
 
 mod headers;
 pub mod media;
 mod recover;
 
-use super::batch::{PendingSqlOperation, SqlBatchExecutor, SqlExecutionContext, StatementResult, done};
+use super::batch::{PendingSqlOperation, SqlBatchExecutor, SqlExecutionContext, SqlStatementResult, done};
 use super::run::info_message;
 use super::syntax::{
-    BackupStatement, RestoreKind, RestoreRecoveryOption, RestoreStatement, SqlExpression, SqlNameOrVariable,
+    BackupStatement, RestoreRecoveryOption, RestoreStatement, RestoreStatementKind, SqlExpression, SqlNameOrVariable,
 };
 use super::value::format_value;
 use crate::disk;
 use crate::interface::SqlResponsePart;
-use crate::world::database::{DatabaseState, RecoveryModel, SimulatedDatabase};
+use crate::world::database::{DatabaseRecoveryModel, DatabaseState, SimulatedDatabase};
 use crate::world::log::RecoveryFork;
 use crate::world::lsn::Lsn;
 use crate::world::msdb::BackupSet;
 use crate::world::server::ServerPermission;
 use crate::world::{SimulationState, SqlError};
-use media::{BackupMedia, StoredBackupSet};
+use media::{SqlBackupFile, StoredBackupSet};
 
-pub use recover::{RestoreFinalState, RestoreJob, RestoreRequest, apply, begin_full_restore, begin_restore};
+pub use recover::{
+    DatabaseStateAfterRestore, RunningSqlRestore, SqlRestoreRequest, apply, begin_full_restore, begin_restore,
+};
 
 /// A backup or restore takes one extra millisecond per this many log records.
 const RECORDS_PER_MS: usize = 50;
 
-pub fn restore_command_name(kind: RestoreKind) -> &'static str {
+pub fn restore_command_name(kind: RestoreStatementKind) -> &'static str {
     match kind {
-        RestoreKind::Database => "RESTORE DATABASE",
-        RestoreKind::Log => "RESTORE LOG",
-        RestoreKind::HeaderOnly => "RESTORE HEADERONLY",
-        RestoreKind::FileListOnly => "RESTORE FILELIST",
-        RestoreKind::VerifyOnly => "RESTORE VERIFYONLY",
-        RestoreKind::LabelOnly => "RESTORE LABELONLY",
+        RestoreStatementKind::Database => "RESTORE DATABASE",
+        RestoreStatementKind::Log => "RESTORE LOG",
+        RestoreStatementKind::HeaderOnly => "RESTORE HEADERONLY",
+        RestoreStatementKind::FileListOnly => "RESTORE FILELIST",
+        RestoreStatementKind::VerifyOnly => "RESTORE VERIFYONLY",
+        RestoreStatementKind::LabelOnly => "RESTORE LABELONLY",
     }
 }
 
-pub struct BackupJob {
+pub struct RunningSqlBackup {
     pub until: i64,
     database: String,
     device: String,
@@ -78,7 +80,7 @@ pub fn begin_backup(
     batch: &SqlBatchExecutor,
     host: &mut SqlExecutionContext<'_>,
     backup: &BackupStatement,
-) -> Result<StatementResult, SqlError> {
+) -> Result<SqlStatementResult, SqlError> {
     let command = if backup.log { "BACKUP LOG" } else { "BACKUP DATABASE" };
     let name = resolve_name(batch, host, &backup.database)?;
     let device = resolve_device(batch, host, &backup.device)?;
@@ -101,8 +103,9 @@ pub fn begin_backup(
     let started = host.world.clock;
     let until = started + host.world.options.backup_ms + i64::try_from(records / RECORDS_PER_MS).unwrap_or(0);
     let user = host.sessions.all[&host.spid].user.clone();
-    let job = BackupJob { until, database: database.name.clone(), device, user, options: backup.clone(), started };
-    Ok(StatementResult::Pending(PendingSqlOperation::Backup(Box::new(job))))
+    let job =
+        RunningSqlBackup { until, database: database.name.clone(), device, user, options: backup.clone(), started };
+    Ok(SqlStatementResult::Pending(PendingSqlOperation::Backup(Box::new(job))))
 }
 
 fn check_backup_allowed(
@@ -131,7 +134,7 @@ fn check_backup_allowed(
     if !allowed || (database.hadr.is_some() && backup.no_recovery) {
         return Err(SqlError::new(3059, &[]));
     }
-    if backup.log && database.recovery == RecoveryModel::Simple {
+    if backup.log && database.recovery == DatabaseRecoveryModel::Simple {
         return Err(SqlError::new(4208, &["BACKUP LOG"]));
     }
     if backup.log && database.last_full_backup.is_none() {
@@ -140,13 +143,13 @@ fn check_backup_allowed(
     Ok(())
 }
 
-impl BackupJob {
+impl RunningSqlBackup {
     pub fn finish(self, host: &mut SqlExecutionContext<'_>) -> Result<Vec<SqlResponsePart>, SqlError> {
         let command = if self.options.log { "BACKUP LOG" } else { "BACKUP DATABASE" };
         let result = take_backup(
             host.world,
             host.instance,
-            &BackupRequest {
+            &SqlBackupRequest {
                 database: &self.database,
                 device: &self.device,
                 user: &self.user,
@@ -170,8 +173,8 @@ impl BackupJob {
     }
 }
 
-/// The parameters of a backup.
-pub struct BackupRequest<'a> {
+/// The parameters of one simulated BACKUP statement.
+pub struct SqlBackupRequest<'a> {
     pub database: &'a str,
     pub device: &'a str,
     pub user: &'a str,
@@ -183,7 +186,7 @@ pub struct BackupRequest<'a> {
 pub fn take_backup(
     world: &mut SimulationState,
     instance: &str,
-    request: &BackupRequest<'_>,
+    request: &SqlBackupRequest<'_>,
 ) -> Result<BackupSet, SqlError> {
     let options = request.options;
     check_backup_allowed(world, instance, request.database, options)?;
@@ -226,7 +229,7 @@ pub fn take_backup(
     let last_fork = log.forks[database.fork].id;
     let fork_point =
         (first_fork != last_fork).then(|| log.forks[database.fork].parent.map(|(_, at)| at.block())).flatten();
-    let existing = if options.init { None } else { BackupMedia::read(request.device).ok() };
+    let existing = if options.init { None } else { SqlBackupFile::read(request.device).ok() };
     let position = existing.as_ref().map_or(1, |media| i32::try_from(media.sets.len()).unwrap_or(0) + 1);
     let msdb = &world.servers[instance].msdb;
     let header = BackupSet {

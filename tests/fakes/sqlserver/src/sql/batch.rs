@@ -1,19 +1,19 @@
-//! Executes a request one statement at a time, with waits in between.
+//! Executes a SQL batch one statement at a time.
 //!
-//! The instance process calls it step by step with the simulation state, which includes the clock. A step never blocks.
-//! The state may change between steps, so none of it is cached.
+//! The simulated server calls `step` repeatedly and passes in the simulation state, which includes the clock. A step
+//! never blocks. The state may change between steps, so none of it is cached.
 
 mod outcome;
 
 use super::backup;
 use super::evaluate::RowEvaluationScope;
 use super::parse;
-use super::reader::{SqlQueryContext, VariableScope};
+use super::reader::{SqlQueryContext, SqlVariableScope};
 use super::run;
-use super::session::{ClientSession, RunningStatement, SessionTable};
+use super::session::{RunningSqlStatement, SqlClientSession, SqlSessionTable};
 use super::syntax::{SqlStatement, SqlStatementKind};
 use super::value::cast;
-use crate::interface::{RpcParameter, Spid, SqlResponsePart, SqlSessionRequest, SqlType, SqlValue};
+use crate::interface::{SqlResponsePart, SqlRpcParameter, SqlSessionId, SqlSessionRequest, SqlType, SqlValue};
 use crate::world::access::{CommitAckStatus, PendingCommit};
 use crate::world::fault;
 use crate::world::{ProcessStates, SimulationState, SqlError};
@@ -21,30 +21,31 @@ use crate::world::{ProcessStates, SimulationState, SqlError};
 /// The state that a statement can read and modify.
 pub struct SqlExecutionContext<'a> {
     pub world: &'a mut SimulationState,
-    pub sessions: &'a mut SessionTable,
+    pub sessions: &'a mut SqlSessionTable,
     pub alive: &'a ProcessStates,
     pub instance: &'a str,
-    pub spid: Spid,
+    pub spid: SqlSessionId,
     /// Sessions that must be closed.
-    pub to_disconnect: Vec<Spid>,
+    pub to_disconnect: Vec<SqlSessionId>,
 }
 
 /// The result of one step of a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SqlBatchProgress {
-    /// Call again immediately.
+    /// The caller should run the batch's next step immediately.
     Again,
-    /// Call again when the simulation has advanced, or at this time.
+    /// The batch is waiting. The caller should run its next step when the simulation has advanced, or at the time
+    /// `until`.
     Wait {
         until: i64,
     },
     Finished,
-    /// The process must kill itself now.
+    /// An injected fault requires the simulated server process to kill itself now.
     Die,
 }
 
-/// The result of a statement.
-pub enum StatementResult {
+/// The result of starting a SQL statement.
+pub enum SqlStatementResult {
     Answers(Vec<SqlResponsePart>),
     Pending(PendingSqlOperation),
     /// The statement pushed nested statements onto the execution stack. Their results follow.
@@ -66,20 +67,21 @@ pub enum PendingSqlOperation {
         at: i64,
         statement: Box<SqlStatement>,
     },
-    Backup(Box<backup::BackupJob>),
-    Restore(Box<backup::RestoreJob>),
+    Backup(Box<backup::RunningSqlBackup>),
+    Restore(Box<backup::RunningSqlRestore>),
     Forever,
 }
 
-struct StatementFrame {
+struct SqlStackFrame {
     statements: Vec<SqlStatement>,
     at: usize,
-    kind: StatementFrameKind,
+    kind: SqlStackFrameKind,
 }
 
-enum StatementFrameKind {
+enum SqlStackFrameKind {
     Block,
-    /// `sp_executesql` and EXEC: the database context and variables are scoped to this frame.
+    /// A call to `sp_executesql` or EXEC. Variables and changes of the current database last only until the call
+    /// returns.
     Procedure {
         outputs: Vec<String>,
         into: Option<String>,
@@ -88,8 +90,8 @@ enum StatementFrameKind {
 }
 
 pub struct SqlBatchExecutor {
-    frames: Vec<StatementFrame>,
-    scopes: Vec<VariableScope>,
+    frames: Vec<SqlStackFrame>,
+    scopes: Vec<SqlVariableScope>,
     pending: Option<PendingSqlOperation>,
     /// Injected faults to apply after the current statement has taken effect.
     deferred_faults: Vec<fault::StatementFaultKind>,
@@ -99,7 +101,7 @@ pub struct SqlBatchExecutor {
 }
 
 const PROCEDURES_MAX: usize = 32;
-/// Compilation errors, which abort the rest of the batch.
+/// The numbers of SQL Server errors that abort the rest of the batch. Most are compilation errors.
 const BATCH_ABORTING_ERRORS: [i32; 12] = [102, 105, 113, 137, 207, 208, 209, 213, 4104, 8120, 1205, 596];
 
 pub fn done(rows: Option<u64>) -> SqlResponsePart {
@@ -110,7 +112,7 @@ impl SqlBatchExecutor {
     pub fn new(request: &SqlSessionRequest) -> SqlBatchExecutor {
         let mut batch = SqlBatchExecutor {
             frames: Vec::new(),
-            scopes: vec![VariableScope::new()],
+            scopes: vec![SqlVariableScope::new()],
             pending: None,
             deferred_faults: Vec::new(),
             line: 1,
@@ -119,7 +121,7 @@ impl SqlBatchExecutor {
         };
         match request {
             SqlSessionRequest::Batch(text) => match parse::batch(text) {
-                Ok(statements) => batch.push(statements, StatementFrameKind::Block),
+                Ok(statements) => batch.push(statements, SqlStackFrameKind::Block),
                 Err((error, line)) => batch.fail(&error, line),
             },
             SqlSessionRequest::Procedure { name, parameters } => batch.enter_procedure(name, parameters),
@@ -132,8 +134,8 @@ impl SqlBatchExecutor {
         std::mem::take(&mut self.answers)
     }
 
-    fn push(&mut self, statements: Vec<SqlStatement>, kind: StatementFrameKind) {
-        self.frames.push(StatementFrame { statements, at: 0, kind });
+    fn push(&mut self, statements: Vec<SqlStatement>, kind: SqlStackFrameKind) {
+        self.frames.push(SqlStackFrame { statements, at: 0, kind });
     }
 
     fn fail(&mut self, error: &SqlError, line: i32) {
@@ -142,12 +144,12 @@ impl SqlBatchExecutor {
     }
 
     /// Starts a procedure that the client called by RPC.
-    fn enter_procedure(&mut self, name: &str, parameters: &[RpcParameter]) {
+    fn enter_procedure(&mut self, name: &str, parameters: &[SqlRpcParameter]) {
         let arguments: Vec<(String, SqlValue)> =
             parameters.iter().map(|parameter| (parameter.name.clone(), parameter.value.clone())).collect();
         let outputs: Vec<bool> = parameters.iter().map(|parameter| parameter.output).collect();
         let statement = SqlStatement {
-            kind: SqlStatementKind::Execute(super::syntax::ExecuteStatement {
+            kind: SqlStatementKind::Execute(super::syntax::SqlExecuteStatement {
                 into: None,
                 procedure: name.split('.').map(|part| part.trim_matches(['[', ']']).to_owned()).collect(),
                 arguments: arguments
@@ -156,14 +158,14 @@ impl SqlBatchExecutor {
                     .map(|((name, value), output)| {
                         let kind = super::value::type_of(&value);
                         let value = super::syntax::SqlExpression::Literal(value, kind);
-                        super::syntax::ProcedureArgument { name, value, output }
+                        super::syntax::StoredProcedureArgument { name, value, output }
                     })
                     .collect(),
             }),
             line: 1,
             text: name.to_owned(),
         };
-        self.push(vec![statement], StatementFrameKind::Block);
+        self.push(vec![statement], SqlStackFrameKind::Block);
     }
 
     /// Handles the client's attention signal by cancelling the pending operation.
@@ -183,7 +185,7 @@ impl SqlBatchExecutor {
         self.end(context);
     }
 
-    /// Ends the request, for whatever reason.
+    /// Discards the batch's remaining statements and marks the session as idle.
     pub fn end(&mut self, context: &mut SqlExecutionContext<'_>) {
         self.frames.clear();
         if let Some(session) = context.sessions.all.get_mut(&context.spid) {
@@ -220,16 +222,17 @@ impl SqlBatchExecutor {
         let now = context.world.clock;
         if let Some(session) = context.sessions.all.get_mut(&context.spid) {
             let command = run::command_name(&statement.kind).to_owned();
-            session.running = Some(RunningStatement { command, text: statement.text.clone(), since: now, until: None });
+            session.running =
+                Some(RunningSqlStatement { command, text: statement.text.clone(), since: now, until: None });
             session.last_batch = now;
         }
         match run::run(self, context, &statement) {
-            Ok(StatementResult::Answers(answers)) => self.complete_statement(context, answers),
-            Ok(StatementResult::Pending(pending)) => {
+            Ok(SqlStatementResult::Answers(answers)) => self.complete_statement(context, answers),
+            Ok(SqlStatementResult::Pending(pending)) => {
                 self.pending = Some(pending);
                 SqlBatchProgress::Again
             }
-            Ok(StatementResult::Entered) => SqlBatchProgress::Again,
+            Ok(SqlStatementResult::Entered) => SqlBatchProgress::Again,
             Err(error) => self.fail_statement(context, error),
         }
     }
@@ -243,7 +246,7 @@ impl SqlBatchExecutor {
                 return Some(statement.clone());
             }
             let frame = self.frames.pop()?;
-            if let StatementFrameKind::Procedure { outputs, into, database } = frame.kind {
+            if let SqlStackFrameKind::Procedure { outputs, into, database } = frame.kind {
                 self.leave_procedure(context, outputs, into, database);
             }
         }
@@ -263,7 +266,11 @@ impl SqlBatchExecutor {
                 if let Some(outer) = outer {
                     outer.1 = value.clone();
                 }
-                self.answers.push(SqlResponsePart::Output(RpcParameter { name, value: value.clone(), output: true }));
+                self.answers.push(SqlResponsePart::Output(SqlRpcParameter {
+                    name,
+                    value: value.clone(),
+                    output: true,
+                }));
             }
         }
         if let Some(into) = into
@@ -285,39 +292,39 @@ impl SqlBatchExecutor {
         &mut self,
         context: &SqlExecutionContext<'_>,
         text: &str,
-        variables: VariableScope,
+        variables: SqlVariableScope,
         outputs: Vec<String>,
         into: Option<String>,
-    ) -> Result<StatementResult, SqlError> {
+    ) -> Result<SqlStatementResult, SqlError> {
         let statements = parse::batch(text).map_err(|(error, _)| error)?;
         if self.scopes.len() > PROCEDURES_MAX {
             return Err(SqlError::unsupported("procedures nested more than 32 deep"));
         }
         let database = context.sessions.all[&context.spid].database.clone();
         self.scopes.push(variables);
-        self.push(statements, StatementFrameKind::Procedure { outputs, into, database });
-        Ok(StatementResult::Entered)
+        self.push(statements, SqlStackFrameKind::Procedure { outputs, into, database });
+        Ok(SqlStatementResult::Entered)
     }
 
-    pub fn enter_block(&mut self, statements: Vec<SqlStatement>) -> StatementResult {
-        self.push(statements, StatementFrameKind::Block);
-        StatementResult::Entered
+    pub fn enter_block(&mut self, statements: Vec<SqlStatement>) -> SqlStatementResult {
+        self.push(statements, SqlStackFrameKind::Block);
+        SqlStatementResult::Entered
     }
 
-    /// RETURN: exits the current procedure, or the batch.
-    pub fn leave(&mut self, context: &mut SqlExecutionContext<'_>) -> StatementResult {
+    /// Executes a RETURN statement, which exits the current procedure or, outside a procedure, the batch.
+    pub fn leave(&mut self, context: &mut SqlExecutionContext<'_>) -> SqlStatementResult {
         while let Some(frame) = self.frames.pop() {
-            if let StatementFrameKind::Procedure { outputs, into, database } = frame.kind {
+            if let SqlStackFrameKind::Procedure { outputs, into, database } = frame.kind {
                 self.leave_procedure(context, outputs, into, database);
                 break;
             }
         }
-        StatementResult::Entered
+        SqlStatementResult::Entered
     }
 
-    pub fn variables_mut(&mut self) -> &mut VariableScope {
+    pub fn variables_mut(&mut self) -> &mut SqlVariableScope {
         if self.scopes.is_empty() {
-            self.scopes.push(VariableScope::new());
+            self.scopes.push(SqlVariableScope::new());
         }
         self.scopes.last_mut().expect("a scope was just pushed")
     }
@@ -414,7 +421,7 @@ impl SqlBatchExecutor {
 }
 
 /// Changes a session's current database.
-pub fn set_current_database(world: &SimulationState, instance: &str, session: &mut ClientSession, database: &str) {
+pub fn set_current_database(world: &SimulationState, instance: &str, session: &mut SqlClientSession, database: &str) {
     if let Some(found) = world.database(instance, database) {
         session.database.clone_from(&found.name);
         session.epoch = found.epoch;

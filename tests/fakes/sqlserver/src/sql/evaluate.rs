@@ -1,11 +1,11 @@
-//! Evaluates expressions over rows and infers their types. An expression's type is known without a row, and all its
-//! values have that type.
+//! Evaluates SQL expressions and infers their types. The type of an expression depends only on column types, so it is
+//! the same for every row.
 
 use super::function;
 use super::reader::SqlQueryContext;
-use super::syntax::{BinaryOperator, SqlExpression};
+use super::syntax::{SqlBinaryOperator, SqlExpression};
 use super::value::{self, cast, compare, format_value, integer, type_of, wider};
-use crate::interface::{ResultColumn, SqlType, SqlValue};
+use crate::interface::{ResultSetColumn, SqlType, SqlValue};
 use crate::world::SqlError;
 use std::cmp::Ordering;
 
@@ -13,10 +13,11 @@ use std::cmp::Ordering;
 #[derive(Debug, Clone)]
 pub struct QualifiedColumn {
     pub table: String,
-    pub column: ResultColumn,
+    pub column: ResultSetColumn,
 }
 
-/// The current row of an expression, and the rows of enclosing queries.
+/// The rows that column names in an expression can refer to: the current row, and the current rows of enclosing
+/// queries.
 #[derive(Clone, Copy)]
 pub struct RowEvaluationScope<'a> {
     pub columns: &'a [QualifiedColumn],
@@ -33,7 +34,7 @@ impl RowEvaluationScope<'static> {
 
 impl<'a> RowEvaluationScope<'a> {
     /// Finds a column and its value in this scope or an enclosing one.
-    fn find(&self, table: Option<&str>, name: &str) -> Result<(&'a ResultColumn, SqlValue), SqlError> {
+    fn find(&self, table: Option<&str>, name: &str) -> Result<(&'a ResultSetColumn, SqlValue), SqlError> {
         let mut found = None;
         for (at, bound) in self.columns.iter().enumerate() {
             let is_match = bound.column.name.eq_ignore_ascii_case(name)
@@ -63,7 +64,7 @@ pub fn is_aggregate(name: &[String]) -> bool {
     matches!(name, [item] if AGGREGATES.contains(&item.to_lowercase().as_str()))
 }
 
-/// Whether an expression has an aggregate that belongs to its own query.
+/// Returns whether the expression calls an aggregate function, not counting calls inside subqueries.
 pub fn has_aggregate(expression: &SqlExpression) -> bool {
     match expression {
         SqlExpression::CountAll => true,
@@ -216,12 +217,12 @@ impl SqlQueryContext<'_> {
 
     fn binary(
         &self,
-        operator: BinaryOperator,
+        operator: SqlBinaryOperator,
         left: &SqlExpression,
         right: &SqlExpression,
         scope: &RowEvaluationScope<'_>,
     ) -> Result<SqlValue, SqlError> {
-        if operator == BinaryOperator::And {
+        if operator == SqlBinaryOperator::And {
             let left = self.evaluate_condition(left, scope)?;
             return Ok(if left == Some(false) {
                 SqlValue::Bit(false)
@@ -229,7 +230,7 @@ impl SqlQueryContext<'_> {
                 bit(and(left, self.evaluate_condition(right, scope)?))
             });
         }
-        if operator == BinaryOperator::Or {
+        if operator == SqlBinaryOperator::Or {
             let left = self.evaluate_condition(left, scope)?;
             if left == Some(true) {
                 return Ok(SqlValue::Bit(true));
@@ -244,12 +245,12 @@ impl SqlQueryContext<'_> {
         let (left, right) = (self.value(left, scope)?, self.value(right, scope)?);
         let compared = |holds: fn(Ordering) -> bool| Ok(bit(compare(&left, &right)?.map(holds)));
         match operator {
-            BinaryOperator::Equal => compared(Ordering::is_eq),
-            BinaryOperator::Unequal => compared(Ordering::is_ne),
-            BinaryOperator::Less => compared(Ordering::is_lt),
-            BinaryOperator::LessOrEqual => compared(Ordering::is_le),
-            BinaryOperator::Greater => compared(Ordering::is_gt),
-            BinaryOperator::GreaterOrEqual => compared(Ordering::is_ge),
+            SqlBinaryOperator::Equal => compared(Ordering::is_eq),
+            SqlBinaryOperator::Unequal => compared(Ordering::is_ne),
+            SqlBinaryOperator::Less => compared(Ordering::is_lt),
+            SqlBinaryOperator::LessOrEqual => compared(Ordering::is_le),
+            SqlBinaryOperator::Greater => compared(Ordering::is_gt),
+            SqlBinaryOperator::GreaterOrEqual => compared(Ordering::is_ge),
             _ => arithmetic(operator, &left, &right),
         }
     }
@@ -305,7 +306,7 @@ impl SqlQueryContext<'_> {
         })
     }
 
-    /// The type of an expression over these columns.
+    /// Infers the SQL type of an expression from the column types in `scope`.
     pub fn infer_type(&self, expression: &SqlExpression, scope: &RowEvaluationScope<'_>) -> Result<SqlType, SqlError> {
         Ok(match expression {
             SqlExpression::Literal(_, kind) | SqlExpression::Cast { kind, .. } => *kind,
@@ -321,16 +322,16 @@ impl SqlQueryContext<'_> {
             | SqlExpression::Like { .. }
             | SqlExpression::Exists(_) => SqlType::Bit,
             SqlExpression::Binary { operator, left, right } => match operator {
-                BinaryOperator::Add
-                | BinaryOperator::Subtract
-                | BinaryOperator::Multiply
-                | BinaryOperator::Divide
-                | BinaryOperator::Modulo
-                | BinaryOperator::BitAnd
-                | BinaryOperator::BitOr => {
+                SqlBinaryOperator::Add
+                | SqlBinaryOperator::Subtract
+                | SqlBinaryOperator::Multiply
+                | SqlBinaryOperator::Divide
+                | SqlBinaryOperator::Modulo
+                | SqlBinaryOperator::BitAnd
+                | SqlBinaryOperator::BitOr => {
                     let (left, right) = (self.infer_type(left, scope)?, self.infer_type(right, scope)?);
                     match (value::length(left), value::length(right)) {
-                        (Some(a), Some(b)) if *operator == BinaryOperator::Add => {
+                        (Some(a), Some(b)) if *operator == SqlBinaryOperator::Add => {
                             let sum = if a == 0 || b == 0 { 0 } else { a.saturating_add(b) };
                             match wider(left, right) {
                                 SqlType::NVarChar { .. } => value::nvarchar(if sum > 4000 { 0 } else { sum }),
@@ -404,16 +405,16 @@ fn evaluate_in_list(value: &SqlValue, list: &[SqlValue], negated: bool) -> Resul
     Ok(if unknown { SqlValue::Null } else { SqlValue::Bit(negated) })
 }
 
-fn arithmetic(operator: BinaryOperator, left: &SqlValue, right: &SqlValue) -> Result<SqlValue, SqlError> {
+fn arithmetic(operator: SqlBinaryOperator, left: &SqlValue, right: &SqlValue) -> Result<SqlValue, SqlError> {
     if *left == SqlValue::Null || *right == SqlValue::Null {
         return Ok(SqlValue::Null);
     }
-    if operator == BinaryOperator::Add
+    if operator == SqlBinaryOperator::Add
         && let (SqlValue::Text(left), SqlValue::Text(right)) = (left, right)
     {
         return Ok(SqlValue::Text(format!("{left}{right}")));
     }
-    if operator == BinaryOperator::Add
+    if operator == SqlBinaryOperator::Add
         && let (SqlValue::Binary(left), SqlValue::Binary(right)) = (left, right)
     {
         return Ok(SqlValue::Binary([left.as_slice(), right].concat()));
@@ -422,11 +423,11 @@ fn arithmetic(operator: BinaryOperator, left: &SqlValue, right: &SqlValue) -> Re
     if kind == SqlType::Float {
         let (left, right) = (value::number(left)?, value::number(right)?);
         return Ok(SqlValue::Float(match operator {
-            BinaryOperator::Add => left + right,
-            BinaryOperator::Subtract => left - right,
-            BinaryOperator::Multiply => left * right,
-            BinaryOperator::Divide if right == 0.0 => return Err(SqlError::new(8134, &[])),
-            BinaryOperator::Divide => left / right,
+            SqlBinaryOperator::Add => left + right,
+            SqlBinaryOperator::Subtract => left - right,
+            SqlBinaryOperator::Multiply => left * right,
+            SqlBinaryOperator::Divide if right == 0.0 => return Err(SqlError::new(8134, &[])),
+            SqlBinaryOperator::Divide => left / right,
             _ => return Err(SqlError::unsupported("this arithmetic with float")),
         }));
     }
@@ -437,13 +438,13 @@ fn arithmetic(operator: BinaryOperator, left: &SqlValue, right: &SqlValue) -> Re
     let to_integer = |value: &SqlValue| Ok(integer(&cast(value, kind)?).unwrap_or(0));
     let (left, right): (i128, i128) = (to_integer(left)?, to_integer(right)?);
     let result = match operator {
-        BinaryOperator::Add => left.checked_add(right),
-        BinaryOperator::Subtract => left.checked_sub(right),
-        BinaryOperator::Multiply => left.checked_mul(right),
-        BinaryOperator::Divide | BinaryOperator::Modulo if right == 0 => return Err(SqlError::new(8134, &[])),
-        BinaryOperator::Divide => left.checked_div(right),
-        BinaryOperator::Modulo => left.checked_rem(right),
-        BinaryOperator::BitAnd => Some(left & right),
+        SqlBinaryOperator::Add => left.checked_add(right),
+        SqlBinaryOperator::Subtract => left.checked_sub(right),
+        SqlBinaryOperator::Multiply => left.checked_mul(right),
+        SqlBinaryOperator::Divide | SqlBinaryOperator::Modulo if right == 0 => return Err(SqlError::new(8134, &[])),
+        SqlBinaryOperator::Divide => left.checked_div(right),
+        SqlBinaryOperator::Modulo => left.checked_rem(right),
+        SqlBinaryOperator::BitAnd => Some(left & right),
         _ => Some(left | right),
     };
     let result = result.ok_or_else(|| SqlError::new(8115, &["expression", value::sql_type_name(kind)]))?;

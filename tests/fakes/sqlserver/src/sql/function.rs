@@ -1,4 +1,5 @@
-//! Scalar functions and `@@` globals. An unimplemented function raises error 195 and never returns NULL.
+//! T-SQL scalar functions and `@@` global variables. Calling a function that the simulator does not implement raises
+//! error 195 instead of returning NULL.
 
 mod property;
 
@@ -11,7 +12,7 @@ use crate::world::SqlError;
 use crate::world::group::ReplicaRole;
 use property::{database_property, permission, server_property, server_role};
 
-/// Functions whose first argument is a bare word such as `second`.
+/// Returns whether the function's first argument is a date part keyword, such as `second` in DATEDIFF.
 pub fn takes_date_part(name: &str) -> bool {
     ["datediff", "datediff_big", "dateadd", "datepart", "datename"].contains(&name.to_lowercase().as_str())
 }
@@ -127,7 +128,8 @@ pub fn call(
     if takes_date_part(short) {
         return call_date_function(reader, short, arguments, scope);
     }
-    // Handle first the functions that must not evaluate all of their arguments.
+    // COALESCE, ISNULL and IIF evaluate only the arguments that they need, so handle them before evaluating all
+    // arguments.
     match short {
         "coalesce" => {
             let kind = return_type(reader, name, arguments, scope)?;
@@ -247,8 +249,8 @@ pub fn call(
         }
         "xact_state" => SqlValue::SmallInt(i16::from(reader.session().in_transaction())),
         "newid" => {
-            // Derive the random value from the seed, the clock and the session ID, because a query cannot advance the
-            // simulation's random state.
+            // Derive the GUID from the seed, the clock and the session ID. A query has read-only access to the
+            // simulation, so it cannot use the simulation's random number generator.
             let mut world_seed = reader.world.seed ^ (u64::from(reader.spid) << 48);
             world_seed =
                 world_seed.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(17) ^ reader.world.clock.unsigned_abs();

@@ -1,8 +1,9 @@
 //! The T-SQL parser.
 //!
-//! It is hand-written because batches mix queries and administrative statements without a separator, and because a
-//! clause that is parsed but not evaluated would silently give wrong results. No input makes it panic or recurse deeper
-//! than `DEPTH_MAX`.
+//! It is hand-written for two reasons. Batches mix queries and administrative statements without a separator. Also, the
+//! parser must reject clauses that the simulator does not evaluate, because they would silently give wrong results.
+//!
+//! No input makes the parser panic or recurse deeper than `DEPTH_MAX`.
 
 mod expression;
 mod query;
@@ -16,7 +17,7 @@ use super::token::{SqlToken, SqlTokenKind, tokens};
 use crate::world::SqlError;
 
 const DEPTH_MAX: usize = 40;
-/// Limits operator chains, because each operator adds a level to the syntax tree.
+/// The maximum number of operators in one statement. Each operator in a chain makes the syntax tree one level deeper.
 const OPERATORS_MAX: usize = 300;
 
 pub struct SqlParser<'a> {
@@ -199,7 +200,8 @@ impl SqlParser<'_> {
         }
     }
 
-    /// Parses one nesting level deeper. Exceeding the limit is an error, which only generated input triggers.
+    /// Calls `parse` with the nesting depth increased by one. Fails if the depth would exceed `DEPTH_MAX`, which only
+    /// generated input does.
     fn nested<T>(&mut self, parse: impl FnOnce(&mut Self) -> Result<T, SqlError>) -> Result<T, SqlError> {
         if self.depth >= DEPTH_MAX {
             return Err(SqlError::unsupported("this many levels of nesting"));
@@ -210,7 +212,7 @@ impl SqlParser<'_> {
         result
     }
 
-    /// Counts one more operator in this statement.
+    /// Counts an operator in the current statement, and fails if the statement has more than `OPERATORS_MAX`.
     fn count_operator(&mut self) -> Result<(), SqlError> {
         self.operator_count += 1;
         if self.operator_count > OPERATORS_MAX {

@@ -1,12 +1,13 @@
-//! System stored procedures. An unimplemented procedure raises error 2812.
+//! Simulates SQL Server's system stored procedures. Calling one that is not implemented raises error 2812 (procedure
+//! not found).
 
-use super::batch::{SqlBatchExecutor, SqlExecutionContext, StatementResult, done};
+use super::batch::{SqlBatchExecutor, SqlExecutionContext, SqlStatementResult, done};
 use super::parse;
-use super::reader::VariableScope;
-use super::rows::{ResultSet, text};
+use super::reader::SqlVariableScope;
+use super::rows::{SqlResultSet, text};
 use super::run::{require_permission, result_set};
 use super::shipping;
-use super::syntax::{ExecuteStatement, SqlExpression};
+use super::syntax::{SqlExecuteStatement, SqlExpression};
 use super::value::{cast, format_value, integer, nvarchar};
 use super::view;
 use crate::interface::{SqlResponsePart, SqlType, SqlValue};
@@ -14,12 +15,12 @@ use crate::world::SqlError;
 use crate::world::server::ServerPermission;
 
 /// A procedure call with evaluated arguments.
-pub struct ProcedureCall {
+pub struct StoredProcedureCall {
     pub procedure: String,
     pub arguments: Vec<(String, SqlValue)>,
 }
 
-impl ProcedureCall {
+impl StoredProcedureCall {
     /// Looks up an argument by name, or by position if it is unnamed.
     pub fn get(&self, name: &str, at: usize) -> Option<&SqlValue> {
         let named = self.arguments.iter().find(|(given, _)| given.eq_ignore_ascii_case(name));
@@ -59,15 +60,15 @@ impl ProcedureCall {
 pub fn execute(
     batch: &mut SqlBatchExecutor,
     context: &mut SqlExecutionContext<'_>,
-    execute: &ExecuteStatement,
-) -> Result<StatementResult, SqlError> {
+    execute: &SqlExecuteStatement,
+) -> Result<SqlStatementResult, SqlError> {
     let name = execute.procedure.last().cloned().unwrap_or_default();
     let lower = name.to_lowercase();
     let mut arguments = Vec::new();
     for argument in &execute.arguments {
         arguments.push((argument.name.clone(), batch.evaluate(context, &argument.value)?));
     }
-    let call = ProcedureCall { procedure: lower.clone(), arguments };
+    let call = StoredProcedureCall { procedure: lower.clone(), arguments };
     if lower == "sp_executesql" {
         return execute_sql(batch, context, execute, &call);
     }
@@ -108,7 +109,7 @@ pub fn execute(
         answers.push(done(None));
     }
     answers.push(SqlResponsePart::ReturnStatus(0));
-    Ok(StatementResult::Answers(answers))
+    Ok(SqlStatementResult::Answers(answers))
 }
 
 /// Raises error 21089 unless the login is a sysadmin, as the log shipping procedures require.
@@ -119,9 +120,9 @@ pub fn require_sysadmin(batch: &SqlBatchExecutor, context: &SqlExecutionContext<
 fn execute_sql(
     batch: &mut SqlBatchExecutor,
     context: &mut SqlExecutionContext<'_>,
-    execute: &ExecuteStatement,
-    call: &ProcedureCall,
-) -> Result<StatementResult, SqlError> {
+    execute: &SqlExecuteStatement,
+    call: &StoredProcedureCall,
+) -> Result<SqlStatementResult, SqlError> {
     let text = call.text("@stmt", 0).or_else(|| call.text("@statement", 0)).unwrap_or_default();
     let declared = match call.text("@params", 1) {
         Some(declared) => parse::declarations(&declared)?,
@@ -134,7 +135,7 @@ fn execute_sql(
         .skip(2)
         .map(|((name, value), argument)| (name, value, argument))
         .collect();
-    let mut variables = VariableScope::new();
+    let mut variables = SqlVariableScope::new();
     let mut outputs = Vec::new();
     for (at, (name, kind, _)) in declared.iter().enumerate() {
         let found = given
@@ -155,10 +156,10 @@ fn execute_sql(
     batch.enter(context, &text, variables, outputs, execute.into.clone())
 }
 
-/// `sp_who2`, which has two columns named SPID and pads text with spaces.
-fn who2_rows(batch: &SqlBatchExecutor, context: &SqlExecutionContext<'_>) -> ResultSet {
+/// Builds the result of `sp_who2`. Like the real procedure, it has two columns named SPID and pads text with spaces.
+fn who2_rows(batch: &SqlBatchExecutor, context: &SqlExecutionContext<'_>) -> SqlResultSet {
     let reader = batch.reader(context);
-    let mut rows = ResultSet::of(&[
+    let mut rows = SqlResultSet::of(&[
         ("SPID", SqlType::Char { length: 5 }),
         ("Status", nvarchar(30)),
         ("Login", nvarchar(128)),

@@ -1,31 +1,31 @@
 //! Read-only access to the simulation state at one point in time, as one session sees it.
 
-use super::session::{ClientSession, SessionTable};
-use crate::interface::{Spid, SqlType, SqlValue};
+use super::session::{SqlClientSession, SqlSessionTable};
+use crate::interface::{SqlSessionId, SqlType, SqlValue};
 use crate::world::access::DatabaseAccessIntent;
 use crate::world::log::{UserTables, apply};
-use crate::world::server::{ServerInstance, ServerPermission, SqlLoginAccount};
+use crate::world::server::{ServerPermission, SqlLoginAccount, SqlServerInstance};
 use crate::world::{ProcessStates, SimulationState, SqlError};
 use std::collections::BTreeMap;
 
-pub type VariableScope = BTreeMap<String, (SqlType, SqlValue)>;
+pub type SqlVariableScope = BTreeMap<String, (SqlType, SqlValue)>;
 
 #[derive(Clone)]
 pub struct SqlQueryContext<'a> {
     pub world: &'a SimulationState,
-    pub sessions: &'a SessionTable,
+    pub sessions: &'a SqlSessionTable,
     pub alive: &'a ProcessStates,
     pub instance: &'a str,
-    pub spid: Spid,
-    pub variables: &'a VariableScope,
+    pub spid: SqlSessionId,
+    pub variables: &'a SqlVariableScope,
 }
 
 impl SqlQueryContext<'_> {
-    pub fn server(&self) -> &ServerInstance {
+    pub fn server(&self) -> &SqlServerInstance {
         &self.world.servers[self.instance]
     }
 
-    pub fn session(&self) -> &ClientSession {
+    pub fn session(&self) -> &SqlClientSession {
         &self.sessions.all[&self.spid]
     }
 
@@ -37,13 +37,15 @@ impl SqlQueryContext<'_> {
         self.account().is_some_and(|account| account.has_permission(right))
     }
 
-    /// Whether catalog views show databases to this login. If not, the rows are omitted without an error.
+    /// Returns whether this login can see databases in catalog views. If it cannot, the views omit those rows without
+    /// an error.
     pub fn can_view_databases(&self) -> bool {
         self.has_permission(ServerPermission::AlterAnyDatabase)
             || self.account().is_some_and(|account| !account.sees_no_databases)
     }
 
-    /// Fails with errors 300 and 297, as a DMV does, if the login lacks VIEW SERVER STATE.
+    /// Fails if the login lacks the VIEW SERVER STATE permission. Like SQL Server's dynamic management views, it raises
+    /// errors 300 and 297.
     pub fn require_view_server_state(&self) -> Result<(), SqlError> {
         if self.has_permission(ServerPermission::ViewServerState) {
             return Ok(());

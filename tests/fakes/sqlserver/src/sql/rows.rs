@@ -1,21 +1,21 @@
 //! A result set with named, typed columns, as produced by views, tables and queries.
 
-use crate::interface::{ResultColumn, SqlType, SqlValue};
+use crate::interface::{ResultSetColumn, SqlType, SqlValue};
 
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct ResultSet {
-    pub columns: Vec<ResultColumn>,
+pub struct SqlResultSet {
+    pub columns: Vec<ResultSetColumn>,
     pub rows: Vec<Vec<SqlValue>>,
 }
 
-impl ResultSet {
+impl SqlResultSet {
     /// Creates an empty result set with these columns.
-    pub fn of(columns: &[(&str, SqlType)]) -> ResultSet {
+    pub fn of(columns: &[(&str, SqlType)]) -> SqlResultSet {
         let columns = columns
             .iter()
-            .map(|(name, kind)| ResultColumn { name: (*name).to_owned(), kind: *kind, nullable: true })
+            .map(|(name, kind)| ResultSetColumn { name: (*name).to_owned(), kind: *kind, nullable: true })
             .collect();
-        ResultSet { columns, rows: Vec::new() }
+        SqlResultSet { columns, rows: Vec::new() }
     }
 
     pub fn push(&mut self, row: Vec<SqlValue>) {

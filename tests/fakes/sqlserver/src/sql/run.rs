@@ -1,12 +1,12 @@
-//! Executes individual T-SQL statements. The batch executor decides when a statement runs, and the simulation model
-//! decides whether it is allowed.
+//! Executes individual T-SQL statements. `SqlBatchExecutor` decides when a statement runs, and `SimulationState`
+//! decides whether the server's current state allows it.
 
 mod admin;
 mod transaction;
 
 use super::backup;
 use super::batch::{
-    PendingSqlOperation, SqlBatchExecutor, SqlExecutionContext, StatementResult, done, set_current_database,
+    PendingSqlOperation, SqlBatchExecutor, SqlExecutionContext, SqlStatementResult, done, set_current_database,
 };
 use super::evaluate::RowEvaluationScope;
 use super::procedure;
@@ -39,7 +39,7 @@ pub fn command_name(kind: &SqlStatementKind) -> &'static str {
     }
 }
 
-/// SET options that are accepted and ignored, since they only affect presentation. An unknown option is an error.
+/// Session SET options that the simulator accepts and ignores. Setting an unknown option is an error.
 const IGNORED_SET_OPTIONS: &[&str] = &[
     "ANSI_DEFAULTS",
     "ANSI_NULLS",
@@ -66,7 +66,7 @@ pub fn run(
     batch: &mut SqlBatchExecutor,
     context: &mut SqlExecutionContext<'_>,
     statement: &SqlStatement,
-) -> Result<StatementResult, SqlError> {
+) -> Result<SqlStatementResult, SqlError> {
     let answers = match &statement.kind {
         SqlStatementKind::Empty => Vec::new(),
         SqlStatementKind::Select(query) => select(batch, context, query)?,
@@ -142,7 +142,7 @@ pub fn run(
             return Err(error.with_state(u8::try_from(state).unwrap_or(1)));
         }
         SqlStatementKind::WaitFor { ms } => {
-            return Ok(StatementResult::Pending(PendingSqlOperation::Until {
+            return Ok(SqlStatementResult::Pending(PendingSqlOperation::Until {
                 at: context.world.clock + ms,
                 answers: vec![done(None)],
             }));
@@ -152,7 +152,7 @@ pub fn run(
             let chosen = if truth == Some(true) { Some(then) } else { otherwise.as_ref() };
             return Ok(match chosen {
                 Some(chosen) => batch.enter_block(vec![(**chosen).clone()]),
-                None => StatementResult::Answers(vec![done(None)]),
+                None => SqlStatementResult::Answers(vec![done(None)]),
             });
         }
         SqlStatementKind::Block(statements) => return Ok(batch.enter_block(statements.clone())),
@@ -191,7 +191,7 @@ pub fn run(
             vec![done(None)]
         }
     };
-    Ok(StatementResult::Answers(answers))
+    Ok(SqlStatementResult::Answers(answers))
 }
 
 pub fn require_permission(
@@ -232,7 +232,7 @@ fn select(
     Ok(result_set(rows))
 }
 
-pub fn result_set(rows: super::rows::ResultSet) -> Vec<SqlResponsePart> {
+pub fn result_set(rows: super::rows::SqlResultSet) -> Vec<SqlResponsePart> {
     let count = rows.rows.len() as u64;
     std::iter::once(SqlResponsePart::Columns(rows.columns))
         .chain(rows.rows.into_iter().map(SqlResponsePart::Row))
@@ -254,12 +254,12 @@ pub fn check_database_access(
     if denied {
         return Err(SqlError::new(916, &[user, &found.name]));
     }
-    let restricted = found.access == crate::world::database::UserAccessMode::Restricted
+    let restricted = found.access == crate::world::database::DatabaseUserAccessMode::Restricted
         && !account.is_some_and(|account| account.has_permission(ServerPermission::AlterAnyDatabase));
     if restricted {
         return Err(SqlError::new(916, &[user, &found.name]));
     }
-    let single_user = found.access == crate::world::database::UserAccessMode::Single;
+    let single_user = found.access == crate::world::database::DatabaseUserAccessMode::Single;
     if single_user && !context.sessions.using_database(&found.name, Some(context.spid)).is_empty() {
         return Err(SqlError::new(924, &[&found.name]));
     }
@@ -306,7 +306,7 @@ fn raise(
     severity: &super::syntax::SqlExpression,
     state: &super::syntax::SqlExpression,
     values: &[super::syntax::SqlExpression],
-) -> Result<StatementResult, SqlError> {
+) -> Result<SqlStatementResult, SqlError> {
     let mut text = format_value(&batch.evaluate(context, message)?);
     for value in values {
         let value = format_value(&batch.evaluate(context, value)?);
@@ -320,7 +320,7 @@ fn raise(
     let state = number(batch.evaluate(context, state)?).unwrap_or(1);
     if class <= 10 {
         let message = SqlServerMessage { state, ..info_message(50000, text, line) };
-        return Ok(StatementResult::Answers(vec![SqlResponsePart::Message(message), done(None)]));
+        return Ok(SqlStatementResult::Answers(vec![SqlResponsePart::Message(message), done(None)]));
     }
     Err(SqlError { class, state, ..SqlError::new(50000, &[&text]) })
 }

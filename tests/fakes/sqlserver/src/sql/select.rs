@@ -1,20 +1,20 @@
 //! Evaluates SELECT queries: joins, filtering, grouping, projection and ordering.
 //!
-//! Uses plain nested loops: tables here are small, and a wrong plan would be worse than a slow one.
+//! Queries run as plain nested loops. Test tables are small, so simple and correct code matters more than speed.
 
 mod source;
 
 use super::evaluate::{QualifiedColumn, RowEvaluationScope, children, has_aggregate, is_aggregate};
 use super::reader::SqlQueryContext;
-use super::rows::ResultSet;
+use super::rows::SqlResultSet;
 use super::syntax::{SelectClause, SelectListItem, SelectQuery, SelectQueryBody, SqlExpression};
 use super::value::{self, cast, integer, wider};
-use crate::interface::{ResultColumn, SqlValue};
+use crate::interface::{ResultSetColumn, SqlValue};
 use crate::world::SqlError;
 use source::FromClauseRows;
 
 impl SqlQueryContext<'_> {
-    pub fn query(&self, query: &SelectQuery, outer: Option<&RowEvaluationScope<'_>>) -> Result<ResultSet, SqlError> {
+    pub fn query(&self, query: &SelectQuery, outer: Option<&RowEvaluationScope<'_>>) -> Result<SqlResultSet, SqlError> {
         let mut rows = match &query.body {
             SelectQueryBody::Select(select) => self.select(select, &query.order, outer)?,
             body => {
@@ -38,7 +38,7 @@ impl SqlQueryContext<'_> {
         integer(&value).and_then(|count| usize::try_from(count).ok()).ok_or_else(|| SqlError::syntax("TOP"))
     }
 
-    fn body(&self, body: &SelectQueryBody, outer: Option<&RowEvaluationScope<'_>>) -> Result<ResultSet, SqlError> {
+    fn body(&self, body: &SelectQueryBody, outer: Option<&RowEvaluationScope<'_>>) -> Result<SqlResultSet, SqlError> {
         match body {
             SelectQueryBody::Select(select) => self.select(select, &[], outer),
             SelectQueryBody::Nested(query) => self.query(query, outer),
@@ -66,7 +66,7 @@ impl SqlQueryContext<'_> {
     }
 
     /// Applies ORDER BY to the result of a UNION, where only column names and ordinals are allowed.
-    fn order_output(&self, rows: &mut ResultSet, order: &[(SqlExpression, bool)]) -> Result<(), SqlError> {
+    fn order_output(&self, rows: &mut SqlResultSet, order: &[(SqlExpression, bool)]) -> Result<(), SqlError> {
         let columns = bind_columns("", &rows.columns);
         let mut keyed = Vec::new();
         for row in std::mem::take(&mut rows.rows) {
@@ -87,7 +87,7 @@ impl SqlQueryContext<'_> {
         select: &SelectClause,
         order: &[(SqlExpression, bool)],
         outer: Option<&RowEvaluationScope<'_>>,
-    ) -> Result<ResultSet, SqlError> {
+    ) -> Result<SqlResultSet, SqlError> {
         let mut joined = match &select.from {
             Some(source) => self.source(source, outer)?,
             None => FromClauseRows { columns: Vec::new(), rows: vec![Vec::new()] },
@@ -125,7 +125,7 @@ impl SqlQueryContext<'_> {
         for item in &items {
             let kind = self.infer_type(&item.value, &empty_scope)?;
             let nullable = !matches!(item.value, SqlExpression::CountAll);
-            columns.push(ResultColumn { name: item.name.clone(), kind, nullable });
+            columns.push(ResultSetColumn { name: item.name.clone(), kind, nullable });
         }
         let groups: Vec<Vec<Vec<SqlValue>>> = if grouped { self.groups(select, &joined, outer)? } else { Vec::new() };
         let empty: Vec<SqlValue> = vec![SqlValue::Null; joined.columns.len()];
@@ -163,10 +163,11 @@ impl SqlQueryContext<'_> {
         if let Some(top) = &select.top {
             rows.truncate(self.count(top)?);
         }
-        Ok(ResultSet { columns, rows })
+        Ok(SqlResultSet { columns, rows })
     }
 
-    /// Evaluates a sort key. A select-list alias or ordinal takes precedence over a source column.
+    /// Evaluates one ORDER BY expression for a row. An alias or column number from the SELECT list takes precedence
+    /// over a column of the source table.
     fn order_key(
         &self,
         key: &SqlExpression,
@@ -220,7 +221,7 @@ impl SqlQueryContext<'_> {
     }
 }
 
-/// A select-list item after `*` has been expanded.
+/// One output column of a SELECT, after `*` has been expanded to individual columns.
 struct SelectListColumn {
     name: String,
     value: SqlExpression,
@@ -285,11 +286,11 @@ fn check_grouped(expression: &SqlExpression, group: &[SqlExpression]) -> Result<
     }
 }
 
-fn bind_columns(table: &str, columns: &[ResultColumn]) -> Vec<QualifiedColumn> {
+fn bind_columns(table: &str, columns: &[ResultSetColumn]) -> Vec<QualifiedColumn> {
     columns.iter().map(|column| QualifiedColumn { table: table.to_owned(), column: column.clone() }).collect()
 }
 
-fn renamed(mut rows: ResultSet, names: &[String]) -> Result<ResultSet, SqlError> {
+fn renamed(mut rows: SqlResultSet, names: &[String]) -> Result<SqlResultSet, SqlError> {
     if names.is_empty() {
         return Ok(rows);
     }

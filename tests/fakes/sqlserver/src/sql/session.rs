@@ -1,22 +1,22 @@
 //! The client sessions of one instance process: login, current database and transaction. Sessions end with the process,
 //! so they are not part of the shared simulation state.
 
-use crate::interface::{LoginRequest, Spid, SqlValue};
+use crate::interface::{SqlLoginRequest, SqlSessionId, SqlValue};
 use crate::world::SimulationState;
 use crate::world::log::TableChange;
 use std::collections::BTreeMap;
 
 /// The lowest session id for user sessions.
-pub const FIRST_USER_SPID: Spid = 51;
+pub const FIRST_USER_SPID: SqlSessionId = 51;
 
 #[derive(Debug, Clone, Default)]
-pub struct SessionTable {
-    pub all: BTreeMap<Spid, ClientSession>,
+pub struct SqlSessionTable {
+    pub all: BTreeMap<SqlSessionId, SqlClientSession>,
 }
 
 #[derive(Debug, Clone)]
-pub struct ClientSession {
-    pub spid: Spid,
+pub struct SqlClientSession {
+    pub spid: SqlSessionId,
     /// The login name as stored on the server.
     pub user: String,
     pub application: String,
@@ -24,12 +24,12 @@ pub struct ClientSession {
     pub read_only_intent: bool,
     pub encrypted: bool,
     pub database: String,
-    /// The database's `epoch` counter when the session switched to that database. If the counter changes, the session
-    /// must be closed.
+    /// The value of the current database's `epoch` counter when the session began using that database. The counter
+    /// increases when the database changes role or state, and the session must then be closed.
     pub epoch: u64,
     pub connected_at: i64,
     pub last_batch: i64,
-    pub running: Option<RunningStatement>,
+    pub running: Option<RunningSqlStatement>,
     pub transaction: Option<OpenTransaction>,
     pub implicit_transactions: bool,
     pub abort_on_error: bool,
@@ -43,7 +43,7 @@ pub struct ClientSession {
 }
 
 #[derive(Debug, Clone)]
-pub struct RunningStatement {
+pub struct RunningSqlStatement {
     pub command: String,
     pub text: String,
     pub since: i64,
@@ -57,16 +57,16 @@ pub struct OpenTransaction {
     pub since: i64,
     /// Uncommitted changes, keyed by lower-case database name.
     pub changes: BTreeMap<String, Vec<TableChange>>,
-    /// The databases that the transaction has used, each with its `epoch` counter at that time. A role change of any of
-    /// them aborts the transaction.
+    /// The databases that the transaction has written to, each with the value of its `epoch` counter at the time. If
+    /// one of them changes role, its counter increases and the transaction is aborted.
     pub touched: BTreeMap<String, u64>,
 }
 
-impl SessionTable {
+impl SqlSessionTable {
     /// Opens a session with the lowest free session id.
-    pub fn open(&mut self, login: &LoginRequest, database: &str, now: i64) -> Spid {
-        let spid = (FIRST_USER_SPID..).find(|spid| !self.all.contains_key(spid)).unwrap_or(Spid::MAX);
-        let session = ClientSession {
+    pub fn open(&mut self, login: &SqlLoginRequest, database: &str, now: i64) -> SqlSessionId {
+        let spid = (FIRST_USER_SPID..).find(|spid| !self.all.contains_key(spid)).unwrap_or(SqlSessionId::MAX);
+        let session = SqlClientSession {
             spid,
             user: login.user.clone(),
             application: login.application.clone(),
@@ -92,7 +92,7 @@ impl SessionTable {
     }
 
     /// Sessions whose database has changed role or state while they were using it.
-    pub fn stale(&self, world: &SimulationState, instance: &str) -> Vec<Spid> {
+    pub fn stale(&self, world: &SimulationState, instance: &str) -> Vec<SqlSessionId> {
         let epoch = |name: &str| world.database(instance, name).map_or(u64::MAX, |database| database.epoch);
         self.all
             .values()
@@ -109,7 +109,7 @@ impl SessionTable {
     }
 
     /// Returns the ids of the sessions that use `database`, excluding the session `except`.
-    pub fn using_database(&self, database: &str, except: Option<Spid>) -> Vec<Spid> {
+    pub fn using_database(&self, database: &str, except: Option<SqlSessionId>) -> Vec<SqlSessionId> {
         let lower = database.to_lowercase();
         self.all
             .values()
@@ -123,7 +123,7 @@ impl SessionTable {
     }
 }
 
-impl ClientSession {
+impl SqlClientSession {
     pub fn in_transaction(&self) -> bool {
         self.transaction.is_some()
     }

@@ -1,11 +1,12 @@
-//! The log shipping stored procedures, and the SQL Server Agent procedures that start and stop its jobs.
+//! Simulates the log shipping stored procedures, and the SQL Server Agent procedures that start and stop log shipping
+//! jobs.
 //!
-//! As in SQL Server, deleting a secondary erases its metadata and keeps no copy.
+//! As in SQL Server, deleting a log shipping secondary erases its metadata permanently.
 
 pub mod jobs;
 
 use super::batch::{SqlBatchExecutor, SqlExecutionContext, done};
-use super::procedure::{ProcedureCall, require_sysadmin};
+use super::procedure::{StoredProcedureCall, require_sysadmin};
 use super::run::result_set;
 use super::value::parse_guid;
 use super::view;
@@ -13,16 +14,17 @@ use crate::interface::{SqlResponsePart, SqlValue};
 use crate::world::SqlError;
 use crate::world::log::Guid;
 use crate::world::msdb::{
-    LogShippingJobKind, LogShippingPrimary, LogShippingSecondary, LogShippingSecondaryDatabase, MsdbState, SqlAgentJob,
+    LogShippingJobKind, LogShippingPrimary, LogShippingSecondary, LogShippingSecondaryDatabase, MsdbDatabaseState,
+    SqlAgentJob,
 };
 
 /// Runs the procedure. Returns `None` if it is not a log shipping or Agent procedure.
 pub fn call(
     batch: &SqlBatchExecutor,
     context: &mut SqlExecutionContext<'_>,
-    call: &ProcedureCall,
+    call: &StoredProcedureCall,
 ) -> Result<Option<Vec<SqlResponsePart>>, SqlError> {
-    let run: fn(&mut SqlExecutionContext<'_>, &ProcedureCall) -> Result<Vec<SqlResponsePart>, SqlError> =
+    let run: fn(&mut SqlExecutionContext<'_>, &StoredProcedureCall) -> Result<Vec<SqlResponsePart>, SqlError> =
         match call.procedure.as_str() {
             "sp_help_log_shipping_secondary_database" => help_secondary,
             "sp_help_log_shipping_secondary_primary" => help_secondary,
@@ -46,7 +48,7 @@ pub fn call(
     run(context, call).map(Some).map_err(|error| error.in_procedure(&call.procedure))
 }
 
-fn msdb<'a>(context: &'a mut SqlExecutionContext<'_>) -> &'a mut MsdbState {
+fn msdb<'a>(context: &'a mut SqlExecutionContext<'_>) -> &'a mut MsdbDatabaseState {
     &mut context.world.servers.get_mut(context.instance).expect("the current instance exists").msdb
 }
 
@@ -60,7 +62,7 @@ fn guid_of(value: &SqlValue) -> Option<Guid> {
 
 fn help_secondary(
     context: &mut SqlExecutionContext<'_>,
-    call: &ProcedureCall,
+    call: &StoredProcedureCall,
 ) -> Result<Vec<SqlResponsePart>, SqlError> {
     let id = call.get("@secondary_id", 1).and_then(guid_of);
     let name = call.text("@secondary_database", 0);
@@ -80,7 +82,10 @@ fn help_secondary(
     }
 }
 
-fn help_primary(context: &mut SqlExecutionContext<'_>, call: &ProcedureCall) -> Result<Vec<SqlResponsePart>, SqlError> {
+fn help_primary(
+    context: &mut SqlExecutionContext<'_>,
+    call: &StoredProcedureCall,
+) -> Result<Vec<SqlResponsePart>, SqlError> {
     let name = call.required("@database", 0)?;
     let found = msdb(context).shipped_from.iter().find(|entry| entry.database.eq_ignore_ascii_case(&name));
     match found {
@@ -91,7 +96,7 @@ fn help_primary(context: &mut SqlExecutionContext<'_>, call: &ProcedureCall) -> 
 
 fn delete_secondary(
     context: &mut SqlExecutionContext<'_>,
-    call: &ProcedureCall,
+    call: &StoredProcedureCall,
 ) -> Result<Vec<SqlResponsePart>, SqlError> {
     call.check_argument_names(&["@secondary_database", "@ignoreremotemonitor"])?;
     let name = call.required("@secondary_database", 0)?;
@@ -116,7 +121,7 @@ fn delete_secondary(
 
 fn delete_primary(
     context: &mut SqlExecutionContext<'_>,
-    call: &ProcedureCall,
+    call: &StoredProcedureCall,
 ) -> Result<Vec<SqlResponsePart>, SqlError> {
     let name = call.required("@database", 0)?;
     let msdb = msdb(context);
@@ -133,7 +138,7 @@ fn delete_primary(
 
 fn delete_primary_secondary(
     context: &mut SqlExecutionContext<'_>,
-    call: &ProcedureCall,
+    call: &StoredProcedureCall,
 ) -> Result<Vec<SqlResponsePart>, SqlError> {
     let name = call.required("@primary_database", 0)?;
     let server = call.required("@secondary_server", 1)?;
@@ -149,7 +154,7 @@ fn delete_primary_secondary(
 /// Adds the log shipping alert job, unless the instance already has one.
 fn add_alert_job(
     context: &mut SqlExecutionContext<'_>,
-    call: &ProcedureCall,
+    call: &StoredProcedureCall,
 ) -> Result<Vec<SqlResponsePart>, SqlError> {
     call.check_argument_names(&["@alert_job_id"])?;
     let id = context.world.guid();
@@ -157,7 +162,7 @@ fn add_alert_job(
     Ok(vec![done(None)])
 }
 
-fn int_argument(call: &ProcedureCall, name: &str, default: i32) -> i32 {
+fn int_argument(call: &StoredProcedureCall, name: &str, default: i32) -> i32 {
     call.number(name, usize::MAX).and_then(|number| i32::try_from(number).ok()).unwrap_or(default)
 }
 
@@ -181,7 +186,10 @@ fn add_job(context: &mut SqlExecutionContext<'_>, name: &str, kind: LogShippingJ
     id
 }
 
-fn add_primary(context: &mut SqlExecutionContext<'_>, call: &ProcedureCall) -> Result<Vec<SqlResponsePart>, SqlError> {
+fn add_primary(
+    context: &mut SqlExecutionContext<'_>,
+    call: &StoredProcedureCall,
+) -> Result<Vec<SqlResponsePart>, SqlError> {
     let database = call.required("@database", 0)?;
     let directory = call.required("@backup_directory", 1)?;
     let share = call.required("@backup_share", 2)?;
@@ -217,7 +225,7 @@ fn add_primary(context: &mut SqlExecutionContext<'_>, call: &ProcedureCall) -> R
 
 fn add_primary_secondary(
     context: &mut SqlExecutionContext<'_>,
-    call: &ProcedureCall,
+    call: &StoredProcedureCall,
 ) -> Result<Vec<SqlResponsePart>, SqlError> {
     let name = call.required("@primary_database", 0)?;
     let server = call.required("@secondary_server", 1)?;
@@ -230,7 +238,7 @@ fn add_primary_secondary(
 
 fn add_secondary_primary(
     context: &mut SqlExecutionContext<'_>,
-    call: &ProcedureCall,
+    call: &StoredProcedureCall,
 ) -> Result<Vec<SqlResponsePart>, SqlError> {
     let primary_server = call.required("@primary_server", 0)?;
     let primary_database = call.required("@primary_database", 1)?;
@@ -265,7 +273,7 @@ fn add_secondary_primary(
 
 fn add_secondary_database(
     context: &mut SqlExecutionContext<'_>,
-    call: &ProcedureCall,
+    call: &StoredProcedureCall,
 ) -> Result<Vec<SqlResponsePart>, SqlError> {
     let name = call.required("@secondary_database", 0)?;
     let primary_server = call.required("@primary_server", 1)?;
@@ -294,7 +302,7 @@ fn add_secondary_database(
 
 fn change_secondary(
     context: &mut SqlExecutionContext<'_>,
-    call: &ProcedureCall,
+    call: &StoredProcedureCall,
 ) -> Result<Vec<SqlResponsePart>, SqlError> {
     let name = call.required("@secondary_database", 0)?;
     let all = msdb(context).shipped_to.iter_mut().flat_map(|entry| &mut entry.databases);
@@ -310,12 +318,12 @@ fn change_secondary(
 }
 
 /// Builds the response parts for a procedure's OUTPUT parameters, in the order in which the call lists them.
-fn outputs(call: &ProcedureCall, values: &[(&str, Guid)]) -> Vec<SqlResponsePart> {
+fn outputs(call: &StoredProcedureCall, values: &[(&str, Guid)]) -> Vec<SqlResponsePart> {
     let mut answers = vec![done(None)];
     for (name, _) in &call.arguments {
         if let Some((name, guid)) = values.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)) {
             let value = SqlValue::Guid(*guid);
-            answers.push(SqlResponsePart::Output(crate::interface::RpcParameter {
+            answers.push(SqlResponsePart::Output(crate::interface::SqlRpcParameter {
                 name: (*name).to_owned(),
                 value,
                 output: true,
@@ -325,7 +333,7 @@ fn outputs(call: &ProcedureCall, values: &[(&str, Guid)]) -> Vec<SqlResponsePart
     answers
 }
 
-fn find_job(context: &mut SqlExecutionContext<'_>, call: &ProcedureCall) -> Result<Guid, SqlError> {
+fn find_job(context: &mut SqlExecutionContext<'_>, call: &StoredProcedureCall) -> Result<Guid, SqlError> {
     let id = call.get("@job_id", usize::MAX).and_then(guid_of);
     let name = call.text("@job_name", 0);
     let found = msdb(context).jobs.iter().find(|job| match (&id, &name) {
@@ -336,7 +344,10 @@ fn find_job(context: &mut SqlExecutionContext<'_>, call: &ProcedureCall) -> Resu
     found.map(|job| job.id).ok_or_else(|| SqlError::new(14262, &["@job_name", &name.unwrap_or_default()]))
 }
 
-fn start_job(context: &mut SqlExecutionContext<'_>, call: &ProcedureCall) -> Result<Vec<SqlResponsePart>, SqlError> {
+fn start_job(
+    context: &mut SqlExecutionContext<'_>,
+    call: &StoredProcedureCall,
+) -> Result<Vec<SqlResponsePart>, SqlError> {
     let job = find_job(context, call)?;
     if !context.world.servers[context.instance].agent_running {
         return Err(SqlError::new(
@@ -344,19 +355,25 @@ fn start_job(context: &mut SqlExecutionContext<'_>, call: &ProcedureCall) -> Res
             &["SQLServerAgent is not currently running so it cannot be notified of this action."],
         ));
     }
-    // As in SQL Server, the caller does not receive the job's outcome. It is recorded in the `sysjobactivity` and
-    // `sysjobhistory` tables.
+    // As in SQL Server, `sp_start_job` does not report whether the job succeeded. The outcome is recorded in the
+    // `sysjobactivity` and `sysjobhistory` tables.
     let disconnected_sessions = jobs::run(context.world, context.instance, Some(context.sessions), job);
     context.to_disconnect.extend(disconnected_sessions);
     Ok(vec![done(None)])
 }
 
-fn stop_job(context: &mut SqlExecutionContext<'_>, call: &ProcedureCall) -> Result<Vec<SqlResponsePart>, SqlError> {
+fn stop_job(
+    context: &mut SqlExecutionContext<'_>,
+    call: &StoredProcedureCall,
+) -> Result<Vec<SqlResponsePart>, SqlError> {
     find_job(context, call)?;
     Err(SqlError::new(22022, &["The specified job is not currently running."]))
 }
 
-fn add_schedule(context: &mut SqlExecutionContext<'_>, call: &ProcedureCall) -> Result<Vec<SqlResponsePart>, SqlError> {
+fn add_schedule(
+    context: &mut SqlExecutionContext<'_>,
+    call: &StoredProcedureCall,
+) -> Result<Vec<SqlResponsePart>, SqlError> {
     call.check_argument_names(&[
         "@job_name",
         "@job_id",
@@ -376,7 +393,10 @@ fn add_schedule(context: &mut SqlExecutionContext<'_>, call: &ProcedureCall) -> 
     Ok(vec![done(None)])
 }
 
-fn update_job(context: &mut SqlExecutionContext<'_>, call: &ProcedureCall) -> Result<Vec<SqlResponsePart>, SqlError> {
+fn update_job(
+    context: &mut SqlExecutionContext<'_>,
+    call: &StoredProcedureCall,
+) -> Result<Vec<SqlResponsePart>, SqlError> {
     let id = find_job(context, call)?;
     let enabled = call.number("@enabled", usize::MAX);
     let new_name = call.text("@new_name", usize::MAX);

@@ -2,8 +2,8 @@
 //! parse time.
 
 use crate::interface::{SqlType, SqlValue};
-use crate::world::configure::{AvailabilityGroupOption, ReplicaOption};
-use crate::world::database::RecoveryModel;
+use crate::world::configure::{AvailabilityGroupOption, AvailabilityReplicaOption};
+use crate::world::database::DatabaseRecoveryModel;
 use crate::world::log::TableColumn;
 
 #[derive(Debug, Clone, PartialEq)]
@@ -83,7 +83,7 @@ pub enum SqlStatementKind {
         spid: i64,
         status_only: bool,
     },
-    Execute(ExecuteStatement),
+    Execute(SqlExecuteStatement),
     Checkpoint,
     Return,
     AlterGroup {
@@ -102,7 +102,7 @@ pub enum SqlStatementKind {
         password: String,
     },
     DropLogin(String),
-    /// `ALTER ENDPOINT`. The simulator models only that an endpoint exists, not its settings.
+    /// An `ALTER ENDPOINT` statement. The simulator parses it, but rejects it as unsupported when it is executed.
     AlterEndpoint {
         started: bool,
     },
@@ -113,25 +113,25 @@ pub enum SqlStatementKind {
 pub struct InsertStatement {
     pub table: Vec<String>,
     pub columns: Vec<String>,
-    pub source: InsertSource,
+    pub source: SqlInsertSource,
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub enum InsertSource {
+pub enum SqlInsertSource {
     Rows(Vec<Vec<SqlExpression>>),
     Query(Box<SelectQuery>),
     Defaults,
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub struct ExecuteStatement {
+pub struct SqlExecuteStatement {
     pub into: Option<String>,
     pub procedure: Vec<String>,
-    pub arguments: Vec<ProcedureArgument>,
+    pub arguments: Vec<StoredProcedureArgument>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub struct ProcedureArgument {
+pub struct StoredProcedureArgument {
     /// The parameter name, including the leading `@`. Empty for a positional argument.
     pub name: String,
     pub value: SqlExpression,
@@ -146,10 +146,11 @@ pub enum AlterAvailabilityGroupAction {
     Offline,
     Modify {
         replica: String,
-        options: Vec<ReplicaOption>,
+        options: Vec<AvailabilityReplicaOption>,
     },
     Set(Vec<AvailabilityGroupOption>),
-    /// The write lease that an external cluster manager renews. It has no effect here.
+    /// `SET (WRITE_LEASE_VALIDITY = n)`, with which an external cluster manager renews the write lease. The simulator
+    /// accepts and ignores it.
     WriteLease,
     AddDatabases(Vec<String>),
     RemoveDatabases(Vec<String>),
@@ -164,10 +165,10 @@ pub enum AlterDatabaseAction {
     Join(String),
     Leave,
     Access {
-        access: crate::world::database::UserAccessMode,
+        access: crate::world::database::DatabaseUserAccessMode,
         rollback: bool,
     },
-    Recovery(RecoveryModel),
+    Recovery(DatabaseRecoveryModel),
     ReadOnly(bool),
     Online(bool),
     /// Options that have no effect in the simulator, such as PAGE_VERIFY.
@@ -199,7 +200,7 @@ pub enum SqlNameOrVariable {
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct RestoreStatement {
-    pub kind: RestoreKind,
+    pub kind: RestoreStatementKind,
     pub database: Option<SqlNameOrVariable>,
     pub device: Option<SqlExpression>,
     pub file: Option<i64>,
@@ -211,7 +212,7 @@ pub struct RestoreStatement {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RestoreKind {
+pub enum RestoreStatementKind {
     Database,
     Log,
     HeaderOnly,
@@ -247,7 +248,7 @@ pub struct SelectClause {
     pub distinct: bool,
     pub top: Option<SqlExpression>,
     pub items: Vec<SelectListItem>,
-    pub from: Option<TableSource>,
+    pub from: Option<FromClauseSource>,
     pub filter: Option<SqlExpression>,
     pub group: Vec<SqlExpression>,
     pub having: Option<SqlExpression>,
@@ -261,15 +262,15 @@ pub enum SelectListItem {
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub enum TableSource {
+pub enum FromClauseSource {
     Object { name: Vec<String>, arguments: Option<Vec<SqlExpression>>, alias: Option<String> },
     Derived { query: Box<SelectQuery>, alias: String, columns: Vec<String> },
     Values { rows: Vec<Vec<SqlExpression>>, alias: String, columns: Vec<String> },
-    Join { kind: JoinKind, left: Box<TableSource>, right: Box<TableSource>, on: Option<SqlExpression> },
+    Join { kind: SqlJoinKind, left: Box<FromClauseSource>, right: Box<FromClauseSource>, on: Option<SqlExpression> },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum JoinKind {
+pub enum SqlJoinKind {
     Inner,
     Left,
     Right,
@@ -289,7 +290,7 @@ pub enum SqlExpression {
     Negate(Box<SqlExpression>),
     Not(Box<SqlExpression>),
     Binary {
-        operator: BinaryOperator,
+        operator: SqlBinaryOperator,
         left: Box<SqlExpression>,
         right: Box<SqlExpression>,
     },
@@ -342,7 +343,7 @@ pub enum SqlExpression {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum BinaryOperator {
+pub enum SqlBinaryOperator {
     Equal,
     Unequal,
     Less,

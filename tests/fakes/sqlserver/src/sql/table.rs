@@ -3,17 +3,17 @@
 
 use super::evaluate::{QualifiedColumn, RowEvaluationScope};
 use super::reader::SqlQueryContext;
-use super::syntax::{InsertSource, InsertStatement, SqlExpression};
+use super::syntax::{InsertStatement, SqlExpression, SqlInsertSource};
 use super::value::{cast, compare, format_value, integer};
-use crate::interface::{ResultColumn, SqlType, SqlValue};
+use crate::interface::{ResultSetColumn, SqlType, SqlValue};
 use crate::world::SqlError;
 use crate::world::log::{TableChange, TableColumn, UserTable, UserTables};
 
-/// A sentinel column default that stands for the time at which the row is inserted.
+/// A placeholder for a column default such as GETDATE(). It is replaced with the current time when a row is inserted.
 const NOW: SqlValue = SqlValue::DateTime(i64::MIN);
 
 /// The changes that a statement makes to one database.
-pub struct StatementChanges {
+pub struct SqlStatementChanges {
     pub changes: Vec<TableChange>,
     pub rows: u64,
     pub identity: Option<i64>,
@@ -41,7 +41,7 @@ pub fn insert(
     database: &str,
     table: &str,
     insert: &InsertStatement,
-) -> Result<StatementChanges, SqlError> {
+) -> Result<SqlStatementChanges, SqlError> {
     let tables = reader.tables(database)?;
     let table = find(&tables, table)?;
     let insertable: Vec<&TableColumn> = table.columns.iter().filter(|column| !column.identity).collect();
@@ -58,12 +58,12 @@ pub fn insert(
         named.collect::<Result<_, _>>()?
     };
     let rows = match &insert.source {
-        InsertSource::Defaults => vec![Vec::new()],
-        InsertSource::Rows(rows) => rows
+        SqlInsertSource::Defaults => vec![Vec::new()],
+        SqlInsertSource::Rows(rows) => rows
             .iter()
             .map(|row| row.iter().map(|value| reader.value(value, &RowEvaluationScope::EMPTY)).collect())
             .collect::<Result<_, SqlError>>()?,
-        InsertSource::Query(query) => reader.query(query, None)?.rows,
+        SqlInsertSource::Query(query) => reader.query(query, None)?.rows,
     };
     let mut next_identity = table
         .columns
@@ -71,9 +71,9 @@ pub fn insert(
         .position(|column| column.identity)
         .map(|at| table.rows.values().filter_map(|row| integer(&row[at])).max().unwrap_or(0) + 1);
     let mut updated = table.clone();
-    let mut changed = StatementChanges { changes: Vec::new(), rows: 0, identity: None };
+    let mut changed = SqlStatementChanges { changes: Vec::new(), rows: 0, identity: None };
     for given in rows {
-        if !matches!(insert.source, InsertSource::Defaults) && given.len() != targets.len() {
+        if !matches!(insert.source, SqlInsertSource::Defaults) && given.len() != targets.len() {
             let number = match (insert.columns.is_empty(), given.len() < targets.len()) {
                 (true, _) => 213,
                 (false, true) => 120,
@@ -135,7 +135,8 @@ fn check_unique(table: &UserTable, row: u64, values: &[SqlValue]) -> Result<(), 
     Ok(())
 }
 
-/// Rechecks keys at commit. If two transactions used the same key, the later commit fails.
+/// Checks unique keys again when a transaction commits. If two concurrent transactions used the same key, the later
+/// commit fails.
 pub fn recheck_unique(tables: &UserTables, changes: &[TableChange]) -> Result<(), SqlError> {
     let mut updated = tables.clone();
     for change in changes {
@@ -155,7 +156,7 @@ fn columns_of(table: &UserTable) -> Vec<QualifiedColumn> {
         .iter()
         .map(|column| QualifiedColumn {
             table: table.name.clone(),
-            column: ResultColumn { name: column.name.clone(), kind: column.kind, nullable: column.nullable },
+            column: ResultSetColumn { name: column.name.clone(), kind: column.kind, nullable: column.nullable },
         })
         .collect()
 }
@@ -182,7 +183,7 @@ pub fn update(
     table: &str,
     assignments: &[(String, SqlExpression)],
     filter: Option<&SqlExpression>,
-) -> Result<StatementChanges, SqlError> {
+) -> Result<SqlStatementChanges, SqlError> {
     let tables = reader.tables(database)?;
     let table = find(&tables, table)?;
     let columns = columns_of(table);
@@ -204,7 +205,7 @@ pub fn update(
         updated.rows.insert(id, values.clone());
         changes.push(TableChange::Update { table: table.name.clone(), row: id, values });
     }
-    Ok(StatementChanges { rows: changes.len() as u64, changes, identity: None })
+    Ok(SqlStatementChanges { rows: changes.len() as u64, changes, identity: None })
 }
 
 pub fn delete(
@@ -212,14 +213,14 @@ pub fn delete(
     database: &str,
     table: &str,
     filter: Option<&SqlExpression>,
-) -> Result<StatementChanges, SqlError> {
+) -> Result<SqlStatementChanges, SqlError> {
     let tables = reader.tables(database)?;
     let table = find(&tables, table)?;
     let changes: Vec<TableChange> = matching_row_ids(reader, table, &columns_of(table), filter)?
         .into_iter()
         .map(|row| TableChange::Delete { table: table.name.clone(), row })
         .collect();
-    Ok(StatementChanges { rows: changes.len() as u64, changes, identity: None })
+    Ok(SqlStatementChanges { rows: changes.len() as u64, changes, identity: None })
 }
 
 pub fn create(
@@ -227,7 +228,7 @@ pub fn create(
     database: &str,
     table: &str,
     columns: &[TableColumn],
-) -> Result<StatementChanges, SqlError> {
+) -> Result<SqlStatementChanges, SqlError> {
     if table.starts_with('#') {
         return Err(SqlError::unsupported("temporary tables"));
     }
@@ -235,7 +236,7 @@ pub fn create(
         return Err(SqlError::new(2714, &[table]));
     }
     let changes = vec![TableChange::Create { table: table.to_owned(), columns: columns.to_vec() }];
-    Ok(StatementChanges { changes, rows: 0, identity: None })
+    Ok(SqlStatementChanges { changes, rows: 0, identity: None })
 }
 
 pub fn drop(
@@ -243,14 +244,14 @@ pub fn drop(
     database: &str,
     table: &str,
     if_exists: bool,
-) -> Result<StatementChanges, SqlError> {
+) -> Result<SqlStatementChanges, SqlError> {
     let exists = reader.tables(database)?.contains_key(&table.to_lowercase());
     match (exists, if_exists) {
         (true, _) => {
             let changes = vec![TableChange::Drop { table: table.to_owned() }];
-            Ok(StatementChanges { changes, rows: 0, identity: None })
+            Ok(SqlStatementChanges { changes, rows: 0, identity: None })
         }
-        (false, true) => Ok(StatementChanges { changes: Vec::new(), rows: 0, identity: None }),
+        (false, true) => Ok(SqlStatementChanges { changes: Vec::new(), rows: 0, identity: None }),
         (false, false) => Err(SqlError::new(3701, &["drop", "table", table])),
     }
 }

@@ -11,7 +11,7 @@ pub fn nvarchar(length: u16) -> SqlType {
     SqlType::NVarChar { length }
 }
 
-/// Days since 1970-01-01 for a calendar date.
+/// Converts a calendar date to the number of days since 1970-01-01.
 fn days(year: i64, month: i64, day: i64) -> i64 {
     let year = if month <= 2 { year - 1 } else { year };
     let era = year.div_euclid(400);
@@ -46,7 +46,7 @@ pub fn format_file_timestamp(ms: i64) -> String {
     format_time(ms, ' ').chars().filter(char::is_ascii_digit).take(14).collect()
 }
 
-/// Parses `2026-11-21` or `20261121`, each with an optional time.
+/// Parses a date such as `2026-11-21` or `20261121`, optionally followed by a time, into Unix milliseconds.
 pub fn parse_time(text: &str) -> Option<i64> {
     let text = text.trim().trim_end_matches('Z');
     let (date, time) = match text.find(['T', ' ']) {
@@ -94,7 +94,7 @@ pub fn parse_guid(text: &str) -> Option<[u8; 16]> {
     Some(guid)
 }
 
-/// The value of any integer type, widened to `i128`.
+/// Returns an SQL integer value of any size as an `i128`, or `None` if the value is not an integer.
 pub fn integer(value: &SqlValue) -> Option<i128> {
     match value {
         SqlValue::Bit(bit) => Some(i128::from(*bit)),
@@ -349,11 +349,11 @@ pub fn like(text: &str, pattern: &str, escape: Option<char>) -> bool {
     let mut chars = pattern.chars().peekable();
     while let Some(character) = chars.next() {
         parts.push(match character {
-            _ if Some(character) == escape => LikePatternElement::Literal(
+            _ if Some(character) == escape => SqlLikePatternElement::Literal(
                 chars.next().unwrap_or(character).to_lowercase().next().unwrap_or(character),
             ),
-            '%' => LikePatternElement::Any,
-            '_' => LikePatternElement::Single,
+            '%' => SqlLikePatternElement::Any,
+            '_' => SqlLikePatternElement::Single,
             '[' => {
                 let mut set: Vec<char> =
                     chars.by_ref().take_while(|first| *first != ']').flat_map(char::to_lowercase).collect();
@@ -361,9 +361,9 @@ pub fn like(text: &str, pattern: &str, escape: Option<char>) -> bool {
                 if negated {
                     set.remove(0);
                 }
-                LikePatternElement::Set { set, negated }
+                SqlLikePatternElement::Set { set, negated }
             }
-            other => LikePatternElement::Literal(other.to_lowercase().next().unwrap_or(other)),
+            other => SqlLikePatternElement::Literal(other.to_lowercase().next().unwrap_or(other)),
         });
     }
     // Track which text positions can be reached after each pattern element. This avoids backtracking, which is very
@@ -376,7 +376,7 @@ pub fn like(text: &str, pattern: &str, escape: Option<char>) -> bool {
         for at in 0..=text.len() {
             seen |= positions[at];
             match part {
-                LikePatternElement::Any => next[at] = seen,
+                SqlLikePatternElement::Any => next[at] = seen,
                 _ if positions[at] && at < text.len() && part.matches(text[at]) => next[at + 1] = true,
                 _ => {}
             }
@@ -386,19 +386,19 @@ pub fn like(text: &str, pattern: &str, escape: Option<char>) -> bool {
     positions[text.len()]
 }
 
-enum LikePatternElement {
+enum SqlLikePatternElement {
     Any,
     Single,
     Literal(char),
     Set { set: Vec<char>, negated: bool },
 }
 
-impl LikePatternElement {
+impl SqlLikePatternElement {
     fn matches(&self, character: char) -> bool {
         match self {
-            LikePatternElement::Any | LikePatternElement::Single => true,
-            LikePatternElement::Literal(first) => *first == character,
-            LikePatternElement::Set { set, negated } => {
+            SqlLikePatternElement::Any | SqlLikePatternElement::Single => true,
+            SqlLikePatternElement::Literal(first) => *first == character,
+            SqlLikePatternElement::Set { set, negated } => {
                 let ranged = set.windows(3).any(|three| three[1] == '-' && (three[0]..=three[2]).contains(&character));
                 (ranged || set.contains(&character)) != *negated
             }

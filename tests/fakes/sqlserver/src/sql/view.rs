@@ -11,16 +11,16 @@ mod shipping;
 pub mod files;
 
 use super::reader::SqlQueryContext;
-use super::rows::ResultSet;
-use crate::interface::{ResultColumn, SqlType, SqlValue};
+use super::rows::SqlResultSet;
+use crate::interface::{ResultSetColumn, SqlType, SqlValue};
 use crate::world::SqlError;
 use crate::world::log::UserTable;
 
 /// A function that produces the rows of a view.
-type ViewBuilder = fn(&SqlQueryContext<'_>) -> Result<ResultSet, SqlError>;
+type SystemViewBuilder = fn(&SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError>;
 
-/// The `sys` views, by name without the schema prefix.
-const SYSTEM: &[(&str, ViewBuilder)] = &[
+/// The supported `sys` views, by name without the schema prefix, each with the function that produces its rows.
+const SYSTEM: &[(&str, SystemViewBuilder)] = &[
     ("availability_databases_cluster", groups::databases),
     ("availability_group_listeners", groups::listeners),
     ("availability_groups", groups::groups),
@@ -53,7 +53,7 @@ const SYSTEM: &[(&str, ViewBuilder)] = &[
 ];
 
 /// The supported `msdb.dbo` tables by name, each with the function that produces its rows.
-const MSDB: &[(&str, ViewBuilder)] = &[
+const MSDB: &[(&str, SystemViewBuilder)] = &[
     ("backupmediafamily", msdb::media),
     ("backupset", msdb::backups),
     ("log_shipping_monitor_alert", msdb::alert),
@@ -84,7 +84,7 @@ pub fn rows(
     reader: &SqlQueryContext<'_>,
     name: &[String],
     arguments: Option<&[SqlValue]>,
-) -> Result<ResultSet, SqlError> {
+) -> Result<SqlResultSet, SqlError> {
     let lower: Vec<String> = name.iter().map(|part| part.to_lowercase()).collect();
     let parts: Vec<&str> = lower.iter().map(String::as_str).collect();
     let unknown = || SqlError::new(208, &[&name.join(".")]);
@@ -123,13 +123,13 @@ pub fn rows(
     Ok(of_table(tables.get(table).ok_or_else(unknown)?))
 }
 
-fn of_table(table: &UserTable) -> ResultSet {
+fn of_table(table: &UserTable) -> SqlResultSet {
     let columns = table
         .columns
         .iter()
-        .map(|column| ResultColumn { name: column.name.clone(), kind: column.kind, nullable: column.nullable })
+        .map(|column| ResultSetColumn { name: column.name.clone(), kind: column.kind, nullable: column.nullable })
         .collect();
-    ResultSet { columns, rows: table.rows.values().cloned().collect() }
+    SqlResultSet { columns, rows: table.rows.values().cloned().collect() }
 }
 
 /// Shorthand for the `uniqueidentifier` column type, which many views use.

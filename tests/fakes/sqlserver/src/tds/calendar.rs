@@ -35,6 +35,6 @@ pub fn from_date(days: u32) -> i64 {
 
 /// Decodes `time(scale)`, in units of 10^-scale seconds, truncated to milliseconds.
 pub fn from_time(units: u64, scale: u8) -> Option<i64> {
-    let units_a_second = 10_u64.checked_pow(u32::from(scale))?;
-    i64::try_from(u128::from(units) * 1000 / u128::from(units_a_second)).ok().filter(|ms| *ms < DAY_MS)
+    let units_per_second = 10_u64.checked_pow(u32::from(scale))?;
+    i64::try_from(u128::from(units) * 1000 / u128::from(units_per_second)).ok().filter(|ms| *ms < DAY_MS)
 }

@@ -55,7 +55,6 @@ impl ServerCertificate {
     }
 }
 
-/// The TLS configurations for TDS 7 and TDS 8.
 #[derive(Debug, Clone)]
 pub struct TdsTlsConfigs {
     /// The TLS configuration for TDS 7, where the TLS handshake is wrapped in TDS packets.

@@ -7,12 +7,12 @@ use bytes::{BufMut, BytesMut};
 
 use super::parameter::swap_guid_byte_order;
 use super::{calendar, codepage};
-use crate::interface::{ResultColumn, SqlType, SqlValue};
+use crate::interface::{ResultSetColumn, SqlType, SqlValue};
 
 /// The wire encoding of the collation SQL_Latin1_General_CP1_CI_AS, which uses code page 1252.
 pub const COLLATION: [u8; 5] = [0x09, 0x04, 0xD0, 0x00, 0x34];
 
-/// A value from the engine does not fit its column's type.
+/// The error returned when the simulated SQL engine produces a value that does not fit the type of its result column.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 #[error("cannot encode value {value:?} as column type {kind:?}")]
 pub struct ColumnTypeMismatch {
@@ -20,7 +20,8 @@ pub struct ColumnTypeMismatch {
     pub value: SqlValue,
 }
 
-/// The length marker for `max` types, larger than any declared length.
+/// The length that TDS uses to mark unlimited types such as `varchar(max)`. It is larger than any length that a column
+/// can declare.
 const MAX: u16 = 0xFFFF;
 
 /// The maximum byte length of a variable-length type, or `MAX` if it is unlimited.
@@ -61,7 +62,7 @@ pub fn put_type(out: &mut BytesMut, kind: SqlType) {
     }
 }
 
-/// The encoded length of a numeric value: sign and magnitude.
+/// Returns the number of bytes that TDS uses for the sign and magnitude of a `numeric` value with this precision.
 fn numeric_length(precision: u8) -> u8 {
     match precision {
         0..=9 => 5,
@@ -72,7 +73,7 @@ fn numeric_length(precision: u8) -> u8 {
 }
 
 /// Writes the TDS COLMETADATA token, which describes the columns of a result set.
-pub fn put_columns(out: &mut BytesMut, columns: &[ResultColumn]) {
+pub fn put_columns(out: &mut BytesMut, columns: &[ResultSetColumn]) {
     out.put_u8(0x81);
     out.put_u16_le(u16::try_from(columns.len()).unwrap_or(MAX));
     for column in columns {
@@ -86,7 +87,7 @@ pub fn put_columns(out: &mut BytesMut, columns: &[ResultColumn]) {
 /// Writes a ROW token, or NBCROW if the client supports it and the row contains NULLs.
 pub fn put_row(
     out: &mut BytesMut,
-    columns: &[ResultColumn],
+    columns: &[ResultSetColumn],
     row: &[SqlValue],
     compress: bool,
 ) -> Result<(), ColumnTypeMismatch> {
@@ -111,7 +112,7 @@ pub fn put_row(
     Ok(())
 }
 
-/// Writes a length-prefixed value in the format of its TYPE_INFO.
+/// Writes one column value with its length prefix, in the TDS wire format of the SQL type `kind`.
 pub fn put_value(out: &mut BytesMut, kind: SqlType, value: &SqlValue) -> Result<(), ColumnTypeMismatch> {
     let mismatch = || ColumnTypeMismatch { kind, value: value.clone() };
     match (kind, value) {
@@ -215,7 +216,8 @@ fn long_bytes(kind: SqlType, value: &SqlValue) -> Option<Option<Vec<u8>>> {
     }
 }
 
-/// Writes a PLP value: the total length, the chunks, and an empty terminating chunk.
+/// Writes a value in the TDS partially length-prefixed (PLP) format: the total length, the data in chunks, and an empty
+/// chunk as terminator.
 fn put_plp(out: &mut BytesMut, bytes: Option<&[u8]>) {
     /// The size of a PLP chunk in bytes. It is kept small so that clients have to handle values with several chunks.
     const CHUNK_SIZE: usize = 8000;

@@ -1,5 +1,5 @@
-//! The connection handshake: PRELOGIN, TLS as negotiated, LOGIN7, and the engine's response. The client is
-//! unauthenticated until it completes.
+//! The TDS connection handshake: PRELOGIN, TLS if negotiated, LOGIN7, and the login response from the simulated SQL
+//! engine. The client is unauthenticated until the handshake completes.
 
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::OwnedSemaphorePermit;
@@ -8,20 +8,20 @@ use tracing::debug;
 
 use super::TdsServerContext;
 use super::login::{Login7Message, LoginDecodeError, TdsVersion};
-use super::packet::{ClientMessage as Whole, MessageAssembler, PacketType, PacketWriter, SIZE_BEFORE_LOGIN};
+use super::packet::{PacketWriter, SIZE_BEFORE_LOGIN, TdsClientMessage, TdsMessageAssembler, TdsPacketType};
 use super::prelogin::{self, NegotiatedEncryption, PreloginRequest};
-use super::token::{self, DoneStatus, DoneTokenType, EnvChange};
+use super::token::{self, DoneTokenStatus, DoneTokenType, SessionStateChange};
 use super::wire::{TdsTransport, TdsTransportError};
-use crate::interface::{LoginResult, Spid, SqlServerMessage};
+use crate::interface::{SqlLoginResult, SqlServerMessage, SqlSessionId};
 
 /// A session whose login has succeeded.
-pub struct AuthenticatedSession {
-    pub spid: Spid,
+pub struct AuthenticatedTdsSession {
+    pub spid: SqlSessionId,
     pub database: String,
     pub version: TdsVersion,
     pub packet_size: usize,
     pub disconnect: CancellationToken,
-    /// A permit that counts this session towards the maximum number of sessions until it is dropped.
+    /// A semaphore permit that counts this session towards the server's session limit until it is dropped.
     pub permit: OwnedSemaphorePermit,
 }
 
@@ -48,25 +48,27 @@ pub enum HandshakeError {
     Engine,
 }
 
-/// Maximum message size before login, which is enough for the longest names.
+/// The maximum size of a client message before login. It is large enough for a login message with the longest allowed
+/// names.
 const MESSAGE_BYTES_MAX: usize = 128 * 1024;
 
 /// The login data received from the client, before the engine has checked it.
-pub struct ReceivedLogin {
+pub struct UnverifiedLogin {
     login: Login7Message,
     encrypted: bool,
 }
 
-/// Runs the handshake up to LOGIN7. Cancel-safe, because the engine is not involved yet.
+/// Runs the TDS handshake until the client's LOGIN7 message has been received. This function is cancel-safe, because it
+/// does not create a session in the SQL engine.
 pub async fn receive_login<S>(
     context: &TdsServerContext,
     wire: &mut TdsTransport<S>,
-) -> Result<ReceivedLogin, HandshakeError>
+) -> Result<UnverifiedLogin, HandshakeError>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     const TLS_HANDSHAKE: u8 = 0x16;
-    let mut assembly = MessageAssembler::new(MESSAGE_BYTES_MAX);
+    let mut assembly = TdsMessageAssembler::new(MESSAGE_BYTES_MAX);
     let strict = match (wire.first_byte().await?, &context.tls) {
         (TLS_HANDSHAKE, Some(tls)) => {
             wire.encrypt(tls.strict.clone()).await?;
@@ -76,13 +78,13 @@ where
     };
     let mut first = read_message(wire, &mut assembly).await?;
     let mut agreement = NegotiatedEncryption::Plain;
-    if first.kind == PacketType::Prelogin {
+    if first.kind == TdsPacketType::Prelogin {
         let prelogin = PreloginRequest::decode(&first.body).map_err(TdsTransportError::from)?;
         let (byte, agreed) = prelogin::negotiate_encryption(context.encryption, prelogin.encryption);
         // A strict (TDS 8) connection is already encrypted, so the PRELOGIN encryption option is ignored and no further
         // TLS is started.
         agreement = if strict { NegotiatedEncryption::Plain } else { agreed };
-        let mut outbox = PacketWriter::new(PacketType::Reply, SIZE_BEFORE_LOGIN);
+        let mut outbox = PacketWriter::new(TdsPacketType::Reply, SIZE_BEFORE_LOGIN);
         outbox.body = prelogin::reply(byte, prelogin.requests_mars);
         wire.write(&outbox.end()).await?;
         match (agreement, &context.tls) {
@@ -96,20 +98,20 @@ where
     } else if context.encryption == prelogin::ServerEncryptionMode::Forced && !strict {
         return Err(HandshakeError::Encryption);
     }
-    if first.kind != PacketType::Login {
+    if first.kind != TdsPacketType::Login {
         return Err(HandshakeError::UnexpectedMessage);
     }
     let login = Login7Message::decode(&first.body)?;
     if agreement == NegotiatedEncryption::LoginOnly {
         wire.disable_tls();
     }
-    Ok(ReceivedLogin { login, encrypted: strict || agreement == NegotiatedEncryption::Everything })
+    Ok(UnverifiedLogin { login, encrypted: strict || agreement == NegotiatedEncryption::Everything })
 }
 
 async fn read_message<S>(
     wire: &mut TdsTransport<S>,
-    assembly: &mut MessageAssembler,
-) -> Result<Whole, TdsTransportError>
+    assembly: &mut TdsMessageAssembler,
+) -> Result<TdsClientMessage, TdsTransportError>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
@@ -126,12 +128,12 @@ where
 pub async fn log_in<S>(
     context: &TdsServerContext,
     wire: &mut TdsTransport<S>,
-    received: ReceivedLogin,
-) -> Result<AuthenticatedSession, HandshakeError>
+    received: UnverifiedLogin,
+) -> Result<AuthenticatedTdsSession, HandshakeError>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let ReceivedLogin { login, encrypted } = received;
+    let UnverifiedLogin { login, encrypted } = received;
     if login.integrated {
         let text =
             "Login failed. The login is from an untrusted domain and cannot be used with Integrated authentication.";
@@ -142,17 +144,17 @@ where
         return refuse(context, wire, &[error(17809, 20, text)]).await;
     };
     match authenticate(context, wire, &login, encrypted).await? {
-        LoginResult::Refused(messages) => refuse(context, wire, &messages).await,
-        LoginResult::Routed { host, port } => {
-            let mut outbox = PacketWriter::new(PacketType::Reply, SIZE_BEFORE_LOGIN);
+        SqlLoginResult::Refused(messages) => refuse(context, wire, &messages).await,
+        SqlLoginResult::Routed { host, port } => {
+            let mut outbox = PacketWriter::new(TdsPacketType::Reply, SIZE_BEFORE_LOGIN);
             token::put_login_acknowledged(&mut outbox.body, login.version);
-            token::put_change(&mut outbox.body, EnvChange::Routing { host: &host, port });
-            token::put_done(&mut outbox.body, DoneTokenType::Statement, DoneStatus::default());
+            token::put_change(&mut outbox.body, SessionStateChange::Routing { host: &host, port });
+            token::put_done(&mut outbox.body, DoneTokenType::Statement, DoneTokenStatus::default());
             wire.write(&outbox.end()).await?;
             Err(HandshakeError::Routed)
         }
-        LoginResult::Accepted { spid, database, messages, disconnect: cut } => {
-            let session = AuthenticatedSession {
+        SqlLoginResult::Accepted { spid, database, messages, disconnect: cut } => {
+            let session = AuthenticatedTdsSession {
                 spid,
                 database,
                 version: login.version,
@@ -169,13 +171,14 @@ where
     }
 }
 
-/// Waits for the engine's login result. If the client disconnects first, its session is closed.
+/// Asks the SQL engine to check the login, and waits for the result. If the client disconnects first, any session that
+/// the engine creates for it is closed.
 async fn authenticate<S>(
     context: &TdsServerContext,
     wire: &mut TdsTransport<S>,
     login: &Login7Message,
     encrypted: bool,
-) -> Result<LoginResult, HandshakeError>
+) -> Result<SqlLoginResult, HandshakeError>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
@@ -196,7 +199,7 @@ where
     let (server, shutdown) = (context.server.clone(), context.shutdown.clone());
     context.tasks.spawn(async move {
         let result = shutdown.run_until_cancelled(login_task).await;
-        if let Some(Ok(LoginResult::Accepted { spid, .. })) = result {
+        if let Some(Ok(SqlLoginResult::Accepted { spid, .. })) = result {
             debug!(spid, "closing the session of an abandoned login");
             server.log_out(spid).await;
         }
@@ -206,21 +209,21 @@ where
 
 fn encode_login_response(
     context: &TdsServerContext,
-    session: &AuthenticatedSession,
+    session: &AuthenticatedTdsSession,
     messages: &[SqlServerMessage],
 ) -> bytes::BytesMut {
-    let mut outbox = PacketWriter::new(PacketType::Reply, SIZE_BEFORE_LOGIN);
+    let mut outbox = PacketWriter::new(TdsPacketType::Reply, SIZE_BEFORE_LOGIN);
     outbox.set_spid(session.spid);
     let out = &mut outbox.body;
-    token::put_change(out, EnvChange::Database { new: &session.database, old: "master" });
-    token::put_change(out, EnvChange::Collation);
-    token::put_change(out, EnvChange::Language);
+    token::put_change(out, SessionStateChange::Database { new: &session.database, old: "master" });
+    token::put_change(out, SessionStateChange::Collation);
+    token::put_change(out, SessionStateChange::Language);
     for message in messages {
         token::put_message(out, context.server.name(), message);
     }
     token::put_login_acknowledged(out, session.version);
-    token::put_change(out, EnvChange::PacketSize { new: session.packet_size, old: SIZE_BEFORE_LOGIN });
-    token::put_done(out, DoneTokenType::Statement, DoneStatus::default());
+    token::put_change(out, SessionStateChange::PacketSize { new: session.packet_size, old: SIZE_BEFORE_LOGIN });
+    token::put_done(out, DoneTokenType::Statement, DoneTokenStatus::default());
     outbox.end()
 }
 
@@ -228,15 +231,19 @@ async fn refuse<S>(
     context: &TdsServerContext,
     wire: &mut TdsTransport<S>,
     messages: &[SqlServerMessage],
-) -> Result<AuthenticatedSession, HandshakeError>
+) -> Result<AuthenticatedTdsSession, HandshakeError>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let mut outbox = PacketWriter::new(PacketType::Reply, SIZE_BEFORE_LOGIN);
+    let mut outbox = PacketWriter::new(TdsPacketType::Reply, SIZE_BEFORE_LOGIN);
     for message in messages {
         token::put_message(&mut outbox.body, context.server.name(), message);
     }
-    token::put_done(&mut outbox.body, DoneTokenType::Statement, DoneStatus { failed: true, ..DoneStatus::default() });
+    token::put_done(
+        &mut outbox.body,
+        DoneTokenType::Statement,
+        DoneTokenStatus { failed: true, ..DoneTokenStatus::default() },
+    );
     wire.write(&outbox.end()).await?;
     Err(HandshakeError::Refused)
 }

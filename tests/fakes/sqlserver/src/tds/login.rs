@@ -1,8 +1,8 @@
 //! Decodes LOGIN7: the client's credentials and protocol version (MS-TDS 2.2.6.4). No I/O. All offsets come from an
 //! unauthenticated client, so each is checked.
 
-use super::cursor::{ByteCursor, MalformedMessage, utf16};
-use crate::interface::LoginRequest;
+use super::cursor::{ByteCursor, MalformedTdsMessage, utf16};
+use crate::interface::SqlLoginRequest;
 
 /// The TDS version in use after login. Versions before SQL Server 2005 are not supported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -11,7 +11,7 @@ pub enum TdsVersion {
     V73A,
     V73B,
     V74,
-    /// TDS 8.0, which is used only inside TLS. Its version number on the wire is 7.4.
+    /// TDS 8.0, which is used only inside TLS.
     V80,
 }
 
@@ -64,7 +64,7 @@ pub struct Login7Message {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LoginDecodeError {
     #[error(transparent)]
-    Malformed(#[from] MalformedMessage),
+    Malformed(#[from] MalformedTdsMessage),
     #[error("unsupported TDS version 0x{0:08X}; the minimum is 7.2")]
     Version(u32),
 }
@@ -89,13 +89,13 @@ impl Login7Message {
         let _options3 = fixed.u8()?;
         // Skip the time zone and locale id.
         fixed.take(8)?;
-        let mut field = || -> Result<&[u8], MalformedMessage> {
+        let mut field = || -> Result<&[u8], MalformedTdsMessage> {
             let (offset, units) = (usize::from(fixed.u16()?), usize::from(fixed.u16()?));
             if units == 0 {
                 // Return an empty field without checking its offset, which has no meaning for such a field.
                 return Ok(&[]);
             }
-            body.get(offset..offset + units * 2).ok_or(MalformedMessage(MESSAGE_NAME))
+            body.get(offset..offset + units * 2).ok_or(MalformedTdsMessage(MESSAGE_NAME))
         };
         let client_host = utf16(field()?);
         let user = utf16(field()?);
@@ -124,8 +124,8 @@ impl Login7Message {
 
     /// Converts to the engine's login request. `encrypted` means that the whole connection is encrypted, not just the
     /// login.
-    pub fn login(&self, encrypted: bool) -> LoginRequest {
-        LoginRequest {
+    pub fn login(&self, encrypted: bool) -> SqlLoginRequest {
+        SqlLoginRequest {
             user: self.user.clone(),
             password: self.password.clone(),
             database: self.database.clone(),

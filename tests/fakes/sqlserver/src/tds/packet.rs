@@ -4,7 +4,7 @@
 
 use bytes::{BufMut, BytesMut};
 
-use super::cursor::MalformedMessage;
+use super::cursor::MalformedTdsMessage;
 
 /// The length of a packet's header.
 pub const HEADER_LEN: usize = 8;
@@ -18,7 +18,7 @@ const RESET_CONNECTION_KEEP_TRANSACTION: u8 = 0x10;
 
 /// The message type in a packet header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PacketType {
+pub enum TdsPacketType {
     Batch,
     Rpc,
     /// A message from the server to the client. All server messages except the TLS handshake use this type.
@@ -32,20 +32,20 @@ pub enum PacketType {
     Prelogin,
 }
 
-const KINDS: [(u8, PacketType); 10] = [
-    (0x01, PacketType::Batch),
-    (0x03, PacketType::Rpc),
-    (0x04, PacketType::Reply),
-    (0x06, PacketType::Attention),
-    (0x07, PacketType::BulkLoad),
-    (0x08, PacketType::FederatedToken),
-    (0x0E, PacketType::TransactionManager),
-    (0x10, PacketType::Login),
-    (0x11, PacketType::Sspi),
-    (0x12, PacketType::Prelogin),
+const KINDS: [(u8, TdsPacketType); 10] = [
+    (0x01, TdsPacketType::Batch),
+    (0x03, TdsPacketType::Rpc),
+    (0x04, TdsPacketType::Reply),
+    (0x06, TdsPacketType::Attention),
+    (0x07, TdsPacketType::BulkLoad),
+    (0x08, TdsPacketType::FederatedToken),
+    (0x0E, TdsPacketType::TransactionManager),
+    (0x10, TdsPacketType::Login),
+    (0x11, TdsPacketType::Sspi),
+    (0x12, TdsPacketType::Prelogin),
 ];
 
-impl PacketType {
+impl TdsPacketType {
     fn of(byte: u8) -> Option<Self> {
         KINDS.iter().find(|(code, _)| *code == byte).map(|(_, kind)| *kind)
     }
@@ -59,18 +59,18 @@ impl PacketType {
 /// One packet received from a client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TdsPacket {
-    pub kind: PacketType,
+    pub kind: TdsPacketType,
     status: u8,
     pub body: BytesMut,
 }
 
 /// Removes the first packet from the receive buffer, if it is complete.
-pub fn split(received: &mut BytesMut) -> Result<Option<TdsPacket>, MalformedMessage> {
+pub fn split(received: &mut BytesMut) -> Result<Option<TdsPacket>, MalformedTdsMessage> {
     let Some(header) = received.first_chunk::<HEADER_LEN>() else { return Ok(None) };
     let (kind, status, length) = (header[0], header[1], usize::from(u16::from_be_bytes([header[2], header[3]])));
-    let kind = PacketType::of(kind).ok_or(MalformedMessage("packet header"))?;
+    let kind = TdsPacketType::of(kind).ok_or(MalformedTdsMessage("packet header"))?;
     if length < HEADER_LEN {
-        return Err(MalformedMessage("packet header"));
+        return Err(MalformedTdsMessage("packet header"));
     }
     if received.len() < length {
         return Ok(None);
@@ -82,9 +82,9 @@ pub fn split(received: &mut BytesMut) -> Result<Option<TdsPacket>, MalformedMess
 
 /// A complete message from a client.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ClientMessage {
-    pub kind: PacketType,
-    /// Reset the session to its post-login state before processing this message.
+pub struct TdsClientMessage {
+    pub kind: TdsPacketType,
+    /// Whether the client asks the server to reset the session to its initial state before processing this message.
     pub reset: bool,
     pub body: BytesMut,
 }
@@ -93,19 +93,19 @@ pub struct ClientMessage {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MessageAssemblyError {
     #[error(transparent)]
-    Malformed(#[from] MalformedMessage),
+    Malformed(#[from] MalformedTdsMessage),
     #[error("the client's message exceeds the limit of {limit} bytes")]
     TooLong { limit: usize },
 }
 
 /// Collects packets until a message is complete.
 #[derive(Debug)]
-pub struct MessageAssembler {
+pub struct TdsMessageAssembler {
     bytes_max: usize,
-    partial: Option<ClientMessage>,
+    partial: Option<TdsClientMessage>,
 }
 
-impl MessageAssembler {
+impl TdsMessageAssembler {
     /// Accepts messages of up to `bytes_max` bytes.
     pub fn new(bytes_max: usize) -> Self {
         Self { bytes_max, partial: None }
@@ -113,17 +113,17 @@ impl MessageAssembler {
 
     /// Adds a packet and returns the message if it is now complete. An attention packet discards a partial message. A
     /// message whose last packet has the IGNORE flag is discarded without a response.
-    pub fn add(&mut self, packet: TdsPacket) -> Result<Option<ClientMessage>, MessageAssemblyError> {
-        if packet.kind == PacketType::Attention {
+    pub fn add(&mut self, packet: TdsPacket) -> Result<Option<TdsClientMessage>, MessageAssemblyError> {
+        if packet.kind == TdsPacketType::Attention {
             self.partial = None;
-            return Ok(Some(ClientMessage { kind: PacketType::Attention, reset: false, body: BytesMut::new() }));
+            return Ok(Some(TdsClientMessage { kind: TdsPacketType::Attention, reset: false, body: BytesMut::new() }));
         }
         let message = match self.partial.take() {
             None => {
                 let reset = packet.status & (RESET_CONNECTION | RESET_CONNECTION_KEEP_TRANSACTION) != 0;
-                ClientMessage { kind: packet.kind, reset, body: packet.body }
+                TdsClientMessage { kind: packet.kind, reset, body: packet.body }
             }
-            Some(partial) if partial.kind != packet.kind => return Err(MalformedMessage("message").into()),
+            Some(partial) if partial.kind != packet.kind => return Err(MalformedTdsMessage("message").into()),
             Some(mut partial) => {
                 partial.body.extend_from_slice(&packet.body);
                 partial
@@ -143,7 +143,7 @@ impl MessageAssembler {
 /// Splits the server's messages into packets.
 #[derive(Debug)]
 pub struct PacketWriter {
-    kind: PacketType,
+    kind: TdsPacketType,
     size: usize,
     spid: u16,
     next_id: u8,
@@ -152,8 +152,8 @@ pub struct PacketWriter {
 }
 
 impl PacketWriter {
-    /// Creates a writer for packets of this type and size, including the header.
-    pub fn new(kind: PacketType, size: usize) -> Self {
+    /// Creates a writer for packets of type `kind`. `size` is the maximum packet size in bytes, including the header.
+    pub fn new(kind: TdsPacketType, size: usize) -> Self {
         Self { kind, size, spid: 0, next_id: 1, body: BytesMut::new() }
     }
 

@@ -4,15 +4,15 @@
 //! unknown too, so the whole request is rejected with the type code.
 
 use super::calendar;
-use super::cursor::{ByteCursor, MalformedMessage, utf16};
-use crate::interface::{RpcParameter, SqlValue};
+use super::cursor::{ByteCursor, MalformedTdsMessage, utf16};
+use crate::interface::{SqlRpcParameter, SqlValue};
 
 /// An error decoding RPC parameters.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RpcParameterError {
     #[error(transparent)]
-    Malformed(#[from] MalformedMessage),
-    /// Uses the text of SQL Server's error 8009.
+    Malformed(#[from] MalformedTdsMessage),
+    /// The parameter has an unknown data type. The message is the text of SQL Server's error 8009.
     #[error(
         "The incoming tabular data stream (TDS) remote procedure call (RPC) protocol stream is incorrect. Parameter {ordinal} (\"{name}\"): Data type 0x{code:02X} is unknown."
     )]
@@ -22,7 +22,7 @@ pub enum RpcParameterError {
 const BY_REFERENCE: u8 = 0x01;
 
 /// Decodes one parameter. `ordinal` is 1-based and is used only in the error.
-pub fn decode(cursor: &mut ByteCursor<'_>, ordinal: usize) -> Result<RpcParameter, RpcParameterError> {
+pub fn decode(cursor: &mut ByteCursor<'_>, ordinal: usize) -> Result<SqlRpcParameter, RpcParameterError> {
     let name = cursor.b_varchar()?;
     let status = cursor.u8()?;
     let code = cursor.u8()?;
@@ -30,11 +30,11 @@ pub fn decode(cursor: &mut ByteCursor<'_>, ordinal: usize) -> Result<RpcParamete
         Some(value) => value,
         None => return Err(RpcParameterError::UnknownType { ordinal, name, code }),
     };
-    Ok(RpcParameter { name, value, output: status & BY_REFERENCE != 0 })
+    Ok(SqlRpcParameter { name, value, output: status & BY_REFERENCE != 0 })
 }
 
-/// Reads the type's description and the value; `None` if the type is not known.
-fn value(cursor: &mut ByteCursor<'_>, code: u8) -> Result<Option<SqlValue>, MalformedMessage> {
+/// Reads the type information and the value of an RPC parameter. Returns `None` if the type `code` is unknown.
+fn value(cursor: &mut ByteCursor<'_>, code: u8) -> Result<Option<SqlValue>, MalformedTdsMessage> {
     let value = match code {
         // The following type codes have fixed-length values.
         0x1F => SqlValue::Null,
@@ -63,7 +63,7 @@ fn value(cursor: &mut ByteCursor<'_>, code: u8) -> Result<Option<SqlValue>, Malf
         // The values of these type codes have a one-byte length prefix.
         0x24 | 0x26 | 0x68 | 0x6D | 0x6E | 0x6F => {
             cursor.u8()?;
-            match short(cursor)? {
+            match read_u8_prefixed(cursor)? {
                 [] => SqlValue::Null,
                 bytes => match code {
                     0x24 => guid(bytes, cursor)?,
@@ -77,31 +77,32 @@ fn value(cursor: &mut ByteCursor<'_>, code: u8) -> Result<Option<SqlValue>, Malf
         }
         0x37 | 0x3F | 0x6A | 0x6C => {
             let (_length, _precision, scale) = (cursor.u8()?, cursor.u8()?, cursor.u8()?);
-            match short(cursor)? {
+            match read_u8_prefixed(cursor)? {
                 [] => SqlValue::Null,
                 [sign, magnitude @ ..] => numeric(*sign != 0, magnitude, scale, cursor)?,
             }
         }
         // The following type codes are date and time types. All of them except `date` (0x28) specify a scale.
-        0x28 => match short(cursor)? {
+        0x28 => match read_u8_prefixed(cursor)? {
             [] => SqlValue::Null,
             bytes => SqlValue::DateTime(calendar::from_date(days(bytes, cursor)?)),
         },
         0x29..=0x2B => {
             let scale = cursor.u8()?;
-            match short(cursor)? {
+            match read_u8_prefixed(cursor)? {
                 [] => SqlValue::Null,
                 bytes => scaled_time(code, scale, bytes, cursor)?,
             }
         }
-        // Types with a two-byte length, or PLP chunks for `max`.
+        // The following string and binary types have a two-byte length prefix. Their `max` variants, such as
+        // `varchar(max)`, are sent in chunks instead.
         0xA5 | 0xAD | 0xA7 | 0xAF | 0xE7 | 0xEF => {
             let length_max = cursor.u16()?;
             let text = !matches!(code, 0xA5 | 0xAD);
             if text {
                 collation(cursor)?;
             }
-            let bytes = if length_max == 0xFFFF { read_plp(cursor)? } else { long(cursor)? };
+            let bytes = if length_max == 0xFFFF { read_plp(cursor)? } else { read_u16_prefixed(cursor)? };
             match (bytes, code) {
                 (None, _) => SqlValue::Null,
                 (Some(bytes), 0xA5 | 0xAD) => SqlValue::Binary(bytes),
@@ -132,25 +133,26 @@ fn value(cursor: &mut ByteCursor<'_>, code: u8) -> Result<Option<SqlValue>, Malf
     Ok(Some(value))
 }
 
-fn collation(cursor: &mut ByteCursor<'_>) -> Result<(), MalformedMessage> {
+fn collation(cursor: &mut ByteCursor<'_>) -> Result<(), MalformedTdsMessage> {
     cursor.take(5).map(|_| ())
 }
 
 /// Reads a value with a one-byte length prefix. Length zero means NULL.
-fn short<'a>(cursor: &mut ByteCursor<'a>) -> Result<&'a [u8], MalformedMessage> {
+fn read_u8_prefixed<'a>(cursor: &mut ByteCursor<'a>) -> Result<&'a [u8], MalformedTdsMessage> {
     let length = cursor.u8()?;
     cursor.take(usize::from(length))
 }
 
-fn long(cursor: &mut ByteCursor<'_>) -> Result<Option<Vec<u8>>, MalformedMessage> {
+fn read_u16_prefixed(cursor: &mut ByteCursor<'_>) -> Result<Option<Vec<u8>>, MalformedTdsMessage> {
     match cursor.u16()? {
         0xFFFF => Ok(None),
         length => Ok(Some(cursor.take(usize::from(length))?.to_vec())),
     }
 }
 
-/// Reads a PLP (chunked) value. The declared total length is untrusted, so it is not preallocated.
-fn read_plp(cursor: &mut ByteCursor<'_>) -> Result<Option<Vec<u8>>, MalformedMessage> {
+/// Reads a value that is sent in chunks (the TDS PLP format). The total length declared by the client is untrusted, so
+/// it is not used to preallocate the buffer.
+fn read_plp(cursor: &mut ByteCursor<'_>) -> Result<Option<Vec<u8>>, MalformedTdsMessage> {
     const NULL: u64 = u64::MAX;
     const UNKNOWN: u64 = u64::MAX - 1;
     let total = cursor.u64()?;
@@ -171,7 +173,7 @@ fn read_plp(cursor: &mut ByteCursor<'_>) -> Result<Option<Vec<u8>>, MalformedMes
     Ok(Some(bytes))
 }
 
-fn integer(bytes: &[u8], cursor: &ByteCursor<'_>) -> Result<SqlValue, MalformedMessage> {
+fn integer(bytes: &[u8], cursor: &ByteCursor<'_>) -> Result<SqlValue, MalformedTdsMessage> {
     match *bytes {
         [byte] => Ok(SqlValue::TinyInt(byte)),
         [a, b] => Ok(SqlValue::SmallInt(i16::from_le_bytes([a, b]))),
@@ -181,7 +183,7 @@ fn integer(bytes: &[u8], cursor: &ByteCursor<'_>) -> Result<SqlValue, MalformedM
     }
 }
 
-fn float(bytes: &[u8], cursor: &ByteCursor<'_>) -> Result<SqlValue, MalformedMessage> {
+fn float(bytes: &[u8], cursor: &ByteCursor<'_>) -> Result<SqlValue, MalformedTdsMessage> {
     match *bytes {
         [a, b, c, d] => Ok(SqlValue::Float(f64::from(f32::from_le_bytes([a, b, c, d])))),
         [a, b, c, d, e, f, g, h] => Ok(SqlValue::Float(f64::from_le_bytes([a, b, c, d, e, f, g, h]))),
@@ -189,7 +191,7 @@ fn float(bytes: &[u8], cursor: &ByteCursor<'_>) -> Result<SqlValue, MalformedMes
     }
 }
 
-fn datetime(bytes: &[u8], cursor: &ByteCursor<'_>) -> Result<SqlValue, MalformedMessage> {
+fn datetime(bytes: &[u8], cursor: &ByteCursor<'_>) -> Result<SqlValue, MalformedTdsMessage> {
     match *bytes {
         [a, b, c, d] => {
             Ok(SqlValue::DateTime(calendar::from_smalldatetime(u16::from_le_bytes([a, b]), u16::from_le_bytes([c, d]))))
@@ -204,7 +206,7 @@ fn datetime(bytes: &[u8], cursor: &ByteCursor<'_>) -> Result<SqlValue, Malformed
 
 /// Decodes a `money` value, which counts ten-thousandths of a unit. In the eight-byte form, the high 32 bits come
 /// first.
-fn money(bytes: &[u8], cursor: &ByteCursor<'_>) -> Result<SqlValue, MalformedMessage> {
+fn money(bytes: &[u8], cursor: &ByteCursor<'_>) -> Result<SqlValue, MalformedTdsMessage> {
     let units = match *bytes {
         [a, b, c, d] => i64::from(i32::from_le_bytes([a, b, c, d])),
         [a, b, c, d, e, f, g, h] => {
@@ -215,7 +217,7 @@ fn money(bytes: &[u8], cursor: &ByteCursor<'_>) -> Result<SqlValue, MalformedMes
     Ok(scaled(i128::from(units), 4))
 }
 
-fn guid(bytes: &[u8], cursor: &ByteCursor<'_>) -> Result<SqlValue, MalformedMessage> {
+fn guid(bytes: &[u8], cursor: &ByteCursor<'_>) -> Result<SqlValue, MalformedTdsMessage> {
     let wire: [u8; 16] = bytes.try_into().map_err(|_| cursor.malformed())?;
     Ok(SqlValue::Guid(swap_guid_byte_order(wire)))
 }
@@ -228,7 +230,12 @@ pub fn swap_guid_byte_order(guid: [u8; 16]) -> [u8; 16] {
     other
 }
 
-fn numeric(positive: bool, magnitude: &[u8], scale: u8, cursor: &ByteCursor<'_>) -> Result<SqlValue, MalformedMessage> {
+fn numeric(
+    positive: bool,
+    magnitude: &[u8],
+    scale: u8,
+    cursor: &ByteCursor<'_>,
+) -> Result<SqlValue, MalformedTdsMessage> {
     if magnitude.len() > 16 || scale > 38 {
         return Err(cursor.malformed());
     }
@@ -245,14 +252,14 @@ fn scaled(units: i128, scale: u8) -> SqlValue {
     if units % one == 0 { SqlValue::Numeric(units / one) } else { SqlValue::Float(units as f64 / one as f64) }
 }
 
-fn days(bytes: &[u8], cursor: &ByteCursor<'_>) -> Result<u32, MalformedMessage> {
+fn days(bytes: &[u8], cursor: &ByteCursor<'_>) -> Result<u32, MalformedTdsMessage> {
     match *bytes {
         [a, b, c] => Ok(u32::from_le_bytes([a, b, c, 0])),
         _ => Err(cursor.malformed()),
     }
 }
 
-fn scaled_time(code: u8, scale: u8, bytes: &[u8], cursor: &ByteCursor<'_>) -> Result<SqlValue, MalformedMessage> {
+fn scaled_time(code: u8, scale: u8, bytes: &[u8], cursor: &ByteCursor<'_>) -> Result<SqlValue, MalformedTdsMessage> {
     let time_length = match scale {
         0..=2 => 3,
         3 | 4 => 4,
@@ -264,7 +271,7 @@ fn scaled_time(code: u8, scale: u8, bytes: &[u8], cursor: &ByteCursor<'_>) -> Re
     units[..time_length].copy_from_slice(time);
     let time_ms = calendar::from_time(u64::from_le_bytes(units), scale).ok_or(cursor.malformed())?;
     match (code, rest) {
-        // A bare `time` becomes text, because the simulator has no such type.
+        // A value of the SQL type `time` (0x29) is converted to text, because the simulator has no time-only type.
         (0x29, []) => Ok(SqlValue::Text(format!(
             "{:02}:{:02}:{:02}.{:03}",
             time_ms / 3_600_000,

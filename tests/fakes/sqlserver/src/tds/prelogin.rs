@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, BytesMut};
 
-use super::cursor::{ByteCursor, MalformedMessage};
+use super::cursor::{ByteCursor, MalformedTdsMessage};
 
 const VERSION: u8 = 0;
 const ENCRYPTION: u8 = 1;
@@ -16,9 +16,9 @@ pub enum ServerEncryptionMode {
     /// that.
     #[default]
     Available,
-    /// Refuses clients without encryption.
+    /// The server requires encryption, and refuses clients that do not support it.
     Forced,
-    /// Does not support encryption.
+    /// The server does not support encryption.
     None,
 }
 
@@ -57,7 +57,6 @@ impl PreloginEncryptionOption {
     }
 }
 
-/// The result of the encryption negotiation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NegotiatedEncryption {
     Plain,
@@ -67,7 +66,8 @@ pub enum NegotiatedEncryption {
     Refused,
 }
 
-/// Returns the server's ENCRYPTION option and the negotiated result.
+/// Negotiates encryption with a client. Returns the ENCRYPTION option for the server's PRELOGIN response, and how much
+/// of the connection will be encrypted.
 pub fn negotiate_encryption(
     server: ServerEncryptionMode,
     client: PreloginEncryptionOption,
@@ -107,8 +107,8 @@ pub struct PreloginRequest {
 }
 
 impl PreloginRequest {
-    pub fn decode(body: &[u8]) -> Result<Self, MalformedMessage> {
-        let malformed = MalformedMessage("prelogin");
+    pub fn decode(body: &[u8]) -> Result<Self, MalformedTdsMessage> {
+        let malformed = MalformedTdsMessage("prelogin");
         let mut table = ByteCursor::new("prelogin", body);
         // A client that omits the ENCRYPTION option does not support encryption.
         let mut prelogin = PreloginRequest { encryption: PreloginEncryptionOption::NotSupported, requests_mars: false };
@@ -150,8 +150,8 @@ pub fn reply(encryption: PreloginEncryptionOption, mars_requested: bool) -> Byte
     let mut offset = options.len() * 5 + 1;
     for (option, data) in &options {
         table.put_u8(*option);
-        table.put_u16(u16::try_from(offset).expect("three short options"));
-        table.put_u16(u16::try_from(data.len()).expect("three short options"));
+        table.put_u16(u16::try_from(offset).expect("PRELOGIN option offsets fit in u16"));
+        table.put_u16(u16::try_from(data.len()).expect("PRELOGIN option lengths fit in u16"));
         offset += data.len();
     }
     table.put_u8(TERMINATOR);

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::request::RpcCall;
-use crate::interface::{RpcParameter, SqlServerMessage, SqlSessionRequest, SqlValue};
+use crate::interface::{SqlRpcParameter, SqlServerMessage, SqlSessionRequest, SqlValue};
 
 /// A session's prepared statements, by handle.
 #[derive(Debug, Default)]
@@ -26,11 +26,10 @@ pub enum RpcCallAction {
     /// prepared the statement.
     Execute {
         request: SqlSessionRequest,
-        handle_output: Option<RpcParameter>,
+        handle_output: Option<SqlRpcParameter>,
     },
     /// Returns a handle to the client without executing anything.
-    ReturnHandle(RpcParameter),
-    /// Resets the session.
+    ReturnHandle(SqlRpcParameter),
     Reset,
     Nothing,
     Refused(SqlServerMessage),
@@ -40,7 +39,8 @@ pub enum RpcCallAction {
 const HANDLES_MAX: usize = 1000;
 
 impl PreparedStatements {
-    /// Decides how the session handles this call.
+    /// Decides what the session must do for an RPC call. Calls that manage prepared statements are handled here, and
+    /// other calls become requests to the SQL engine.
     pub fn resolve_call(&mut self, call: RpcCall) -> RpcCallAction {
         let bare = call.name.rsplit('.').next().unwrap_or_default().trim_matches(['[', ']']).to_ascii_lowercase();
         match bare.as_str() {
@@ -80,7 +80,10 @@ impl PreparedStatements {
 
     /// Prepares a statement. The RPC parameters are, in order: the output handle, the parameter declarations and the
     /// statement text.
-    fn prepare(&mut self, parameters: &[RpcParameter]) -> Result<(RpcParameter, PreparedStatement), SqlServerMessage> {
+    fn prepare(
+        &mut self,
+        parameters: &[SqlRpcParameter],
+    ) -> Result<(SqlRpcParameter, PreparedStatement), SqlServerMessage> {
         let [handle, declarations, text, ..] = parameters else {
             return Err(error(201, "Procedure or function 'sp_prepare' expects a parameter, which was not supplied."));
         };
@@ -95,7 +98,8 @@ impl PreparedStatements {
         self.last += 1;
         let statement = PreparedStatement { text, declarations };
         self.statements.insert(self.last, statement.clone());
-        let handle_output = RpcParameter { name: handle.name.clone(), value: SqlValue::Int(self.last), output: true };
+        let handle_output =
+            SqlRpcParameter { name: handle.name.clone(), value: SqlValue::Int(self.last), output: true };
         Ok((handle_output, statement))
     }
 }
@@ -104,20 +108,20 @@ fn execute_action(request: SqlSessionRequest) -> RpcCallAction {
     RpcCallAction::Execute { request, handle_output: None }
 }
 
-fn handle_of(parameters: &[RpcParameter]) -> Option<i32> {
+fn handle_of(parameters: &[SqlRpcParameter]) -> Option<i32> {
     match parameters.first()?.value {
         SqlValue::Int(handle) => Some(handle),
         _ => None,
     }
 }
 
-fn no_such_handle(parameters: &[RpcParameter]) -> SqlServerMessage {
+fn no_such_handle(parameters: &[SqlRpcParameter]) -> SqlServerMessage {
     let handle = handle_of(parameters).unwrap_or_default();
     error(8179, format!("Could not find prepared statement with handle {handle}."))
 }
 
 impl PreparedStatement {
-    fn request(self, values: Vec<RpcParameter>) -> SqlSessionRequest {
+    fn request(self, values: Vec<SqlRpcParameter>) -> SqlSessionRequest {
         let mut parameters = vec![text(self.text)];
         if !values.is_empty() {
             parameters.push(text(self.declarations));
@@ -127,13 +131,13 @@ impl PreparedStatement {
     }
 }
 
-fn text(text: String) -> RpcParameter {
-    RpcParameter { name: String::new(), value: SqlValue::Text(text), output: false }
+fn text(text: String) -> SqlRpcParameter {
+    SqlRpcParameter { name: String::new(), value: SqlValue::Text(text), output: false }
 }
 
-/// Builds an `sp_executesql` request with named parameters. The first two names are fixed; the rest come from the
-/// declarations.
-fn execute_sql(mut parameters: Vec<RpcParameter>) -> SqlSessionRequest {
+/// Builds an `sp_executesql` request in which the parameters have names. The first two are named `@stmt` and `@params`.
+/// Other unnamed parameters take their names from the declaration list in `@params`.
+fn execute_sql(mut parameters: Vec<SqlRpcParameter>) -> SqlSessionRequest {
     for (parameter, name) in parameters.iter_mut().zip(["@stmt", "@params"]) {
         name.clone_into(&mut parameter.name);
     }

@@ -3,12 +3,12 @@
 //!
 //! Decoding does no I/O, and tests feed it arbitrary bytes.
 
-use super::cursor::{ByteCursor, MalformedMessage, utf16};
+use super::cursor::{ByteCursor, MalformedTdsMessage, utf16};
 use super::parameter::{self, RpcParameterError};
-use crate::interface::RpcParameter;
+use crate::interface::SqlRpcParameter;
 
 /// Skips the ALL_HEADERS block that precedes every request, checking only its structure.
-pub fn skip_headers(cursor: &mut ByteCursor<'_>) -> Result<(), MalformedMessage> {
+pub fn skip_headers(cursor: &mut ByteCursor<'_>) -> Result<(), MalformedTdsMessage> {
     let total = usize::try_from(cursor.u32()?).map_err(|_| cursor.malformed())?;
     let headers = cursor.take(total.checked_sub(4).ok_or(cursor.malformed())?)?;
     let mut headers = ByteCursor::new("request's headers", headers);
@@ -24,7 +24,7 @@ pub fn skip_headers(cursor: &mut ByteCursor<'_>) -> Result<(), MalformedMessage>
 }
 
 /// Decodes the text of a SQL batch.
-pub fn batch(body: &[u8]) -> Result<String, MalformedMessage> {
+pub fn batch(body: &[u8]) -> Result<String, MalformedTdsMessage> {
     let mut cursor = ByteCursor::new("batch", body);
     skip_headers(&mut cursor)?;
     if !cursor.rest().len().is_multiple_of(2) {
@@ -37,7 +37,7 @@ pub fn batch(body: &[u8]) -> Result<String, MalformedMessage> {
 #[derive(Debug, Clone, PartialEq)]
 pub struct RpcCall {
     pub name: String,
-    pub parameters: Vec<RpcParameter>,
+    pub parameters: Vec<SqlRpcParameter>,
 }
 
 /// The procedure names for the well-known procedure ids 1 to 15.
@@ -89,7 +89,7 @@ pub fn calls(body: &[u8]) -> Result<Vec<RpcCall>, RpcParameterError> {
     }
 }
 
-fn call(cursor: &mut ByteCursor<'_>) -> Result<RpcCall, MalformedMessage> {
+fn call(cursor: &mut ByteCursor<'_>) -> Result<RpcCall, MalformedTdsMessage> {
     let name = match cursor.u16()? {
         0xFFFF => {
             let number = usize::from(cursor.u16()?);
@@ -104,7 +104,7 @@ fn call(cursor: &mut ByteCursor<'_>) -> Result<RpcCall, MalformedMessage> {
 
 /// A client's request to the transaction manager.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum TransactionRequest {
+pub enum TransactionManagerRequest {
     Begin(Option<&'static str>),
     /// Commits the transaction. If `next` is set, a new transaction begins immediately afterwards.
     Commit {
@@ -117,23 +117,27 @@ pub enum TransactionRequest {
 }
 
 /// Decodes a transaction manager request.
-pub fn transaction(body: &[u8]) -> Result<TransactionRequest, MalformedMessage> {
+pub fn transaction(body: &[u8]) -> Result<TransactionManagerRequest, MalformedTdsMessage> {
     let mut cursor = ByteCursor::new("transaction request", body);
     skip_headers(&mut cursor)?;
     match cursor.u16()? {
-        5 => Ok(TransactionRequest::Begin(isolation(cursor.u8()?, &cursor)?)),
+        5 => Ok(TransactionManagerRequest::Begin(isolation(cursor.u8()?, &cursor)?)),
         kind @ (7 | 8) => {
             let _name = cursor.b_varchar()?;
             let next = cursor.u8()? & 1 != 0;
-            Ok(if kind == 7 { TransactionRequest::Commit { next } } else { TransactionRequest::Rollback { next } })
+            Ok(if kind == 7 {
+                TransactionManagerRequest::Commit { next }
+            } else {
+                TransactionManagerRequest::Rollback { next }
+            })
         }
-        9 => Ok(TransactionRequest::Save(cursor.b_varchar()?)),
+        9 => Ok(TransactionManagerRequest::Save(cursor.b_varchar()?)),
         // Reject all other request types, because the simulator does not support distributed transactions.
         _ => Err(cursor.malformed()),
     }
 }
 
-fn isolation(level: u8, cursor: &ByteCursor<'_>) -> Result<Option<&'static str>, MalformedMessage> {
+fn isolation(level: u8, cursor: &ByteCursor<'_>) -> Result<Option<&'static str>, MalformedTdsMessage> {
     match level {
         0 => Ok(None),
         1 => Ok(Some("READ UNCOMMITTED")),
@@ -145,19 +149,19 @@ fn isolation(level: u8, cursor: &ByteCursor<'_>) -> Result<Option<&'static str>,
     }
 }
 
-impl TransactionRequest {
-    /// The same request in T-SQL, for the engine.
+impl TransactionManagerRequest {
+    /// Translates this transaction manager request into T-SQL that the simulated SQL engine can execute.
     pub fn statement(&self) -> String {
         match self {
-            TransactionRequest::Begin(None) => "BEGIN TRANSACTION".to_owned(),
-            TransactionRequest::Begin(Some(level)) => {
+            TransactionManagerRequest::Begin(None) => "BEGIN TRANSACTION".to_owned(),
+            TransactionManagerRequest::Begin(Some(level)) => {
                 format!("SET TRANSACTION ISOLATION LEVEL {level}; BEGIN TRANSACTION")
             }
-            TransactionRequest::Commit { next: false } => "COMMIT TRANSACTION".to_owned(),
-            TransactionRequest::Commit { next: true } => "COMMIT TRANSACTION; BEGIN TRANSACTION".to_owned(),
-            TransactionRequest::Rollback { next: false } => "ROLLBACK TRANSACTION".to_owned(),
-            TransactionRequest::Rollback { next: true } => "ROLLBACK TRANSACTION; BEGIN TRANSACTION".to_owned(),
-            TransactionRequest::Save(name) => format!("SAVE TRANSACTION [{}]", name.replace(']', "]]")),
+            TransactionManagerRequest::Commit { next: false } => "COMMIT TRANSACTION".to_owned(),
+            TransactionManagerRequest::Commit { next: true } => "COMMIT TRANSACTION; BEGIN TRANSACTION".to_owned(),
+            TransactionManagerRequest::Rollback { next: false } => "ROLLBACK TRANSACTION".to_owned(),
+            TransactionManagerRequest::Rollback { next: true } => "ROLLBACK TRANSACTION; BEGIN TRANSACTION".to_owned(),
+            TransactionManagerRequest::Save(name) => format!("SAVE TRANSACTION [{}]", name.replace(']', "]]")),
         }
     }
 }

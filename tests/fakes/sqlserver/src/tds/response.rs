@@ -1,14 +1,15 @@
-//! Encodes the engine's response parts as TDS tokens, in the order that clients expect.
-//!
-//! A DONE token says whether more results follow, so it is held back until the next part or the end of the response. No
+//! Encodes the parts of the SQL engine's response as TDS tokens, in the order that clients expect. This module does no
 //! I/O.
+//!
+//! A DONE token has a flag that says whether more results follow. The encoder therefore delays each DONE token until it
+//! sees the next part or the end of the response.
 
 use bytes::BytesMut;
 
 use super::column::{self, ColumnTypeMismatch};
 use super::login::TdsVersion;
-use super::token::{self, DoneStatus, DoneTokenType, EnvChange};
-use crate::interface::{ResultColumn, RpcParameter, SqlResponsePart, SqlServerMessage};
+use super::token::{self, DoneTokenStatus, DoneTokenType, SessionStateChange};
+use crate::interface::{ResultSetColumn, SqlResponsePart, SqlRpcParameter, SqlServerMessage};
 
 /// Encodes the response to one request.
 #[derive(Debug)]
@@ -18,13 +19,13 @@ pub struct ResponseEncoder<'a> {
     /// Whether this response is for a procedure call, which uses different TDS tokens than a SQL batch.
     in_procedure: bool,
     database: &'a mut String,
-    columns: Vec<ResultColumn>,
+    columns: Vec<ResultSetColumn>,
     rows_open: bool,
-    pending_done: Option<DoneStatus>,
+    pending_done: Option<DoneTokenStatus>,
     failed: bool,
     severe: bool,
     returned: Option<i32>,
-    outputs: Vec<RpcParameter>,
+    outputs: Vec<SqlRpcParameter>,
     mode: ResponseForwardingMode,
 }
 
@@ -32,9 +33,10 @@ pub struct ResponseEncoder<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ResponseForwardingMode {
     Everything,
-    /// Only messages and session changes, no results.
+    /// Forward only server messages and session state changes, and drop result sets.
     Messages,
-    /// Like `Messages`, followed by the attention acknowledgement that the client waits for.
+    /// The client has cancelled the request. Results are dropped as in `Messages`, and the response ends with the
+    /// acknowledgement of the cancellation.
     Cancelled,
 }
 
@@ -82,7 +84,8 @@ impl<'a> ResponseEncoder<'a> {
         self.mode == ResponseForwardingMode::Cancelled
     }
 
-    /// Whether an error of class 20 or above occurred, which closes the connection.
+    /// Whether the response contains a fatal SQL Server error (severity 20 or above), after which the server closes the
+    /// connection.
     pub fn is_severe(&self) -> bool {
         self.severe
     }
@@ -123,13 +126,14 @@ impl<'a> ResponseEncoder<'a> {
             SqlResponsePart::Message(message) => self.put_message(out, &message),
             SqlResponsePart::Database(name) => {
                 self.flush_pending_done(out);
-                token::put_change(out, EnvChange::Database { new: &name, old: self.database });
+                token::put_change(out, SessionStateChange::Database { new: &name, old: self.database });
                 *self.database = name;
             }
             SqlResponsePart::Done { rows, failed } => {
                 self.flush_pending_done(out);
                 self.failed = failed;
-                self.pending_done = Some(DoneStatus { rows, failed, select: self.rows_open, ..DoneStatus::default() });
+                self.pending_done =
+                    Some(DoneTokenStatus { rows, failed, select: self.rows_open, ..DoneTokenStatus::default() });
                 self.rows_open = false;
             }
             SqlResponsePart::ReturnStatus(status) => self.returned = Some(status),
@@ -150,25 +154,29 @@ impl<'a> ResponseEncoder<'a> {
         token::put_message(out, self.server, message);
     }
 
-    /// Writes the final tokens after the engine's last response part. `more` means that another procedure's results
-    /// follow in this message.
+    /// Ends the response by writing its final TDS tokens. Set `more` if the results of another procedure call follow in
+    /// the same message.
     pub fn finish(mut self, out: &mut BytesMut, more: bool) -> Result<(), ResponseEncodeError> {
         if self.is_cancelled() {
             // A client that has cancelled a request of any type waits for a DONE token with the attention flag.
-            token::put_done(out, DoneTokenType::Statement, DoneStatus { attention: true, ..DoneStatus::default() });
+            token::put_done(
+                out,
+                DoneTokenType::Statement,
+                DoneTokenStatus { attention: true, ..DoneTokenStatus::default() },
+            );
             return Ok(());
         }
-        let last = DoneStatus { failed: self.failed, severe: self.severe, ..DoneStatus::default() };
+        let last = DoneTokenStatus { failed: self.failed, severe: self.severe, ..DoneTokenStatus::default() };
         if self.in_procedure {
             self.flush_pending_done(out);
             token::put_return_status(out, self.returned.unwrap_or(0));
             for (index, parameter) in self.outputs.iter().enumerate() {
                 token::put_return_value(out, index, parameter)?;
             }
-            token::put_done(out, DoneTokenType::Procedure, DoneStatus { more, ..last });
+            token::put_done(out, DoneTokenType::Procedure, DoneTokenStatus { more, ..last });
         } else {
             let pending = self.pending_done.take().unwrap_or(last);
-            token::put_done(out, DoneTokenType::Statement, DoneStatus { severe: self.severe, more, ..pending });
+            token::put_done(out, DoneTokenType::Statement, DoneTokenStatus { severe: self.severe, more, ..pending });
         }
         Ok(())
     }
@@ -176,7 +184,7 @@ impl<'a> ResponseEncoder<'a> {
     fn flush_pending_done(&mut self, out: &mut BytesMut) {
         if let Some(pending) = self.pending_done.take() {
             let done = if self.in_procedure { DoneTokenType::InProcedure } else { DoneTokenType::Statement };
-            token::put_done(out, done, DoneStatus { more: true, ..pending });
+            token::put_done(out, done, DoneTokenStatus { more: true, ..pending });
         }
     }
 }

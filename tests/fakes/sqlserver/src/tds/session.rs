@@ -14,22 +14,22 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tracing::{Span, debug, error};
 
-use super::handshake::{self, AuthenticatedSession, HandshakeError};
+use super::handshake::{self, AuthenticatedTdsSession, HandshakeError};
 use super::login::TdsVersion;
-use super::packet::{ClientMessage as Whole, MessageAssembler, PacketType, PacketWriter, TdsPacket};
+use super::packet::{PacketWriter, TdsClientMessage, TdsMessageAssembler, TdsPacket, TdsPacketType};
 use super::parameter::RpcParameterError;
 use super::prepared::{PreparedStatements, RpcCallAction};
-use super::request::{self, RpcCall, TransactionRequest};
+use super::request::{self, RpcCall, TransactionManagerRequest};
 use super::response::ResponseEncoder;
-use super::token::{self, DoneStatus, DoneTokenType, EnvChange};
+use super::token::{self, DoneTokenStatus, DoneTokenType, SessionStateChange};
 use super::wire::{TdsTransport, TdsTransportError};
 use super::{ConnectionAdmissionPolicy, TdsServerContext};
-use crate::interface::{Spid, SqlResponsePart, SqlServerMessage, SqlSessionRequest};
+use crate::interface::{SqlResponsePart, SqlServerMessage, SqlSessionId, SqlSessionRequest};
 
 /// Time allowed for a client to receive the final bytes.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Number of response parts buffered for a slow client before the engine blocks.
-const ANSWERS_MAX: usize = 64;
+/// The number of response parts that can be queued for a slow client. When the queue is full, the SQL engine waits.
+const RESPONSE_PARTS_MAX: usize = 64;
 
 /// Serves a connection from the handshake until it closes.
 pub async fn serve_connection<S>(context: Arc<TdsServerContext>, socket: S)
@@ -94,11 +94,11 @@ enum SessionEndReason {
 struct TdsSession<S> {
     context: Arc<TdsServerContext>,
     wire: TdsTransport<S>,
-    assembly: MessageAssembler,
-    /// A packet of the next request that arrived while the current one was running.
+    assembly: TdsMessageAssembler,
+    /// The first packet of the client's next request, if it arrived while the current request was still running.
     early: Option<TdsPacket>,
     outbox: PacketWriter,
-    spid: Spid,
+    spid: SqlSessionId,
     version: TdsVersion,
     login_database: String,
     database: String,
@@ -115,11 +115,11 @@ impl<S> TdsSession<S>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    fn new(context: Arc<TdsServerContext>, wire: TdsTransport<S>, authenticated: AuthenticatedSession) -> Self {
-        let mut outbox = PacketWriter::new(PacketType::Reply, authenticated.packet_size);
+    fn new(context: Arc<TdsServerContext>, wire: TdsTransport<S>, authenticated: AuthenticatedTdsSession) -> Self {
+        let mut outbox = PacketWriter::new(TdsPacketType::Reply, authenticated.packet_size);
         outbox.set_spid(authenticated.spid);
         Self {
-            assembly: MessageAssembler::new(context.message_bytes_max),
+            assembly: TdsMessageAssembler::new(context.message_bytes_max),
             context,
             wire,
             early: None,
@@ -148,7 +148,7 @@ where
         let Self { context, wire, spid, unfinished, permit, .. } = self;
         let closing = async {
             match end {
-                // Close the connection without sending anything more.
+                // The connection is broken or already closed, so drop it without a graceful shutdown.
                 SessionEndReason::Broken
                 | SessionEndReason::Wire(TdsTransportError::Closed | TdsTransportError::Io(_)) => drop(wire),
                 _ => close_gracefully(&context, wire).await,
@@ -173,11 +173,11 @@ where
             self.reset().await;
         }
         match message.kind {
-            PacketType::Batch => match request::batch(&message.body) {
+            TdsPacketType::Batch => match request::batch(&message.body) {
                 Ok(text) => self.run(SqlSessionRequest::Batch(text), TdsRequestKind::Batch).await.map(|_| ()),
                 Err(malformed) => self.refuse(&protocol_error(malformed.to_string())).await,
             },
-            PacketType::Rpc => match request::calls(&message.body) {
+            TdsPacketType::Rpc => match request::calls(&message.body) {
                 Ok(calls) => self.call(calls).await,
                 Err(error @ RpcParameterError::UnknownType { .. }) => {
                     self.refuse(&SqlServerMessage { number: 8009, ..protocol_error(error.to_string()) }).await
@@ -186,26 +186,26 @@ where
                     self.refuse(&protocol_error(malformed.to_string())).await
                 }
             },
-            PacketType::TransactionManager => match request::transaction(&message.body) {
+            TdsPacketType::TransactionManager => match request::transaction(&message.body) {
                 Ok(transaction) => self.transact(transaction).await,
                 Err(malformed) => self.refuse(&protocol_error(malformed.to_string())).await,
             },
-            PacketType::Attention => {
-                let status = DoneStatus { attention: true, ..DoneStatus::default() };
+            TdsPacketType::Attention => {
+                let status = DoneTokenStatus { attention: true, ..DoneTokenStatus::default() };
                 token::put_done(&mut self.outbox.body, DoneTokenType::Statement, status);
                 self.end_message().await
             }
-            PacketType::BulkLoad => self.refuse(&simulator_error("bulk load is not simulated")).await,
-            PacketType::Login
-            | PacketType::Prelogin
-            | PacketType::Sspi
-            | PacketType::FederatedToken
-            | PacketType::Reply => Err(SessionEndReason::UnexpectedMessage),
+            TdsPacketType::BulkLoad => self.refuse(&simulator_error("bulk load is not simulated")).await,
+            TdsPacketType::Login
+            | TdsPacketType::Prelogin
+            | TdsPacketType::Sspi
+            | TdsPacketType::FederatedToken
+            | TdsPacketType::Reply => Err(SessionEndReason::UnexpectedMessage),
         }
     }
 
     /// Reads the client's next message.
-    async fn message(&mut self) -> Result<Whole, SessionEndReason> {
+    async fn message(&mut self) -> Result<TdsClientMessage, SessionEndReason> {
         loop {
             let packet = match self.early.take() {
                 Some(packet) => packet,
@@ -227,9 +227,9 @@ where
         self.prepared = PreparedStatements::default();
         self.transaction = 0;
         let out = &mut self.outbox.body;
-        token::put_change(out, EnvChange::Reset);
+        token::put_change(out, SessionStateChange::Reset);
         if self.database != self.login_database {
-            token::put_change(out, EnvChange::Database { new: &self.login_database, old: &self.database });
+            token::put_change(out, SessionStateChange::Database { new: &self.login_database, old: &self.database });
             self.database.clone_from(&self.login_database);
         }
     }
@@ -267,31 +267,37 @@ where
         self.end_message().await
     }
 
-    async fn transact(&mut self, transaction: TransactionRequest) -> Result<(), SessionEndReason> {
+    async fn transact(&mut self, transaction: TransactionManagerRequest) -> Result<(), SessionEndReason> {
         self.run(SqlSessionRequest::Batch(transaction.statement()), TdsRequestKind::Transaction(transaction))
             .await
             .map(|_| ())
     }
 
     /// Sends the ENVCHANGE tokens for a successful transaction request.
-    fn put_transaction(&mut self, request_kind: &TransactionRequest) {
+    fn put_transaction(&mut self, request_kind: &TransactionManagerRequest) {
         let out = &mut self.outbox.body;
         match request_kind {
-            TransactionRequest::Commit { .. } => token::put_change(out, EnvChange::Committed(self.transaction)),
-            TransactionRequest::Rollback { .. } => token::put_change(out, EnvChange::RolledBack(self.transaction)),
-            TransactionRequest::Begin(_) | TransactionRequest::Save(_) => {}
+            TransactionManagerRequest::Commit { .. } => {
+                token::put_change(out, SessionStateChange::Committed(self.transaction))
+            }
+            TransactionManagerRequest::Rollback { .. } => {
+                token::put_change(out, SessionStateChange::RolledBack(self.transaction))
+            }
+            TransactionManagerRequest::Begin(_) | TransactionManagerRequest::Save(_) => {}
         }
         match request_kind {
-            TransactionRequest::Begin(_)
-            | TransactionRequest::Commit { next: true }
-            | TransactionRequest::Rollback { next: true } => {
+            TransactionManagerRequest::Begin(_)
+            | TransactionManagerRequest::Commit { next: true }
+            | TransactionManagerRequest::Rollback { next: true } => {
                 self.transactions += 1;
                 // The session id makes the transaction descriptor unique across sessions.
                 self.transaction = u64::from(self.spid) << 32 | self.transactions;
-                token::put_change(out, EnvChange::Began(self.transaction));
+                token::put_change(out, SessionStateChange::Began(self.transaction));
             }
-            TransactionRequest::Commit { .. } | TransactionRequest::Rollback { .. } => self.transaction = 0,
-            TransactionRequest::Save(_) => {}
+            TransactionManagerRequest::Commit { .. } | TransactionManagerRequest::Rollback { .. } => {
+                self.transaction = 0
+            }
+            TransactionManagerRequest::Save(_) => {}
         }
     }
 
@@ -301,13 +307,13 @@ where
         request: SqlSessionRequest,
         request_kind: TdsRequestKind,
     ) -> Result<RequestCompletionStatus, SessionEndReason> {
-        let (answers, mut response_rx) = mpsc::channel(ANSWERS_MAX);
+        let (response_tx, mut response_rx) = mpsc::channel(RESPONSE_PARTS_MAX);
         let cancelled = CancellationToken::new();
         let work = tokio::spawn({
             let (server, spid, cancelled) = (self.context.server.clone(), self.spid, cancelled.clone());
             let span = Span::current();
             tracing::Instrument::instrument(
-                async move { server.execute(spid, request, answers, cancelled).await },
+                async move { server.execute(spid, request, response_tx, cancelled).await },
                 span,
             )
         });
@@ -318,7 +324,7 @@ where
         if matches!(request_kind, TdsRequestKind::Transaction(_)) {
             response.suppress_results();
         }
-        let pumped = self.pump(&mut response_rx, &cancelled, &mut response).await;
+        let pumped = self.forward_response(&mut response_rx, &cancelled, &mut response).await;
         if let Err(end) = pumped {
             // Dropping the receiver signals to the engine that the client is gone.
             drop(response_rx);
@@ -357,9 +363,9 @@ where
         };
         let finished = response.finish(&mut self.outbox.body, more);
         self.database = database;
-        if let Err(unspeakable) = finished {
-            error!(spid = self.spid, %unspeakable, "cannot encode the engine's response");
-            self.refuse(&simulator_error(&unspeakable.to_string())).await?;
+        if let Err(encode_error) = finished {
+            error!(spid = self.spid, unspeakable = %encode_error, "cannot encode the engine's response");
+            self.refuse(&simulator_error(&encode_error.to_string())).await?;
             return Err(SessionEndReason::Severe);
         }
         if !in_procedure || severe {
@@ -368,8 +374,9 @@ where
         if severe { Err(SessionEndReason::Severe) } else { Ok(completion) }
     }
 
-    /// Forwards response parts until the engine has finished, while watching for an attention packet.
-    async fn pump(
+    /// Forwards the SQL engine's response to the client until the engine has finished. Meanwhile, it watches for an
+    /// attention packet, with which the client cancels the request.
+    async fn forward_response(
         &mut self,
         response_rx: &mut mpsc::Receiver<SqlResponsePart>,
         cancelled: &CancellationToken,
@@ -377,7 +384,7 @@ where
     ) -> Result<(), SessionEndReason> {
         let mut read_packets = true;
         loop {
-            let answer = tokio::select! {
+            let response_part = tokio::select! {
                 biased;
                 () = self.disconnect.cancelled() => return self.kill().await,
                 () = self.context.shutdown.cancelled() => return self.kill().await,
@@ -386,7 +393,7 @@ where
                     // Stop reading packets: a client sends at most one while a request runs. Any later data stays
                     // buffered.
                     read_packets = false;
-                    if packet.kind == PacketType::Attention {
+                    if packet.kind == TdsPacketType::Attention {
                         cancelled.cancel();
                         response.cancel();
                     } else {
@@ -394,21 +401,22 @@ where
                     }
                     continue;
                 }
-                answer = response_rx.recv() => answer,
+                response_part = response_rx.recv() => response_part,
             };
-            match answer {
+            match response_part {
                 None => return Ok(()),
                 Some(SqlResponsePart::Disconnect) => {
                     let packets = self.outbox.take_buffered();
                     self.send(packets).await?;
                     return Err(SessionEndReason::Broken);
                 }
-                Some(answer) => {
-                    if !self.put(response, answer) {
+                Some(response_part) => {
+                    if !self.put(response, response_part) {
                         cancelled.cancel();
                         response.suppress_results();
                     }
-                    // Flush everything if the engine has nothing more ready, since the next part may take a while.
+                    // If the SQL engine has no further response part ready, send all buffered bytes now, because the
+                    // next part may take a while.
                     let packets = if response_rx.is_empty() {
                         self.outbox.take_buffered()
                     } else {
@@ -422,12 +430,12 @@ where
 
     /// Encodes a response part. Returns `false` if it is invalid, in which case an error was sent to the client
     /// instead.
-    fn put(&mut self, response: &mut ResponseEncoder<'_>, answer: SqlResponsePart) -> bool {
+    fn put(&mut self, response: &mut ResponseEncoder<'_>, response_part: SqlResponsePart) -> bool {
         let out = &mut self.outbox.body;
-        let Err(unspeakable) = response.put(out, answer) else { return true };
-        error!(spid = self.spid, %unspeakable, "cannot encode the engine's response");
+        let Err(encode_error) = response.put(out, response_part) else { return true };
+        error!(spid = self.spid, unspeakable = %encode_error, "cannot encode the engine's response");
         response
-            .put(out, SqlResponsePart::Message(simulator_error(&unspeakable.to_string())))
+            .put(out, SqlResponsePart::Message(simulator_error(&encode_error.to_string())))
             .expect("a message can always be sent");
         false
     }
@@ -444,10 +452,10 @@ where
         token::put_done(
             out,
             DoneTokenType::Statement,
-            DoneStatus { failed: true, severe: true, ..DoneStatus::default() },
+            DoneTokenStatus { failed: true, severe: true, ..DoneTokenStatus::default() },
         );
         let packets = self.outbox.end();
-        // A client that does not read must not block the close.
+        // Write with a timeout, so that a client that has stopped reading cannot keep the session from closing.
         match tokio::time::timeout(CLOSE_TIMEOUT, self.wire.write(&packets)).await {
             Ok(Ok(())) => Err(SessionEndReason::Severe),
             Ok(Err(error)) => Err(error.into()),
@@ -459,7 +467,7 @@ where
     async fn refuse(&mut self, message: &SqlServerMessage) -> Result<(), SessionEndReason> {
         let out = &mut self.outbox.body;
         token::put_message(out, self.context.server.name(), message);
-        token::put_done(out, DoneTokenType::Statement, DoneStatus { failed: true, ..DoneStatus::default() });
+        token::put_done(out, DoneTokenType::Statement, DoneTokenStatus { failed: true, ..DoneTokenStatus::default() });
         self.end_message().await
     }
 
@@ -500,8 +508,8 @@ enum RequestCompletionStatus {
 /// The kind of request that the engine is executing.
 enum TdsRequestKind {
     Batch,
-    Procedure { handle_output: Option<crate::interface::RpcParameter>, more: bool },
-    Transaction(TransactionRequest),
+    Procedure { handle_output: Option<crate::interface::SqlRpcParameter>, more: bool },
+    Transaction(TransactionManagerRequest),
 }
 
 fn protocol_error(text: String) -> SqlServerMessage {

@@ -5,7 +5,7 @@ use bytes::{BufMut, BytesMut};
 
 use super::column::{self, COLLATION, ColumnTypeMismatch};
 use super::login::TdsVersion;
-use crate::interface::{RpcParameter, SqlServerMessage, SqlType, SqlValue};
+use crate::interface::{SqlRpcParameter, SqlServerMessage, SqlType, SqlValue};
 
 /// Writes a B_VARCHAR: a string with a one-byte length prefix, truncated to 255 code units.
 pub fn put_b_varchar(out: &mut BytesMut, text: &str) {
@@ -37,7 +37,7 @@ fn put_with_length(out: &mut BytesMut, token: u8, fill: impl FnOnce(&mut BytesMu
 
 /// Writes a server message as an ERROR token, or as an INFO token if its severity class is 10 or below.
 pub fn put_message(out: &mut BytesMut, server: &str, message: &SqlServerMessage) {
-    /// SQL Server's limit on message length.
+    /// The maximum length of a SQL Server message text, in UTF-16 code units.
     const TEXT_UNITS_MAX: usize = 2047;
     let token = if is_error(message) { 0xAA } else { 0xAB };
     put_with_length(out, token, |body| {
@@ -59,7 +59,7 @@ pub fn is_error(message: &SqlServerMessage) -> bool {
 
 /// A session state change, sent as an ENVCHANGE token.
 #[derive(Debug, Clone, Copy)]
-pub enum EnvChange<'a> {
+pub enum SessionStateChange<'a> {
     Database {
         new: &'a str,
         old: &'a str,
@@ -83,7 +83,7 @@ pub enum EnvChange<'a> {
 }
 
 /// Writes an ENVCHANGE token, which tells the client about a change of session state.
-pub fn put_change(out: &mut BytesMut, change: EnvChange<'_>) {
+pub fn put_change(out: &mut BytesMut, change: SessionStateChange<'_>) {
     fn put_transaction(body: &mut BytesMut, new: Option<u64>, old: Option<u64>) {
         for transaction in [new, old] {
             match transaction {
@@ -96,40 +96,40 @@ pub fn put_change(out: &mut BytesMut, change: EnvChange<'_>) {
         }
     }
     put_with_length(out, 0xE3, |body| match change {
-        EnvChange::Database { new, old } => {
+        SessionStateChange::Database { new, old } => {
             body.put_u8(1);
             put_b_varchar(body, new);
             put_b_varchar(body, old);
         }
-        EnvChange::Language => {
+        SessionStateChange::Language => {
             body.put_u8(2);
             put_b_varchar(body, "us_english");
             put_b_varchar(body, "");
         }
-        EnvChange::PacketSize { new, old } => {
+        SessionStateChange::PacketSize { new, old } => {
             body.put_u8(4);
             put_b_varchar(body, &new.to_string());
             put_b_varchar(body, &old.to_string());
         }
-        EnvChange::Collation => {
+        SessionStateChange::Collation => {
             body.put_slice(&[7, 5]);
             body.put_slice(&COLLATION);
             body.put_u8(0);
         }
-        EnvChange::Began(number) => {
+        SessionStateChange::Began(number) => {
             body.put_u8(8);
             put_transaction(body, Some(number), None);
         }
-        EnvChange::Committed(number) => {
+        SessionStateChange::Committed(number) => {
             body.put_u8(9);
             put_transaction(body, None, Some(number));
         }
-        EnvChange::RolledBack(number) => {
+        SessionStateChange::RolledBack(number) => {
             body.put_u8(10);
             put_transaction(body, None, Some(number));
         }
-        EnvChange::Reset => body.put_slice(&[18, 0, 0]),
-        EnvChange::Routing { host, port } => {
+        SessionStateChange::Reset => body.put_slice(&[18, 0, 0]),
+        SessionStateChange::Routing { host, port } => {
             let mut value = BytesMut::new();
             value.put_u8(0);
             value.put_u16_le(port);
@@ -153,7 +153,8 @@ pub fn put_login_acknowledged(out: &mut BytesMut, version: TdsVersion) {
     });
 }
 
-/// The DONE token variant: DONE, DONEPROC or DONEINPROC.
+/// Which TDS completion token to send: DONE ends a statement, DONEPROC ends a stored procedure, and DONEINPROC ends a
+/// statement inside a procedure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DoneTokenType {
     Statement,
@@ -163,18 +164,18 @@ pub enum DoneTokenType {
 
 /// The status flags and row count of a DONE token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct DoneStatus {
+pub struct DoneTokenStatus {
     pub more: bool,
     pub failed: bool,
     pub rows: Option<u64>,
     pub attention: bool,
-    /// A fatal error that ends the session.
+    /// Whether a fatal error occurred, which ends the session.
     pub severe: bool,
     /// The statement was a SELECT.
     pub select: bool,
 }
 
-pub fn put_done(out: &mut BytesMut, done: DoneTokenType, status: DoneStatus) {
+pub fn put_done(out: &mut BytesMut, done: DoneTokenType, status: DoneTokenStatus) {
     out.put_u8(match done {
         DoneTokenType::Statement => 0xFD,
         DoneTokenType::Procedure => 0xFE,
@@ -202,7 +203,7 @@ pub fn put_return_status(out: &mut BytesMut, status: i32) {
 pub fn put_return_value(
     out: &mut BytesMut,
     ordinal: usize,
-    parameter: &RpcParameter,
+    parameter: &SqlRpcParameter,
 ) -> Result<(), ColumnTypeMismatch> {
     let kind = match &parameter.value {
         SqlValue::Bit(_) => SqlType::Bit,

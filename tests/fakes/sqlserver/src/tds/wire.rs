@@ -9,8 +9,8 @@ use bytes::{BufMut, BytesMut};
 use rustls::{ServerConfig, ServerConnection};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-use super::cursor::MalformedMessage;
-use super::packet::{self, MessageAssemblyError, PacketType, PacketWriter, TdsPacket};
+use super::cursor::MalformedTdsMessage;
+use super::packet::{self, MessageAssemblyError, PacketWriter, TdsPacket, TdsPacketType};
 
 /// The reason why a connection closed.
 #[derive(Debug, thiserror::Error)]
@@ -22,7 +22,7 @@ pub enum TdsTransportError {
     #[error("TLS error: {0}")]
     Tls(#[from] rustls::Error),
     #[error(transparent)]
-    Malformed(#[from] MalformedMessage),
+    Malformed(#[from] MalformedTdsMessage),
     #[error(transparent)]
     Assembly(#[from] MessageAssemblyError),
 }
@@ -42,7 +42,8 @@ pub struct TdsTransport<S> {
     /// arrives.
     reads_wrapped: bool,
     writes_wrapped: bool,
-    /// The client has closed TLS. That also closes the connection, unless only the login was encrypted.
+    /// Whether the client has closed the TLS session. This also ends the connection, unless TLS was used only for the
+    /// login.
     tls_ended: bool,
 }
 
@@ -70,7 +71,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TdsTransport<S> {
         }
     }
 
-    /// Performs the TDS 7 TLS handshake, which is wrapped in TDS packets. Later records are unwrapped.
+    /// Performs the TLS handshake for TDS 7, in which the handshake records are wrapped in TDS packets. TLS records
+    /// after the handshake are not wrapped.
     pub async fn encrypt_wrapped(&mut self, config: Arc<ServerConfig>) -> Result<(), TdsTransportError> {
         self.reads_wrapped = true;
         self.writes_wrapped = true;
@@ -104,14 +106,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TdsTransport<S> {
         }
     }
 
-    /// Ends encryption after the login. Both sides switch to plaintext without notification.
+    /// Turns TLS off after the login, on connections that encrypt only the login. Client and server both switch to
+    /// plaintext without a TLS close notification.
     pub fn disable_tls(&mut self) {
         self.tls = None;
         self.tls_ended = false;
         self.reads_wrapped = false;
     }
 
-    /// The next packet.
+    /// Reads the next TDS packet from the client.
     pub async fn packet(&mut self) -> Result<TdsPacket, TdsTransportError> {
         loop {
             if let Some(packet) = packet::split(&mut self.plain)? {
@@ -121,8 +124,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TdsTransport<S> {
         }
     }
 
-    /// Waits for the connection to close, buffering any data that arrives. The buffer is small, because the data has
-    /// not been requested yet.
+    /// Waits until the connection closes. Data that the client sends meanwhile is kept for later reads, up to a small
+    /// limit.
     pub async fn ended(&mut self) -> TdsTransportError {
         const BUFFERED_BYTES_MAX: usize = 64 * 1024;
         loop {
@@ -159,7 +162,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TdsTransport<S> {
         };
         // Check each packet separately for TDS wrapping, because the last wrapped handshake record and the first
         // unwrapped TLS record may arrive together.
-        while self.reads_wrapped && self.raw.first().is_some_and(|byte| *byte == PacketType::Prelogin.code()) {
+        while self.reads_wrapped && self.raw.first().is_some_and(|byte| *byte == TdsPacketType::Prelogin.code()) {
             match packet::split(&mut self.raw)? {
                 Some(packet) => self.tls_ended = feed(tls, &packet.body, &mut self.plain)?,
                 None => return Ok(()),
@@ -196,7 +199,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TdsTransport<S> {
             return Ok(());
         }
         if self.writes_wrapped {
-            let mut outbox = PacketWriter::new(PacketType::Prelogin, packet::SIZE_BEFORE_LOGIN);
+            let mut outbox = PacketWriter::new(TdsPacketType::Prelogin, packet::SIZE_BEFORE_LOGIN);
             outbox.body.put_slice(&records);
             self.socket.write_all(&outbox.end()).await?;
         } else {
@@ -205,8 +208,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TdsTransport<S> {
         Ok(self.socket.flush().await?)
     }
 
-    /// Shuts down the write side and drains the socket, so that the client receives everything: closing a socket with
-    /// unread bytes discards the last data sent. The caller sets the timeout.
+    /// Closes the connection gracefully: shuts down the write side, then reads until the client closes. Closing a
+    /// socket that still has unread input could discard the last bytes sent to the client. The caller must apply a
+    /// timeout.
     pub async fn finish(mut self) -> Result<(), TdsTransportError> {
         if let Some(tls) = &mut self.tls {
             tls.send_close_notify();

@@ -1,7 +1,7 @@
-//! Decides whether a session may read or write a database, and when a commit is acknowledged. Logins, USE, table access
-//! and commits all check here.
+//! Decides whether a session may read or write a database, and when a commit is acknowledged. Logins, USE statements,
+//! table access and commits all use these checks.
 //!
-//! A commit is acknowledged only after the synchronous replicas that it waits for have hardened it.
+//! A commit is acknowledged only after the synchronous replicas that it waits for have written it to disk.
 
 use super::database::{DatabaseState, SimulatedDatabase};
 use super::group::{ReplicaOperationalState, ReplicaRole};

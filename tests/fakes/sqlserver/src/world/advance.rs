@@ -1,10 +1,10 @@
-//! Advances the simulation as time passes.
+//! Advances the SQL Server simulation to a given time, by applying the rules for recovery, failover and replication.
 //!
-//! The order of the rules matters. The same state, time and process states give the same result. A second call with the
-//! same time makes no significant change.
+//! The order in which the rules are applied matters. The same state, time and process states always give the same
+//! result. A second call with the same time makes no significant change.
 
 use super::database::DatabaseState;
-use super::group::{AvailabilityReplica, ClusterType, ReplicaOperationalState, ReplicaRole};
+use super::group::{AvailabilityGroupClusterType, AvailabilityReplica, ReplicaOperationalState, ReplicaRole};
 use super::lsn::Lsn;
 use super::{ProcessStates, SimulationState};
 
@@ -34,7 +34,8 @@ impl SimulationState {
         self.compact_logs();
     }
 
-    /// Handles an instance start: its sessions are gone, and its replicas resolve their roles again.
+    /// Simulates the start of a SQL Server instance. After a restart, its previous sessions are gone and its
+    /// availability replicas begin in the RESOLVING role.
     pub fn start(&mut self, instance: &str, now: i64) {
         let start_ms = self.options.start_ms;
         let Some(server) = self.servers.get_mut(instance) else { return };
@@ -45,8 +46,8 @@ impl SimulationState {
         for database in server.databases.values_mut() {
             database.epoch += 1;
             if matches!(database.state, DatabaseState::Online | DatabaseState::Recovering { .. }) && database.id > 4 {
-                // A database in an availability group stays closed until its group starts it (SQL Server message
-                // 35262).
+                // After a restart, a database in an availability group stays closed until the availability group starts
+                // it. SQL Server reports this with message 35262.
                 database.state = match database.hadr {
                     Some(_) => DatabaseState::RecoveryPending,
                     None => DatabaseState::Recovering { until: now + start_ms },
@@ -55,8 +56,8 @@ impl SimulationState {
         }
         for group in self.groups.values_mut() {
             if let Some(replica) = group.replicas.get_mut(instance) {
-                replica.was_primary |=
-                    replica.is_primary() || matches!(replica.change, Some(super::group::RoleChange::Handover { .. }));
+                replica.was_primary |= replica.is_primary()
+                    || matches!(replica.change, Some(super::group::ReplicaRoleChange::Handover { .. }));
                 replica.role = ReplicaRole::Resolving;
                 replica.operational = ReplicaOperationalState::Offline;
                 replica.change = None;
@@ -170,10 +171,11 @@ impl SimulationState {
         }
     }
 
-    /// WSFC replicas without quorum lose their role, and resolve it again when quorum returns.
+    /// Applies the quorum state of the Windows failover cluster to an availability group. A replica that has lost
+    /// quorum goes into the RESOLVING role, and determines its role again when quorum returns.
     fn apply_quorum_state(&mut self, group: &str, now: i64, alive: &ProcessStates) {
         let Some(found) = self.groups.get(group) else { return };
-        if found.cluster != ClusterType::Wsfc {
+        if found.cluster != AvailabilityGroupClusterType::Wsfc {
             return;
         }
         let instances: Vec<String> =
@@ -199,7 +201,8 @@ impl SimulationState {
         }
     }
 
-    /// Marks the sessions in the group's databases on an instance to be closed at its next tick.
+    /// Invalidates all client sessions that use the availability group's databases on `instance`. The instance closes
+    /// those sessions at its next simulation tick.
     pub(super) fn invalidate_sessions(&mut self, instance: &str, group: &str) {
         if let Some(server) = self.servers.get_mut(instance) {
             for database in server.databases.values_mut() {

@@ -1,15 +1,15 @@
 //! Propagates a group's configuration to its replicas, through the WSFC store or directly from the primary.
 
-use super::database::SynchronizationState;
-use super::group::{AvailabilityMode, ClusterType, ReplicaRole};
-use super::{LinkState, ProcessStates, SimulationState};
+use super::database::DatabaseSynchronizationState;
+use super::group::{AvailabilityGroupClusterType, ReplicaAvailabilityMode, ReplicaRole};
+use super::{NetworkLinkState, ProcessStates, SimulationState};
 
 impl SimulationState {
     /// Sends the primary's configuration to every reachable replica.
     pub(super) fn propagate_config(&mut self, group: &str, alive: &ProcessStates) {
         let Some(found) = self.groups.get(group) else { return };
         let instances: Vec<String> = found.replicas.keys().cloned().collect();
-        if found.cluster == ClusterType::Wsfc {
+        if found.cluster == AvailabilityGroupClusterType::Wsfc {
             let owner = found.owner.clone().filter(|owner| self.is_running(alive, owner) && self.has_quorum(owner));
             let current_primary = owner
                 .filter(|owner| self.replica(owner, group).is_some_and(super::group::AvailabilityReplica::is_primary));
@@ -46,7 +46,7 @@ impl SimulationState {
             else {
                 continue;
             };
-            if self.link_state(alive, instance, &primary) != LinkState::Open {
+            if self.link_state(alive, instance, &primary) != NetworkLinkState::Open {
                 continue;
             }
             let Some(known) = self.replica(&primary, group).map(|primary_replica| primary_replica.known.clone()) else {
@@ -70,15 +70,19 @@ impl SimulationState {
             return;
         }
         let synchronous = [Some(instance), replica.primary.as_deref()].into_iter().flatten().all(|name| {
-            replica.known.members.get(name).is_none_or(|member| member.availability == AvailabilityMode::Synchronous)
+            replica
+                .known
+                .members
+                .get(name)
+                .is_none_or(|member| member.availability == ReplicaAvailabilityMode::Synchronous)
         });
         if synchronous {
             return;
         }
         let Some(server) = self.servers.get_mut(instance) else { return };
         for hadr in server.databases.values_mut().filter_map(|database| database.hadr.as_mut()) {
-            if hadr.group == group && hadr.movement == SynchronizationState::Synchronized {
-                hadr.movement = SynchronizationState::Synchronizing { since };
+            if hadr.group == group && hadr.movement == DatabaseSynchronizationState::Synchronized {
+                hadr.movement = DatabaseSynchronizationState::Synchronizing { since };
             }
         }
     }

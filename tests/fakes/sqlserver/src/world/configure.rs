@@ -1,16 +1,18 @@
-//! Availability group configuration changes: replica modes and options, and group options.
+//! Simulates changes to the configuration of an availability group: replica modes, replica options and group options.
 //!
-//! They are allowed only on the primary, and increment the sequence number. Combinations that SQL Server rejects are
-//! rejected here too.
+//! A change is allowed only on the primary, and increments the configuration's sequence number. Option combinations
+//! that SQL Server rejects are rejected here too.
 
-use super::group::{AvailabilityMode, ClusterType, FailoverMode, ReplicaConfig};
+use super::group::{
+    AvailabilityGroupClusterType, AvailabilityReplicaConfig, ReplicaAvailabilityMode, ReplicaFailoverMode,
+};
 use super::{SimulationState, SqlError};
 
 /// One replica option in the T-SQL clause `MODIFY REPLICA ON … WITH (…)`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ReplicaOption {
-    Availability(AvailabilityMode),
-    Failover(FailoverMode),
+pub enum AvailabilityReplicaOption {
+    Availability(ReplicaAvailabilityMode),
+    Failover(ReplicaFailoverMode),
     SessionTimeout(i32),
     BackupPriority(i32),
     PrimaryAllow(u8),
@@ -35,12 +37,15 @@ pub enum AvailabilityGroupOption {
 const SYNCHRONOUS_MAX: usize = 5;
 
 impl SimulationState {
-    /// Returns the group's name if this instance is its primary and may change it. WSFC stores the configuration and
-    /// rejects changes without quorum, even before the primary has noticed the loss.
+    /// Checks that `instance` is the primary of the availability group and may change its configuration. Returns the
+    /// group's canonical name.
+    ///
+    /// A Windows failover cluster stores the configuration itself, so it rejects changes without quorum even before the
+    /// primary has noticed the quorum loss.
     pub fn require_primary(&self, instance: &str, group: &str) -> Result<String, SqlError> {
         let group = self.resolve_group_name(instance, group)?;
         let replica = self.replica(instance, &group).expect("the replica exists, as checked above");
-        let has_quorum = self.groups[&group].cluster != ClusterType::Wsfc || self.has_quorum(instance);
+        let has_quorum = self.groups[&group].cluster != AvailabilityGroupClusterType::Wsfc || self.has_quorum(instance);
         if replica.is_primary() && !replica.taken_offline && has_quorum {
             return Ok(group);
         }
@@ -51,13 +56,14 @@ impl SimulationState {
         })
     }
 
-    /// Applies `MODIFY REPLICA`. If nothing changes, returns informational message 41185 as `Ok(Some(_))`.
+    /// Executes the T-SQL clause `MODIFY REPLICA`. If the options change nothing, returns SQL Server's informational
+    /// message 41185 as `Ok(Some(_))`.
     pub fn modify_replica(
         &mut self,
         instance: &str,
         group: &str,
         replica: &str,
-        options: &[ReplicaOption],
+        options: &[AvailabilityReplicaOption],
     ) -> Result<Option<SqlError>, SqlError> {
         let group = self.require_primary(instance, group)?;
         let cluster = self.groups[&group].cluster;
@@ -71,24 +77,28 @@ impl SimulationState {
             apply_replica_option(&mut after, option);
         }
         match cluster {
-            ClusterType::None if after.failover != FailoverMode::Manual => return Err(SqlError::new(47101, &[&name])),
-            ClusterType::External if after.failover != FailoverMode::External => {
+            AvailabilityGroupClusterType::None if after.failover != ReplicaFailoverMode::Manual => {
+                return Err(SqlError::new(47101, &[&name]));
+            }
+            AvailabilityGroupClusterType::External if after.failover != ReplicaFailoverMode::External => {
                 return Err(SqlError::new(47102, &[&name]));
             }
-            ClusterType::Wsfc if after.failover == FailoverMode::External => {
+            AvailabilityGroupClusterType::Wsfc if after.failover == ReplicaFailoverMode::External => {
                 return Err(SqlError::new(47103, &[&name]));
             }
             _ => {}
         }
-        if after.availability == AvailabilityMode::Asynchronous && after.failover == FailoverMode::Automatic {
+        if after.availability == ReplicaAvailabilityMode::Asynchronous
+            && after.failover == ReplicaFailoverMode::Automatic
+        {
             return Err(SqlError::new(35211, &["ALTER AVAILABILITY GROUP", &name]));
         }
         let synchronous = config
             .members
             .iter()
-            .filter(|(other, member)| **other != name && member.availability == AvailabilityMode::Synchronous)
+            .filter(|(other, member)| **other != name && member.availability == ReplicaAvailabilityMode::Synchronous)
             .count();
-        if after.availability == AvailabilityMode::Synchronous && synchronous >= SYNCHRONOUS_MAX {
+        if after.availability == ReplicaAvailabilityMode::Synchronous && synchronous >= SYNCHRONOUS_MAX {
             return Err(SqlError::new(35212, &["ALTER AVAILABILITY GROUP", "5", &group]));
         }
         if after == before {
@@ -124,7 +134,8 @@ impl SimulationState {
         Ok(())
     }
 
-    /// `REMOVE REPLICA ON`: the replica's databases are RESTORING afterwards.
+    /// Executes the T-SQL clause `REMOVE REPLICA ON`. The databases of the removed replica are left in the RESTORING
+    /// state.
     pub fn remove_replica(&mut self, instance: &str, group: &str, replica: &str) -> Result<(), SqlError> {
         let group = self.require_primary(instance, group)?;
         let config = &self.groups[&group].replicas[instance].known;
@@ -156,17 +167,17 @@ impl SimulationState {
     }
 }
 
-fn apply_replica_option(member: &mut ReplicaConfig, option: &ReplicaOption) {
+fn apply_replica_option(member: &mut AvailabilityReplicaConfig, option: &AvailabilityReplicaOption) {
     match option {
-        ReplicaOption::Availability(value) => member.availability = *value,
-        ReplicaOption::Failover(value) => member.failover = *value,
-        ReplicaOption::SessionTimeout(seconds) => member.session_timeout_seconds = (*seconds).max(5),
-        ReplicaOption::BackupPriority(value) => member.backup_priority = *value,
-        ReplicaOption::PrimaryAllow(value) => member.primary_allow = *value,
-        ReplicaOption::SecondaryAllow(value) => member.secondary_allow = *value,
-        ReplicaOption::RoutingUrl(value) => member.routing_url = Some(value.clone()),
-        ReplicaOption::RoutingList(value) => member.routing_list = value.clone(),
-        ReplicaOption::Endpoint(value) => member.endpoint = value.clone(),
-        ReplicaOption::SeedingManual(value) => member.seeding_manual = *value,
+        AvailabilityReplicaOption::Availability(value) => member.availability = *value,
+        AvailabilityReplicaOption::Failover(value) => member.failover = *value,
+        AvailabilityReplicaOption::SessionTimeout(seconds) => member.session_timeout_seconds = (*seconds).max(5),
+        AvailabilityReplicaOption::BackupPriority(value) => member.backup_priority = *value,
+        AvailabilityReplicaOption::PrimaryAllow(value) => member.primary_allow = *value,
+        AvailabilityReplicaOption::SecondaryAllow(value) => member.secondary_allow = *value,
+        AvailabilityReplicaOption::RoutingUrl(value) => member.routing_url = Some(value.clone()),
+        AvailabilityReplicaOption::RoutingList(value) => member.routing_list = value.clone(),
+        AvailabilityReplicaOption::Endpoint(value) => member.endpoint = value.clone(),
+        AvailabilityReplicaOption::SeedingManual(value) => member.seeding_manual = *value,
     }
 }

@@ -1,6 +1,6 @@
 //! Connectivity between instances: network links, process states and quorum. All simulation rules check it here.
 
-use super::{LinkState, ProcessState, ProcessStates, SimulationState};
+use super::{InstanceProcessState, NetworkLinkState, ProcessStates, SimulationState};
 
 impl SimulationState {
     pub fn is_cut(&self, first: &str, other: &str) -> bool {
@@ -15,18 +15,18 @@ impl SimulationState {
         self.cut.remove(&ordered(first, other));
     }
 
-    pub fn link_state(&self, alive: &ProcessStates, first: &str, other: &str) -> LinkState {
-        let process_state = |name: &str| alive.get(name).copied().unwrap_or(ProcessState::Dead);
+    pub fn link_state(&self, alive: &ProcessStates, first: &str, other: &str) -> NetworkLinkState {
+        let process_state = |name: &str| alive.get(name).copied().unwrap_or(InstanceProcessState::Dead);
         match (process_state(first), process_state(other)) {
-            _ if self.is_cut(first, other) => LinkState::Unresponsive,
-            (ProcessState::Dead, _) | (_, ProcessState::Dead) => LinkState::Closed,
-            (ProcessState::Running, ProcessState::Running) => LinkState::Open,
-            _ => LinkState::Unresponsive,
+            _ if self.is_cut(first, other) => NetworkLinkState::Unresponsive,
+            (InstanceProcessState::Dead, _) | (_, InstanceProcessState::Dead) => NetworkLinkState::Closed,
+            (InstanceProcessState::Running, InstanceProcessState::Running) => NetworkLinkState::Open,
+            _ => NetworkLinkState::Unresponsive,
         }
     }
 
     pub fn is_running(&self, alive: &ProcessStates, instance: &str) -> bool {
-        alive.get(instance) == Some(&ProcessState::Running)
+        alive.get(instance) == Some(&InstanceProcessState::Running)
     }
 
     /// Whether an instance's node belongs to a cluster with quorum.

@@ -1,6 +1,7 @@
-//! A database on one instance: its position in the family's log, its state, and its availability group membership.
+//! One copy of a simulated database on one SQL Server instance: its position in the transaction log, its state, and its
+//! availability group membership.
 //!
-//! A database need not belong to a group. It never shows SYNCHRONIZED while it is suspended.
+//! A database need not belong to an availability group. It never reports SYNCHRONIZED while data movement is suspended.
 
 use super::log::{ForkId, Guid};
 use super::lsn::Lsn;
@@ -20,22 +21,24 @@ pub struct SimulatedDatabase {
     pub end: Lsn,
     pub redone: Lsn,
     pub state: DatabaseState,
-    /// The undo file, if the database is in STANDBY: online, read-only, and able to restore more logs.
+    /// The path of the undo file, if the database is in SQL Server's STANDBY mode. In that mode it is online and
+    /// read-only, and more log backups can be restored onto it.
     pub standby: Option<String>,
-    /// The database is in a restore sequence that can be continued.
+    /// Whether a restore of this database is in progress, so that further backups can be applied to it.
     pub ready_to_roll_forward: bool,
     pub read_only: bool,
-    pub access: UserAccessMode,
-    pub recovery: RecoveryModel,
-    /// The start of the next log backup. `None` before the first full backup.
+    pub access: DatabaseUserAccessMode,
+    pub recovery: DatabaseRecoveryModel,
+    /// The LSN at which the next transaction log backup starts. `None` before the first full backup.
     pub log_backed_up_to: Option<Lsn>,
     pub last_full_backup: Option<Lsn>,
-    pub hadr: Option<HadrMembership>,
+    pub hadr: Option<AvailabilityGroupMembership>,
     /// Incremented whenever the sessions using this database must be closed.
     pub epoch: u64,
-    /// The fractional remainder carried over to the next simulation step, in thousandths. On a writable database it
-    /// counts write-load records still to generate. On a secondary it counts KB that may still be sent under the rate
-    /// limit.
+    /// A fraction that is carried over to the next simulation step, in thousandths.
+    ///
+    /// On a writable database, it is the part of a log record that the simulated write load has yet to generate. On a
+    /// secondary, it is the unused part of the send rate limit, in thousandths of a KB.
     pub owed: u64,
     /// The unused part of the redo rate limit, carried over to the next simulation step, in thousandths of a KB.
     pub redo_owed: u64,
@@ -76,51 +79,51 @@ impl DatabaseState {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum UserAccessMode {
+pub enum DatabaseUserAccessMode {
     Multi,
     Single,
     Restricted,
 }
 
-impl UserAccessMode {
+impl DatabaseUserAccessMode {
     pub fn code(self) -> u8 {
         match self {
-            UserAccessMode::Multi => 0,
-            UserAccessMode::Single => 1,
-            UserAccessMode::Restricted => 2,
+            DatabaseUserAccessMode::Multi => 0,
+            DatabaseUserAccessMode::Single => 1,
+            DatabaseUserAccessMode::Restricted => 2,
         }
     }
 
     pub fn sql_name(self) -> &'static str {
         match self {
-            UserAccessMode::Multi => "MULTI_USER",
-            UserAccessMode::Single => "SINGLE_USER",
-            UserAccessMode::Restricted => "RESTRICTED_USER",
+            DatabaseUserAccessMode::Multi => "MULTI_USER",
+            DatabaseUserAccessMode::Single => "SINGLE_USER",
+            DatabaseUserAccessMode::Restricted => "RESTRICTED_USER",
         }
     }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum RecoveryModel {
+pub enum DatabaseRecoveryModel {
     Full,
     BulkLogged,
     Simple,
 }
 
-impl RecoveryModel {
+impl DatabaseRecoveryModel {
     pub fn code(self) -> u8 {
         match self {
-            RecoveryModel::Full => 1,
-            RecoveryModel::BulkLogged => 2,
-            RecoveryModel::Simple => 3,
+            DatabaseRecoveryModel::Full => 1,
+            DatabaseRecoveryModel::BulkLogged => 2,
+            DatabaseRecoveryModel::Simple => 3,
         }
     }
 
     pub fn sql_name(self) -> &'static str {
         match self {
-            RecoveryModel::Full => "FULL",
-            RecoveryModel::BulkLogged => "BULK_LOGGED",
-            RecoveryModel::Simple => "SIMPLE",
+            DatabaseRecoveryModel::Full => "FULL",
+            DatabaseRecoveryModel::BulkLogged => "BULK_LOGGED",
+            DatabaseRecoveryModel::Simple => "SIMPLE",
         }
     }
 }
@@ -128,10 +131,10 @@ impl RecoveryModel {
 /// A database's data movement state in its availability group. On a primary, only `suspended` and `recovery` are
 /// meaningful.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct HadrMembership {
+pub struct AvailabilityGroupMembership {
     pub group: String,
     pub database: Guid,
-    pub movement: SynchronizationState,
+    pub movement: DatabaseSynchronizationState,
     pub suspended: Option<DataMovementSuspension>,
     /// The LSN that SQL Server reports in the `recovery_lsn` column.
     pub recovery: Lsn,
@@ -147,13 +150,13 @@ pub struct ReplicationTimestamps {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum SynchronizationState {
+pub enum DatabaseSynchronizationState {
     NotSynchronizing,
     /// Establishing a session with the primary.
     Connecting {
         until: i64,
     },
-    /// Undoing log that the primary does not have.
+    /// The secondary is undoing transaction log records that the primary does not have.
     Reverting {
         until: i64,
         to: Lsn,
@@ -168,14 +171,14 @@ pub enum SynchronizationState {
     Synchronized,
 }
 
-impl SynchronizationState {
+impl DatabaseSynchronizationState {
     pub fn code(self) -> u8 {
         match self {
-            SynchronizationState::NotSynchronizing | SynchronizationState::Connecting { .. } => 0,
-            SynchronizationState::Synchronizing { .. } => 1,
-            SynchronizationState::Synchronized => 2,
-            SynchronizationState::Reverting { .. } => 3,
-            SynchronizationState::Initializing { .. } => 4,
+            DatabaseSynchronizationState::NotSynchronizing | DatabaseSynchronizationState::Connecting { .. } => 0,
+            DatabaseSynchronizationState::Synchronizing { .. } => 1,
+            DatabaseSynchronizationState::Synchronized => 2,
+            DatabaseSynchronizationState::Reverting { .. } => 3,
+            DatabaseSynchronizationState::Initializing { .. } => 4,
         }
     }
 
@@ -183,9 +186,9 @@ impl SynchronizationState {
         synchronization_state_name(self.code())
     }
 
-    /// Whether the database is receiving log.
+    /// Whether the secondary database is receiving transaction log records from the primary.
     pub fn is_receiving_log(self) -> bool {
-        matches!(self, SynchronizationState::Synchronizing { .. } | SynchronizationState::Synchronized)
+        matches!(self, DatabaseSynchronizationState::Synchronizing { .. } | DatabaseSynchronizationState::Synchronized)
     }
 }
 
@@ -252,7 +255,7 @@ impl SimulatedDatabase {
     pub fn suspend(&mut self, suspension: DataMovementSuspension) {
         if let Some(hadr) = &mut self.hadr {
             hadr.suspended = Some(suspension);
-            hadr.movement = SynchronizationState::NotSynchronizing;
+            hadr.movement = DatabaseSynchronizationState::NotSynchronizing;
         }
     }
 }

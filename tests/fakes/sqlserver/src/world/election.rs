@@ -1,10 +1,14 @@
-//! Automatic role resolution: after a start, after quorum returns, and after the primary fails.
+//! Decides the roles of availability replicas automatically: after an instance starts, after quorum returns, and after
+//! the primary fails.
 //!
-//! A replica is promoted here only if no data can be lost. [`failover`](super::failover) handles operator-requested
-//! role changes.
+//! This module promotes a replica only if no data can be lost. [`failover`](super::failover) handles role changes that
+//! an operator requests.
 
-use super::group::{AvailabilityMode, ClusterType, FailoverMode, ReplicaOperationalState, ReplicaRole, RoleChange};
-use super::{LinkState, ProcessStates, SimulationState};
+use super::group::{
+    AvailabilityGroupClusterType, ReplicaAvailabilityMode, ReplicaFailoverMode, ReplicaOperationalState, ReplicaRole,
+    ReplicaRoleChange,
+};
+use super::{NetworkLinkState, ProcessStates, SimulationState};
 
 impl SimulationState {
     pub(super) fn elect(&mut self, group: &str, now: i64, alive: &ProcessStates) {
@@ -12,7 +16,7 @@ impl SimulationState {
         let cluster = found.cluster;
         let instances: Vec<String> =
             found.replicas.keys().filter(|name| self.is_running(alive, name)).cloned().collect();
-        if cluster == ClusterType::Wsfc {
+        if cluster == AvailabilityGroupClusterType::Wsfc {
             self.detect_primary_loss(group, &instances, now);
         }
         for instance in &instances {
@@ -23,13 +27,13 @@ impl SimulationState {
                 continue;
             }
             match cluster {
-                ClusterType::Wsfc => self.resolve_role_with_wsfc(group, instance, now),
-                ClusterType::External | ClusterType::None => {
+                AvailabilityGroupClusterType::Wsfc => self.resolve_role_with_wsfc(group, instance, now),
+                AvailabilityGroupClusterType::External | AvailabilityGroupClusterType::None => {
                     self.resolve_role_without_wsfc(group, instance, &instances, now, alive)
                 }
             }
         }
-        if cluster == ClusterType::Wsfc {
+        if cluster == AvailabilityGroupClusterType::Wsfc {
             self.fail_over_automatically(group, &instances, now);
         }
     }
@@ -38,7 +42,10 @@ impl SimulationState {
         let has_primary = running.iter().any(|name| {
             self.replica(name, group).is_some_and(|replica| {
                 replica.is_primary()
-                    || matches!(replica.change, Some(RoleChange::Promotion { .. } | RoleChange::Handover { .. }))
+                    || matches!(
+                        replica.change,
+                        Some(ReplicaRoleChange::Promotion { .. } | ReplicaRoleChange::Handover { .. })
+                    )
             })
         });
         let resolving = self.doubts.leaderless_resolving;
@@ -91,12 +98,12 @@ impl SimulationState {
             (found.cluster, self.replica(instance, group).is_some_and(|replica| replica.was_primary));
         let has_primary = running.iter().any(|other| {
             other != instance
-                && self.link_state(alive, instance, other) == LinkState::Open
+                && self.link_state(alive, instance, other) == NetworkLinkState::Open
                 && self.replica(other, group).is_some_and(super::group::AvailabilityReplica::is_primary)
         });
-        if !was_primary || (cluster == ClusterType::External && has_primary) {
+        if !was_primary || (cluster == AvailabilityGroupClusterType::External && has_primary) {
             self.become_secondary(group, instance);
-        } else if cluster == ClusterType::None && self.doubts.none_primary_returns {
+        } else if cluster == AvailabilityGroupClusterType::None && self.doubts.none_primary_returns {
             self.promote(group, instance, None, false, now);
         }
     }
@@ -125,7 +132,8 @@ impl SimulationState {
         }
         let automatic = |name: &str| {
             found.store.members.get(name).is_some_and(|member| {
-                member.availability == AvailabilityMode::Synchronous && member.failover == FailoverMode::Automatic
+                member.availability == ReplicaAvailabilityMode::Synchronous
+                    && member.failover == ReplicaFailoverMode::Automatic
             })
         };
         let Some(owner) = found.owner.as_deref().filter(|owner| automatic(owner)) else { return };

@@ -1,5 +1,5 @@
-//! Errors and informational messages with SQL Server's own numbers, classes and texts. No number is invented: an
-//! unsupported feature is error 50000 with an explanation.
+//! Errors and informational messages with SQL Server's own numbers, severity classes and texts. The simulator invents
+//! no error numbers: it reports an unsupported feature as error 50000 with an explanation.
 
 mod catalogue;
 
@@ -42,7 +42,8 @@ impl SqlError {
         SqlError { number, class, state: 1, text, procedure: String::new(), then: Vec::new() }
     }
 
-    /// The error for a feature that the simulator does not support. Such a statement never returns an empty success.
+    /// Builds the error for a T-SQL feature that the simulator does not support. Unsupported statements must fail
+    /// rather than appear to succeed.
     pub fn unsupported(feature: impl fmt::Display) -> SqlError {
         SqlError::new(50000, &[&format!("The simulator does not know this: {feature}.")])
     }
@@ -75,12 +76,12 @@ impl SqlError {
         self
     }
 
-    /// This error and the chained ones as protocol messages, in order.
+    /// Converts this error and the errors chained to it into messages for the client, in order.
     pub fn messages(&self, line: i32) -> Vec<SqlServerMessage> {
         let own = SqlServerMessage {
             number: self.number,
             state: self.state,
-            // Severity 10 is sent as class 0.
+            // SQL Server sends informational messages (severity 10 or below) with class 0.
             class: if self.class <= 10 { 0 } else { self.class },
             text: self.text.clone(),
             procedure: self.procedure.clone(),

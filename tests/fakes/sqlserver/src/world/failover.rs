@@ -1,11 +1,14 @@
-//! FAILOVER, FORCE_FAILOVER_ALLOW_DATA_LOSS, SET (ROLE = SECONDARY) and OFFLINE: preconditions and role transitions.
+//! Simulates the T-SQL statements that change an availability replica's role: FAILOVER, FORCE_FAILOVER_ALLOW_DATA_LOSS,
+//! SET (ROLE = SECONDARY) and OFFLINE.
 //!
 //! A statement only starts a role change, which `complete_role_changes` finishes later. A planned failover never loses
 //! a log record.
 
-use super::database::{DataMovementSuspendReason, DataMovementSuspension, DatabaseState, SynchronizationState};
-use super::group::{AvailabilityMode, ClusterType, ReplicaOperationalState, ReplicaRole, RoleChange};
-use super::{LinkState, ProcessStates, SimulationState, SqlError};
+use super::database::{DataMovementSuspendReason, DataMovementSuspension, DatabaseState, DatabaseSynchronizationState};
+use super::group::{
+    AvailabilityGroupClusterType, ReplicaAvailabilityMode, ReplicaOperationalState, ReplicaRole, ReplicaRoleChange,
+};
+use super::{NetworkLinkState, ProcessStates, SimulationState, SqlError};
 
 /// Whether this session has run `sp_set_session_context external_cluster = yes`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,11 +33,12 @@ impl SimulationState {
     ) -> Result<(), SqlError> {
         let group = self.resolve_group_name(instance, group)?;
         let cluster = self.groups[&group].cluster;
-        if cluster == ClusterType::None {
+        if cluster == AvailabilityGroupClusterType::None {
             return Err(SqlError::new(47122, &[&group]));
         }
         self.check_can_become_primary(instance, &group, cluster, context)?;
-        if cluster == ClusterType::Wsfc && self.cluster.as_ref().is_some_and(|cluster| cluster.forced) {
+        if cluster == AvailabilityGroupClusterType::Wsfc && self.cluster.as_ref().is_some_and(|cluster| cluster.forced)
+        {
             return Err(SqlError::new(41125, &[&group]));
         }
         let primary = self.reachable_primary(instance, &group, alive);
@@ -64,15 +68,17 @@ impl SimulationState {
         let synchronized = primary.is_some() && self.can_fail_over_without_loss(instance, &group, primary.as_deref());
         let forced_quorum = self.cluster.as_ref().is_some_and(|cluster| cluster.forced);
         match cluster {
-            ClusterType::Wsfc if synchronized && !forced_quorum => {
+            AvailabilityGroupClusterType::Wsfc if synchronized && !forced_quorum => {
                 self.promote(&group, instance, primary, false, self.clock);
             }
-            ClusterType::Wsfc => self.promote(&group, instance, primary, true, self.clock),
-            ClusterType::None if synchronized && self.doubts.none_force_swaps_roles => {
+            AvailabilityGroupClusterType::Wsfc => self.promote(&group, instance, primary, true, self.clock),
+            AvailabilityGroupClusterType::None if synchronized && self.doubts.none_force_swaps_roles => {
                 self.promote(&group, instance, primary, true, self.clock);
             }
             // Without WSFC, a forced failover promotes this instance without notifying the old primary.
-            ClusterType::None | ClusterType::External => self.promote(&group, instance, None, true, self.clock),
+            AvailabilityGroupClusterType::None | AvailabilityGroupClusterType::External => {
+                self.promote(&group, instance, None, true, self.clock)
+            }
         }
         Ok(())
     }
@@ -81,18 +87,18 @@ impl SimulationState {
         &self,
         instance: &str,
         group: &str,
-        cluster: ClusterType,
+        cluster: AvailabilityGroupClusterType,
         context: ExternalClusterSessionFlag,
     ) -> Result<(), SqlError> {
         let doubts = &self.doubts;
-        if cluster == ClusterType::External && !context.0 {
+        if cluster == AvailabilityGroupClusterType::External && !context.0 {
             return Err(SqlError::new(47104, &[group]));
         }
-        if cluster == ClusterType::Wsfc && !self.has_quorum(instance) {
+        if cluster == AvailabilityGroupClusterType::Wsfc && !self.has_quorum(instance) {
             return Err(SqlError::new(doubts.without_quorum, &[group]));
         }
         let replica = self.replica(instance, group).expect("the replica exists, as checked above");
-        if matches!(replica.change, Some(RoleChange::Promotion { .. } | RoleChange::Recovery { .. })) {
+        if matches!(replica.change, Some(ReplicaRoleChange::Promotion { .. } | ReplicaRoleChange::Recovery { .. })) {
             return Err(SqlError::new(41113, &[group]));
         }
         if replica.is_primary() {
@@ -105,14 +111,14 @@ impl SimulationState {
             .known
             .members
             .get(instance)
-            .is_some_and(|member| member.availability == AvailabilityMode::ConfigurationOnly);
+            .is_some_and(|member| member.availability == ReplicaAvailabilityMode::ConfigurationOnly);
         if configuration_only {
             return Err(SqlError::new(47109, &[group]));
         }
         Ok(())
     }
 
-    /// A running primary that this instance can reach.
+    /// Returns the name of a running primary of the availability group that `instance` can reach, if there is one.
     pub fn reachable_primary(&self, instance: &str, group: &str, alive: &ProcessStates) -> Option<String> {
         let found = self.groups.get(group)?;
         found
@@ -122,7 +128,7 @@ impl SimulationState {
                 *name != instance
                     && replica.is_primary()
                     && !replica.taken_offline
-                    && self.link_state(alive, instance, name) == LinkState::Open
+                    && self.link_state(alive, instance, name) == NetworkLinkState::Open
             })
             .max_by_key(|(_, replica)| replica.known.sequence)
             .map(|(name, _)| name.clone())
@@ -136,7 +142,11 @@ impl SimulationState {
             return false;
         }
         let synchronous = |name: &str| {
-            replica.known.members.get(name).is_some_and(|member| member.availability == AvailabilityMode::Synchronous)
+            replica
+                .known
+                .members
+                .get(name)
+                .is_some_and(|member| member.availability == ReplicaAvailabilityMode::Synchronous)
         };
         let last = primary.map(str::to_owned).or_else(|| replica.primary.clone());
         if !synchronous(instance) || last.is_some_and(|last| !synchronous(&last)) {
@@ -148,18 +158,19 @@ impl SimulationState {
         replica.known.databases.keys().all(|name| {
             let source = self.copy(primary, group, name).map(|source| (source.fork, source.end));
             self.copy(instance, group, name).is_some_and(|copy| {
-                copy.hadr.as_ref().is_some_and(|hadr| hadr.movement == SynchronizationState::Synchronized)
+                copy.hadr.as_ref().is_some_and(|hadr| hadr.movement == DatabaseSynchronizationState::Synchronized)
                     && source == Some((copy.fork, copy.end))
             })
         })
     }
 
-    /// Starts promoting `instance`. `from` is the primary that hands over its role.
+    /// Starts promoting `instance` to primary. `from` is the current primary that hands over its role, if there is one.
     pub(super) fn promote(&mut self, group: &str, instance: &str, from: Option<String>, forced: bool, now: i64) {
         let resolving_ms = self.jittered(self.options.failover_resolving_ms);
         let recovering_ms = self.jittered(self.options.failover_recovering_ms);
         let cluster = self.groups.get(group).map(|found| found.cluster);
-        let keeps_primary_role = cluster == Some(ClusterType::External) && self.doubts.external_old_primary_stays;
+        let keeps_primary_role =
+            cluster == Some(AvailabilityGroupClusterType::External) && self.doubts.external_old_primary_stays;
         // WSFC demotes the old primary even if the replicas cannot reach each other.
         let old_primaries: Vec<String> = self
             .groups
@@ -169,7 +180,7 @@ impl SimulationState {
             .filter(|(name, replica)| {
                 name.as_str() != instance
                     && replica.is_primary()
-                    && (from.as_ref() == Some(*name) || cluster == Some(ClusterType::Wsfc))
+                    && (from.as_ref() == Some(*name) || cluster == Some(AvailabilityGroupClusterType::Wsfc))
             })
             .map(|(name, _)| name.clone())
             .collect();
@@ -179,7 +190,7 @@ impl SimulationState {
                 if !keeps_primary_role {
                     old.role = ReplicaRole::Resolving;
                     old.operational = ReplicaOperationalState::PendingFailover;
-                    old.change = Some(RoleChange::Handover { to: instance.to_owned() });
+                    old.change = Some(ReplicaRoleChange::Handover { to: instance.to_owned() });
                 }
             }
             self.invalidate_sessions(old, group);
@@ -189,14 +200,15 @@ impl SimulationState {
             replica.operational = ReplicaOperationalState::PendingFailover;
             replica.starting_until = None;
             replica.taken_offline = false;
-            replica.change = Some(RoleChange::Promotion { until: now + resolving_ms, recovering_ms, from, forced });
+            replica.change =
+                Some(ReplicaRoleChange::Promotion { until: now + resolving_ms, recovering_ms, from, forced });
         }
         self.invalidate_sessions(instance, group);
     }
 
     pub fn take_offline(&mut self, instance: &str, group: &str) -> Result<(), SqlError> {
         let group = self.resolve_group_name(instance, group)?;
-        if self.groups[&group].cluster == ClusterType::Wsfc {
+        if self.groups[&group].cluster == AvailabilityGroupClusterType::Wsfc {
             return Err(SqlError::new(47115, &["OFFLINE", &group]));
         }
         let replica = self.replica_mut(instance, &group).expect("the replica exists, as checked above");
@@ -216,11 +228,12 @@ impl SimulationState {
 
     pub fn set_role_secondary(&mut self, instance: &str, group: &str) -> Result<(), SqlError> {
         let group = self.resolve_group_name(instance, group)?;
-        if self.groups[&group].cluster == ClusterType::Wsfc {
+        if self.groups[&group].cluster == AvailabilityGroupClusterType::Wsfc {
             return Err(SqlError::new(47115, &["ROLE", &group]));
         }
-        // From SQL Server 2019 on, a primary without a cluster must be taken offline first.
-        let goes_offline_first = self.groups[&group].cluster == ClusterType::None;
+        // From SQL Server 2019 on, the primary of an availability group with `CLUSTER_TYPE = NONE` must be taken
+        // offline before it can be demoted.
+        let goes_offline_first = self.groups[&group].cluster == AvailabilityGroupClusterType::None;
         let until = self.clock + self.jittered(self.options.failover_resolving_ms) / 2;
         let replica = self.replica_mut(instance, &group).expect("the replica exists, as checked above");
         match replica.role {
@@ -228,21 +241,21 @@ impl SimulationState {
             ReplicaRole::Primary if goes_offline_first || replica.taken_offline => {
                 return Err(SqlError::new(41104, &[&group]));
             }
-            ReplicaRole::Resolving if matches!(replica.change, Some(RoleChange::Promotion { .. })) => {
+            ReplicaRole::Resolving if matches!(replica.change, Some(ReplicaRoleChange::Promotion { .. })) => {
                 return Err(SqlError::new(41104, &[&group]));
             }
             ReplicaRole::Primary | ReplicaRole::Resolving => {}
         }
         replica.role = ReplicaRole::Resolving;
         replica.operational = ReplicaOperationalState::Offline;
-        replica.change = Some(RoleChange::Demotion { until });
+        replica.change = Some(ReplicaRoleChange::Demotion { until });
         self.invalidate_sessions(instance, &group);
         Ok(())
     }
 
     pub(super) fn complete_role_changes(&mut self, group: &str, now: i64, alive: &ProcessStates) {
         let Some(found) = self.groups.get(group) else { return };
-        let changing: Vec<(String, RoleChange)> = found
+        let changing: Vec<(String, ReplicaRoleChange)> = found
             .replicas
             .iter()
             .filter(|(name, _)| self.is_running(alive, name))
@@ -250,17 +263,17 @@ impl SimulationState {
             .collect();
         for (instance, change) in changing {
             match change {
-                RoleChange::Promotion { until, recovering_ms, from, forced } if now >= until => {
+                ReplicaRoleChange::Promotion { until, recovering_ms, from, forced } if now >= until => {
                     self.complete_promotion(group, &instance, from.as_deref(), forced, now + recovering_ms);
                 }
-                RoleChange::Recovery { until } if now >= until => {
+                ReplicaRoleChange::Recovery { until } if now >= until => {
                     if let Some(replica) = self.replica_mut(&instance, group) {
                         replica.operational = ReplicaOperationalState::Online;
                         replica.change = None;
                     }
                 }
-                RoleChange::Handover { to } => self.abort_failed_handover(group, &instance, &to, now, alive),
-                RoleChange::Demotion { until } if now >= until => self.become_secondary(group, &instance),
+                ReplicaRoleChange::Handover { to } => self.abort_failed_handover(group, &instance, &to, now, alive),
+                ReplicaRoleChange::Demotion { until } if now >= until => self.become_secondary(group, &instance),
                 _ => {}
             }
         }
@@ -270,7 +283,7 @@ impl SimulationState {
         let Some(replica) = self.replica_mut(instance, group) else { return };
         replica.role = ReplicaRole::Primary;
         replica.operational = ReplicaOperationalState::Pending;
-        replica.change = Some(RoleChange::Recovery { until: online_at });
+        replica.change = Some(ReplicaRoleChange::Recovery { until: online_at });
         replica.primary = Some(instance.to_owned());
         replica.was_primary = false;
         replica.sessions.clear();
@@ -290,11 +303,12 @@ impl SimulationState {
             self.open_as_primary(group, instance, name, online_at);
         }
         self.invalidate_sessions(instance, group);
-        let in_cluster = self.groups.get(group).is_some_and(|found| found.cluster == ClusterType::Wsfc);
+        let in_cluster =
+            self.groups.get(group).is_some_and(|found| found.cluster == AvailabilityGroupClusterType::Wsfc);
         for other in &others {
             let is_old_primary = Some(other.as_str()) == from;
             let Some(replica) = self.replica(other, group) else { continue };
-            let steps_down = matches!(&replica.change, Some(RoleChange::Handover { to }) if to == instance)
+            let steps_down = matches!(&replica.change, Some(ReplicaRoleChange::Handover { to }) if to == instance)
                 || (in_cluster && (replica.is_primary() || replica.change.is_some()));
             if steps_down {
                 self.become_secondary(group, other);
@@ -316,7 +330,8 @@ impl SimulationState {
         }
     }
 
-    /// Opens a database as primary, starting a new log fork at its last hardened LSN.
+    /// Opens a database on the new primary. This starts a new recovery fork (like a PostgreSQL timeline) at the last
+    /// LSN that the database has on disk.
     fn open_as_primary(&mut self, group: &str, instance: &str, name: &str, online_at: i64) {
         let fork_id = self.guid();
         let SimulationState { logs, servers, .. } = self;
@@ -326,8 +341,10 @@ impl SimulationState {
         };
         let Some(hadr) = copy.hadr.as_mut().filter(|hadr| hadr.group == group) else { return };
         let Some(log) = logs.get_mut(&copy.family) else { return };
-        let needs_recovery =
-            matches!(hadr.movement, SynchronizationState::Reverting { .. } | SynchronizationState::Initializing { .. });
+        let needs_recovery = matches!(
+            hadr.movement,
+            DatabaseSynchronizationState::Reverting { .. } | DatabaseSynchronizationState::Initializing { .. }
+        );
         copy.fork = log.fork(copy.fork, copy.end, fork_id);
         copy.redone = copy.end;
         copy.owed = 0;
@@ -339,19 +356,20 @@ impl SimulationState {
         };
         hadr.recovery = copy.end;
         hadr.suspended = None;
-        hadr.movement = SynchronizationState::NotSynchronizing;
+        hadr.movement = DatabaseSynchronizationState::NotSynchronizing;
     }
 
-    /// Aborts a handover whose target has failed. With WSFC, the old primary resumes its role.
+    /// Aborts a failover if its target replica `to` is no longer being promoted. In a Windows failover cluster, the old
+    /// primary `instance` then becomes primary again.
     fn abort_failed_handover(&mut self, group: &str, instance: &str, to: &str, now: i64, alive: &ProcessStates) {
         let still_promoting = self.is_running(alive, to)
             && self.replica(to, group).is_some_and(|replica| {
-                matches!(replica.change, Some(RoleChange::Promotion { .. })) || replica.is_primary()
+                matches!(replica.change, Some(ReplicaRoleChange::Promotion { .. })) || replica.is_primary()
             });
         if still_promoting {
             return;
         }
-        if self.groups.get(group).is_some_and(|found| found.cluster == ClusterType::Wsfc) {
+        if self.groups.get(group).is_some_and(|found| found.cluster == AvailabilityGroupClusterType::Wsfc) {
             // The failover target's process has exited, so its promotion is no longer in progress.
             if let Some(replica) = self.replica_mut(to, group) {
                 replica.change = None;

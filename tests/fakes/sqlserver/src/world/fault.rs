@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// A fault injected into matching statements.
+/// A fault that a test injects into the SQL statements that match a text pattern.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct InjectedStatementFault {
     /// The affected instance, or `None` for all.

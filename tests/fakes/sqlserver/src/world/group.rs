@@ -1,9 +1,10 @@
-//! An availability group: each replica's state and its copy of the configuration.
+//! A simulated SQL Server availability group: each replica's state and its copy of the configuration.
 //!
-//! There is no single source of truth: a partitioned replica acts on its own stale configuration, and two replicas may
-//! both be primary. The WSFC store holds another copy. `advance` updates all of this as time passes.
+//! There is no single source of truth. A partitioned replica acts on its own stale configuration, and two replicas may
+//! both be primary. The Windows failover cluster stores another copy of the configuration. `advance` updates all copies
+//! as time passes.
 
-use super::database::{DataMovementSuspension, SynchronizationState};
+use super::database::{DataMovementSuspension, DatabaseSynchronizationState};
 use super::log::{ForkId, Guid};
 use super::lsn::Lsn;
 use serde::{Deserialize, Serialize};
@@ -13,11 +14,11 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct AvailabilityGroup {
     pub id: Guid,
     pub name: String,
-    pub cluster: ClusterType,
+    pub cluster: AvailabilityGroupClusterType,
     /// The replicas, keyed by instance name.
     pub replicas: BTreeMap<String, AvailabilityReplica>,
-    /// The instance that the cluster manager last made primary: WSFC, or Pacemaker for an EXTERNAL group. `None` if
-    /// Pacemaker does not manage the group.
+    /// The instance that the cluster manager last made primary. The cluster manager is Windows failover clustering
+    /// (WSFC), or Pacemaker for a group of cluster type EXTERNAL. `None` if no cluster manager controls the group.
     pub owner: Option<String>,
     /// The copy of the group's configuration that the WSFC cluster stores.
     pub store: AvailabilityGroupConfig,
@@ -34,29 +35,29 @@ pub struct AvailabilityGroupListener {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ClusterType {
+pub enum AvailabilityGroupClusterType {
     Wsfc,
     External,
     None,
 }
 
-impl ClusterType {
+impl AvailabilityGroupClusterType {
     /// Returns the number shown in `sys.availability_groups.cluster_type`. The numbers follow the
     /// `AvailabilityGroupClusterType` enum of SQL Server Management Objects; an older Microsoft page has 1 and 2
     /// swapped.
     pub fn code(self) -> u8 {
         match self {
-            ClusterType::Wsfc => 0,
-            ClusterType::None => 1,
-            ClusterType::External => 2,
+            AvailabilityGroupClusterType::Wsfc => 0,
+            AvailabilityGroupClusterType::None => 1,
+            AvailabilityGroupClusterType::External => 2,
         }
     }
 
     pub fn sql_name(self) -> &'static str {
         match self {
-            ClusterType::Wsfc => "wsfc",
-            ClusterType::External => "external",
-            ClusterType::None => "none",
+            AvailabilityGroupClusterType::Wsfc => "wsfc",
+            AvailabilityGroupClusterType::External => "external",
+            AvailabilityGroupClusterType::None => "none",
         }
     }
 }
@@ -67,8 +68,8 @@ pub struct AvailabilityGroupConfig {
     /// The configuration's sequence number. The high 32 bits count failovers, and the low 32 bits count configuration
     /// changes.
     pub sequence: u64,
-    pub members: BTreeMap<String, ReplicaConfig>,
-    /// Databases by name.
+    pub members: BTreeMap<String, AvailabilityReplicaConfig>,
+    /// The ids of the availability group's databases, keyed by database name.
     pub databases: BTreeMap<String, Guid>,
     pub required_synchronized: i32,
     pub health_check_timeout_ms: i32,
@@ -84,12 +85,12 @@ pub struct AvailabilityGroupConfig {
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct ReplicaConfig {
+pub struct AvailabilityReplicaConfig {
     pub id: Guid,
     pub metadata_id: i32,
     pub endpoint: String,
-    pub availability: AvailabilityMode,
-    pub failover: FailoverMode,
+    pub availability: ReplicaAvailabilityMode,
+    pub failover: ReplicaFailoverMode,
     pub session_timeout_seconds: i32,
     pub primary_allow: u8,
     pub secondary_allow: u8,
@@ -102,51 +103,51 @@ pub struct ReplicaConfig {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum AvailabilityMode {
+pub enum ReplicaAvailabilityMode {
     Asynchronous,
     Synchronous,
     ConfigurationOnly,
 }
 
-impl AvailabilityMode {
+impl ReplicaAvailabilityMode {
     pub fn code(self) -> u8 {
         match self {
-            AvailabilityMode::Asynchronous => 0,
-            AvailabilityMode::Synchronous => 1,
-            AvailabilityMode::ConfigurationOnly => 4,
+            ReplicaAvailabilityMode::Asynchronous => 0,
+            ReplicaAvailabilityMode::Synchronous => 1,
+            ReplicaAvailabilityMode::ConfigurationOnly => 4,
         }
     }
 
     pub fn sql_name(self) -> &'static str {
         match self {
-            AvailabilityMode::Asynchronous => "ASYNCHRONOUS_COMMIT",
-            AvailabilityMode::Synchronous => "SYNCHRONOUS_COMMIT",
-            AvailabilityMode::ConfigurationOnly => "CONFIGURATION_ONLY",
+            ReplicaAvailabilityMode::Asynchronous => "ASYNCHRONOUS_COMMIT",
+            ReplicaAvailabilityMode::Synchronous => "SYNCHRONOUS_COMMIT",
+            ReplicaAvailabilityMode::ConfigurationOnly => "CONFIGURATION_ONLY",
         }
     }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum FailoverMode {
+pub enum ReplicaFailoverMode {
     Automatic,
     Manual,
     External,
 }
 
-impl FailoverMode {
+impl ReplicaFailoverMode {
     pub fn code(self) -> u8 {
         match self {
-            FailoverMode::Automatic => 0,
-            FailoverMode::Manual => 1,
-            FailoverMode::External => 2,
+            ReplicaFailoverMode::Automatic => 0,
+            ReplicaFailoverMode::Manual => 1,
+            ReplicaFailoverMode::External => 2,
         }
     }
 
     pub fn sql_name(self) -> &'static str {
         match self {
-            FailoverMode::Automatic => "AUTOMATIC",
-            FailoverMode::Manual => "MANUAL",
-            FailoverMode::External => "EXTERNAL",
+            ReplicaFailoverMode::Automatic => "AUTOMATIC",
+            ReplicaFailoverMode::Manual => "MANUAL",
+            ReplicaFailoverMode::External => "EXTERNAL",
         }
     }
 }
@@ -156,10 +157,10 @@ impl FailoverMode {
 pub struct AvailabilityReplica {
     pub role: ReplicaRole,
     pub operational: ReplicaOperationalState,
-    pub change: Option<RoleChange>,
-    /// The configuration as this instance knows it.
+    pub change: Option<ReplicaRoleChange>,
+    /// This instance's own copy of the availability group configuration, which may be stale.
     pub known: AvailabilityGroupConfig,
-    /// The primary as this instance knows it.
+    /// The name of the instance that this replica believes to be the primary.
     pub primary: Option<String>,
     /// Sessions with other replicas: on the primary with every secondary, on a secondary with its primary.
     pub sessions: BTreeMap<String, ReplicaSession>,
@@ -235,13 +236,13 @@ impl ReplicaOperationalState {
 
 /// A role change in progress.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub enum RoleChange {
+pub enum ReplicaRoleChange {
     /// The replica is being promoted. It reports RESOLVING / PENDING_FAILOVER until the time `until`, and then PRIMARY
     /// / PENDING for `recovering_ms`.
     Promotion { until: i64, recovering_ms: i64, from: Option<String>, forced: bool },
     /// The new primary is recovering its databases. It reports PRIMARY / PENDING until the time `until`.
     Recovery { until: i64 },
-    /// Handing the primary role over to `to`. The replica is RESOLVING meanwhile.
+    /// The old primary is handing its role over to the replica `to`. It reports RESOLVING in the meantime.
     Handover { to: String },
     /// The replica is being demoted by `SET (ROLE = SECONDARY)`. The demotion completes at the time `until`.
     Demotion { until: i64 },
@@ -251,7 +252,7 @@ pub enum RoleChange {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaSession {
     pub connected: bool,
-    /// When the peer stopped responding, while the session still counts as connected.
+    /// The time at which the other replica stopped responding, if the session has not been marked as disconnected yet.
     pub silent_since: Option<i64>,
     pub error: Option<(i32, String, i64)>,
 }
@@ -259,7 +260,7 @@ pub struct ReplicaSession {
 /// A secondary's last report to its primary about one database.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SecondaryDatabaseReport {
-    pub movement: SynchronizationState,
+    pub movement: DatabaseSynchronizationState,
     pub suspended: Option<DataMovementSuspension>,
     pub state: super::database::DatabaseState,
     pub fork: ForkId,

@@ -1,9 +1,8 @@
-//! The transaction log of a database family: its recovery forks of committed transactions, and the tables derived from
-//! them.
+//! The transaction log that all copies of a simulated database share, and the table contents derived from it.
 //!
-//! All copies of a database (primary, secondaries, restored copies) share one log, and differ only in their fork and
-//! position. Each fork has only one writer: a copy that becomes writable starts a new fork. The log keeps every row
-//! that some copy can still reach.
+//! The log branches into recovery forks, which are like PostgreSQL timelines. The copies (primary, secondaries,
+//! restored copies) differ only in their fork and position. Each fork has only one writer: a copy that becomes writable
+//! starts a new fork. The log keeps every row that some copy can still reach.
 
 mod records;
 
@@ -15,7 +14,7 @@ use std::collections::BTreeMap;
 
 pub type Guid = [u8; 16];
 
-/// Index of a fork in its log.
+/// The index of a recovery fork in `TransactionLog::forks`.
 pub type ForkId = usize;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -38,7 +37,7 @@ pub struct RecoveryFork {
 
 /// A committed transaction.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct LogRecord {
+pub struct TransactionLogRecord {
     pub end: Lsn,
     /// The commit time in Unix milliseconds, by the primary's clock.
     pub time: i64,
@@ -103,7 +102,7 @@ pub fn apply(tables: &mut UserTables, change: &TableChange) {
 
 impl TransactionLog {
     pub fn new(family: Guid, first_fork: Guid, at: i64) -> TransactionLog {
-        let first = LogRecord { end: Lsn::START, time: at, changes: Vec::new() };
+        let first = TransactionLogRecord { end: Lsn::START, time: at, changes: Vec::new() };
         TransactionLog {
             family,
             base: UserTables::new(),
@@ -116,7 +115,8 @@ impl TransactionLog {
         }
     }
 
-    /// The recovery path to `fork`: each fork on it, oldest first, with the last LSN that belongs to the path.
+    /// Returns the ancestors of the recovery fork `fork` and the fork itself, oldest first. Each comes with the LSN up
+    /// to which its records are part of the history that ends at `upto`.
     pub fn path(&self, fork: ForkId, upto: Lsn) -> Vec<(ForkId, Lsn)> {
         let mut segments = vec![(fork, upto)];
         let mut at = fork;
@@ -130,14 +130,14 @@ impl TransactionLog {
         segments
     }
 
-    /// Records in order up to and including the one that ends at `upto`.
-    pub fn records(&self, fork: ForkId, upto: Lsn) -> impl Iterator<Item = &LogRecord> {
+    /// Iterates over the log records of `fork` and its ancestors in LSN order, up to and including LSN `upto`.
+    pub fn records(&self, fork: ForkId, upto: Lsn) -> impl Iterator<Item = &TransactionLogRecord> {
         self.path(fork, upto).into_iter().flat_map(move |(fork, limit)| {
             self.forks[fork].records.iter().take_while(move |record| record.end <= limit)
         })
     }
 
-    /// The end LSN of a fork: that of its last record, or its branch point if it is empty.
+    /// Returns the LSN at which a recovery fork ends. A fork without records ends where it branched from its parent.
     pub fn end(&self, fork: ForkId) -> Lsn {
         let fork = &self.forks[fork];
         match fork.records.last() {
@@ -160,7 +160,7 @@ impl TransactionLog {
         common
     }
 
-    /// The last commit at or before `upto`.
+    /// Returns the LSN and time of the last commit at or before LSN `upto`.
     pub fn last_commit(&self, fork: ForkId, upto: Lsn) -> Option<(Lsn, i64)> {
         self.path(fork, upto).into_iter().rev().find_map(|(segment, limit)| {
             let last = self.forks[segment].records.last_where(|record| record.end <= limit)?;
@@ -180,18 +180,19 @@ impl TransactionLog {
             .unwrap_or(Lsn(0))
     }
 
-    /// The last transaction boundary at or before `limit`. Copies stop only between transactions.
+    /// Returns the end LSN of the last complete transaction at or before `limit`. A database copy never stops in the
+    /// middle of a transaction.
     pub fn last_transaction_boundary(&self, fork: ForkId, limit: Lsn) -> Lsn {
         self.last_commit(fork, limit).map_or(Lsn(0), |(end, _)| end)
     }
 
     pub fn append(&mut self, fork: ForkId, time: i64, blocks: u64, changes: Vec<TableChange>) -> Lsn {
         let end = self.end(fork).after(blocks.max(1));
-        self.forks[fork].records.push(LogRecord { end, time, changes });
+        self.forks[fork].records.push(TransactionLogRecord { end, time, changes });
         end
     }
 
-    /// Creates a fork that branches from `from` at `at`.
+    /// Creates a recovery fork that branches from the fork `from` at LSN `at`.
     pub fn fork(&mut self, from: ForkId, at: Lsn, id: Guid) -> ForkId {
         self.forks.push(RecoveryFork { id, parent: Some((from, at)), records: RecoveryForkRecords::default() });
         self.forks.len() - 1
@@ -207,7 +208,8 @@ impl TransactionLog {
         tables
     }
 
-    /// Merges a backup's records that this log does not have yet. Returns the local index of each fork.
+    /// Adds the records from a backup's recovery forks that this log does not have yet. Returns the index in this log
+    /// of each of `forks`.
     pub fn merge(&mut self, forks: &[RecoveryFork]) -> Vec<ForkId> {
         let mut fork_ids: Vec<ForkId> = Vec::new();
         for incoming in forks {

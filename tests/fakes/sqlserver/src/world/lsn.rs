@@ -1,7 +1,8 @@
 //! Log sequence numbers (LSNs), and how SQL Server displays them.
 //!
-//! SQL Server has two notations: zero-padded log block ids (hardened, sent, received, end of log, recovery) and actual
-//! record numbers (redone, commit). The two cannot be compared. The simulation uses a single notation internally.
+//! SQL Server has two notations, which cannot be compared with each other. It shows the hardened, sent, received,
+//! end-of-log and recovery LSNs as zero-padded log block ids. It shows the redone and commit LSNs as actual record
+//! numbers. The simulation uses a single notation internally.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,7 +10,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Lsn(pub u64);
 
-/// Blocks in one virtual log file.
+/// The number of 512-byte blocks in a virtual log file, which is a segment of SQL Server's transaction log.
 const VIRTUAL_LOG_BLOCKS: u64 = 100_000;
 /// The sequence number of a new database's first virtual log file, as seen on real servers.
 const FIRST_VIRTUAL_LOG: u64 = 34;

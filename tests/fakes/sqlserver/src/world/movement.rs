@@ -1,15 +1,17 @@
-//! Data movement: ALTER DATABASE … SET HADR (suspend, resume, join, leave), and adding databases to an availability
-//! group. Replication honours the suspension set here.
+//! Simulates the T-SQL statements that control which databases an availability group replicates: `ALTER DATABASE … SET
+//! HADR` (suspend, resume, join, leave) and adding a database to the group. The replication rules skip databases that
+//! are suspended.
 
 use super::database::{
-    DataMovementSuspendReason, DataMovementSuspension, DatabaseState, HadrMembership, RecoveryModel,
-    ReplicationTimestamps, SynchronizationState,
+    AvailabilityGroupMembership, DataMovementSuspendReason, DataMovementSuspension, DatabaseRecoveryModel,
+    DatabaseState, DatabaseSynchronizationState, ReplicationTimestamps,
 };
 use super::group::{AvailabilityGroupConfig, ReplicaRole};
 use super::{ProcessStates, SimulationState, SqlError};
 
 impl SimulationState {
-    /// Returns a database's availability group, or the SET HADR error if it is not in one.
+    /// Returns the name of the availability group that a database belongs to. If it belongs to none, returns the error
+    /// that `ALTER DATABASE … SET HADR` raises in that case.
     fn group_of(&self, instance: &str, name: &str) -> Result<String, SqlError> {
         let database = self.database(instance, name).ok_or_else(|| SqlError::new(5011, &[name]))?;
         match &database.hadr {
@@ -100,10 +102,10 @@ impl SimulationState {
         database.ready_to_roll_forward = false;
         database.redone = database.end;
         database.epoch += 1;
-        database.hadr = Some(HadrMembership {
+        database.hadr = Some(AvailabilityGroupMembership {
             group,
             database: hadr_id,
-            movement: SynchronizationState::Initializing { until },
+            movement: DatabaseSynchronizationState::Initializing { until },
             suspended: None,
             recovery: database.end,
             times: ReplicationTimestamps::default(),
@@ -111,7 +113,8 @@ impl SimulationState {
         Ok(())
     }
 
-    /// `SET HADR OFF`: the copy leaves its group and is RESTORING.
+    /// Executes `ALTER DATABASE … SET HADR OFF` on a secondary. The database leaves its availability group and goes
+    /// into the RESTORING state.
     pub fn leave_group(&mut self, instance: &str, name: &str) -> Result<(), SqlError> {
         let group = self.group_of(instance, name)?;
         if self.replica(instance, &group).is_some_and(super::group::AvailabilityReplica::is_primary) {
@@ -134,16 +137,19 @@ impl SimulationState {
         if database.hadr.is_some() {
             return Err(SqlError::new(35244, &[name, &group]));
         }
-        if database.recovery != RecoveryModel::Full || database.last_full_backup.is_none() || !database.is_online() {
+        if database.recovery != DatabaseRecoveryModel::Full
+            || database.last_full_backup.is_none()
+            || !database.is_online()
+        {
             return Err(SqlError::new(1475, &[name]));
         }
         let (own_name, end) = (database.name.clone(), database.end);
         let id = self.guid();
         let database = self.database_mut(instance, name).expect("the database exists, as checked above");
-        database.hadr = Some(HadrMembership {
+        database.hadr = Some(AvailabilityGroupMembership {
             group: group.clone(),
             database: id,
-            movement: SynchronizationState::NotSynchronizing,
+            movement: DatabaseSynchronizationState::NotSynchronizing,
             suspended: None,
             recovery: end,
             times: ReplicationTimestamps::default(),
@@ -154,7 +160,8 @@ impl SimulationState {
         Ok(())
     }
 
-    /// `REMOVE DATABASE` on the primary. The database stays online there and is RESTORING on the secondaries.
+    /// Executes `REMOVE DATABASE` on the primary, which removes the database from the availability group. The database
+    /// stays online on the primary and goes into the RESTORING state on the secondaries.
     pub fn remove_database(&mut self, instance: &str, group: &str, name: &str) -> Result<(), SqlError> {
         let group = self.require_primary(instance, group)?;
         let Some(copy) = self.copy(instance, &group, name) else {
@@ -208,6 +215,6 @@ fn set_suspended(copy: &mut super::database::SimulatedDatabase, suspend: bool, b
         }
     } else if hadr.suspended.is_some_and(|suspension| !by_primary || suspension.by_primary) {
         hadr.suspended = None;
-        hadr.movement = SynchronizationState::NotSynchronizing;
+        hadr.movement = DatabaseSynchronizationState::NotSynchronizing;
     }
 }

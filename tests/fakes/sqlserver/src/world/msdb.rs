@@ -1,13 +1,14 @@
-//! The contents of an instance's msdb: backup and restore history, and log shipping with its jobs.
+//! The contents of an instance's `msdb` system database: backup and restore history, and the log shipping configuration
+//! and jobs.
 //!
-//! The history outlives dropped databases. As in SQL Server, a restore copies the backup's header rows into the msdb of
-//! the restoring instance.
+//! History entries remain after their database is dropped. As in SQL Server, a restore copies the backup's header rows
+//! into the `msdb` of the restoring instance.
 
 use super::log::Guid;
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct MsdbState {
+pub struct MsdbDatabaseState {
     pub backups: Vec<BackupSet>,
     pub restores: Vec<RestoreHistoryEntry>,
     pub shipped_from: Vec<LogShippingPrimary>,
@@ -144,7 +145,7 @@ pub enum LogShippingJobKind {
     Restore(Guid),
 }
 
-impl MsdbState {
+impl MsdbDatabaseState {
     pub fn job_named(&self, name: &str) -> Option<&SqlAgentJob> {
         self.jobs.iter().find(|job| job.name.eq_ignore_ascii_case(name))
     }

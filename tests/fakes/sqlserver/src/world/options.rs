@@ -16,26 +16,28 @@ pub struct SimulationTimings {
     pub failover_recovering_ms: i64,
     /// Time from the loss of a primary to the automatic failover.
     pub failure_detection_ms: i64,
-    /// Time spent in NOT SYNCHRONIZING after connecting to the primary.
+    /// The time that a secondary database spends in the NOT SYNCHRONIZING state after it connects to the primary.
     pub connect_ms: i64,
-    /// Minimum time in SYNCHRONIZING before a synchronous copy becomes SYNCHRONIZED.
+    /// The minimum time that a synchronous secondary database spends in the SYNCHRONIZING state before it becomes
+    /// SYNCHRONIZED.
     pub synchronize_ms: i64,
-    /// Time spent in REVERTING when log must be undone.
+    /// The time that a secondary database spends in the REVERTING state, undoing log records that the primary does not
+    /// have.
     pub revert_ms: i64,
-    /// Time spent in INITIALIZING after a join.
+    /// The time that a secondary database spends in the INITIALIZING state after it joins an availability group.
     pub initialize_ms: i64,
-    /// How far an asynchronous copy lags behind.
+    /// The replication lag of an asynchronous secondary database.
     pub asynchronous_lag_ms: i64,
-    /// How far redo lags behind hardening.
+    /// The delay between a secondary writing a log record to disk and replaying it.
     pub redo_lag_ms: i64,
-    /// Base duration of a backup or restore. Each log record adds a little.
+    /// The base duration of a backup. The simulator adds a little time for each log record.
     pub backup_ms: i64,
     pub restore_ms: i64,
     /// Time that a starting instance spends in RESOLVING.
     pub start_ms: i64,
-    /// A process without a heartbeat (stopped, not killed) is considered hung after this time.
+    /// The time without a heartbeat after which a simulator process that is still alive counts as hung.
     pub hung_after_ms: i64,
-    /// Built-in write load: records per second, by database name.
+    /// The write load that the simulator generates, in log records per second, keyed by database name.
     pub load: BTreeMap<String, u32>,
 }
 
@@ -92,23 +94,27 @@ pub struct UnconfirmedSqlServerBehavior {
     pub unknown_group: i32,
     /// If true, `SET SINGLE_USER` works on a STANDBY database. If false, it fails with error 5063.
     pub single_user_on_standby: bool,
-    /// A RESOLVING replica keeps its last `synchronization_health`; otherwise it shows 0.
+    /// If true, a replica in the RESOLVING role keeps reporting its last `synchronization_health`. If false, it reports
+    /// 0 (not healthy).
     pub resolving_health_kept: bool,
-    /// A secondary without a primary shows the last known name in `primary_replica`; otherwise NULL.
+    /// If true, a secondary that has lost its primary still shows that primary's name in the `primary_replica` column.
+    /// If false, it shows NULL.
     pub stale_primary_name: bool,
-    /// With CLUSTER_TYPE = NONE, a forced failover to a synchronized replica demotes a running primary (seen once with
-    /// SQL Server 2025).
+    /// Whether a forced failover to a synchronized replica also demotes the running primary, in an availability group
+    /// with `CLUSTER_TYPE = NONE`. This was observed once, with SQL Server 2025.
     pub none_force_swaps_roles: bool,
     /// After a planned failover of an EXTERNAL group, the old primary still reports PRIMARY until it is explicitly
     /// demoted.
     pub external_old_primary_stays: bool,
     /// With CLUSTER_TYPE = NONE, a restarted primary becomes primary again; otherwise it stays RESOLVING.
     pub none_primary_returns: bool,
-    /// Secondaries of a WSFC group whose primary died show RESOLVING; otherwise SECONDARY.
+    /// If true, the secondaries in a Windows failover cluster report the role RESOLVING after their primary dies. If
+    /// false, they keep reporting SECONDARY.
     pub leaderless_resolving: bool,
     /// The error for reading a database without quorum: 988 or 983.
     pub read_without_quorum: i32,
-    /// The error for SET HADR on a database outside any group: 35242 or 35239.
+    /// The error number that `ALTER DATABASE … SET HADR` returns for a database that is not in an availability group:
+    /// 35242 or 35239.
     pub hadr_without_group: i32,
     /// Whether SQL Server messages 41131 and 41149 after a failover are errors (class 16) rather than informational
     /// (class 10).

@@ -1,10 +1,10 @@
-//! Simulates Pacemaker managing an EXTERNAL group: it promotes one replica and demotes any other that claims to be
-//! primary.
+//! Simulates Pacemaker managing an availability group of cluster type EXTERNAL. Pacemaker promotes one replica and
+//! demotes any other replica that reports itself as primary.
 //!
-//! This follows the source of the resource agent (microsoft/mssql-server-ha, `monitor`). A group can also be unmanaged,
-//! as after `pcs resource unmanage`. Then nothing prevents a split brain.
+//! The behaviour follows the `monitor` operation of Microsoft's resource agent (microsoft/mssql-server-ha). If the
+//! group is unmanaged, as after `pcs resource unmanage`, nothing prevents a split brain.
 
-use super::group::{AvailabilityReplica, ClusterType};
+use super::group::{AvailabilityGroupClusterType, AvailabilityReplica};
 use super::{ProcessStates, SimulationState};
 
 impl SimulationState {
@@ -30,7 +30,11 @@ impl SimulationState {
     /// as a secondary. If the replica that Pacemaker promoted is no longer primary, Pacemaker treats it as failed and
     /// promotes it again.
     pub(super) fn monitor(&mut self, group: &str, now: i64, alive: &ProcessStates) {
-        let Some(found) = self.groups.get(group).filter(|found| found.cluster == ClusterType::External) else { return };
+        let Some(found) =
+            self.groups.get(group).filter(|found| found.cluster == AvailabilityGroupClusterType::External)
+        else {
+            return;
+        };
         let Some(expected) = found.owner.clone() else { return };
         let is_primary = |replica: &AvailabilityReplica| replica.is_primary() && !replica.taken_offline;
         let rogue_primaries: Vec<String> = found

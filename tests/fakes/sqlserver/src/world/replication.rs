@@ -1,14 +1,16 @@
-//! Log replication from a primary to its secondaries, and their connection, synchronization and failover readiness.
+//! Simulates transaction log replication from a primary to its secondaries, including their connection state,
+//! synchronization state and failover readiness.
 //!
-//! A copy is SYNCHRONIZED only if it has every acknowledged transaction. A primary knows only what each secondary last
-//! reported.
+//! A secondary database is SYNCHRONIZED only if it has every acknowledged transaction. A primary knows only what each
+//! secondary last reported.
 
-use super::database::{DataMovementSuspendReason, DataMovementSuspension, DatabaseState, SynchronizationState};
+use super::database::{DataMovementSuspendReason, DataMovementSuspension, DatabaseState, DatabaseSynchronizationState};
 use super::group::{
-    AvailabilityMode, ClusterType, ReplicaOperationalState, ReplicaRole, ReplicaSession, SecondaryDatabaseReport,
+    AvailabilityGroupClusterType, ReplicaAvailabilityMode, ReplicaOperationalState, ReplicaRole, ReplicaSession,
+    SecondaryDatabaseReport,
 };
 use super::lsn::Lsn;
-use super::{LinkState, ProcessStates, SimulationState};
+use super::{NetworkLinkState, ProcessStates, SimulationState};
 
 impl SimulationState {
     /// Updates the sessions between primaries and secondaries: connects, stalls, timeouts and disconnects.
@@ -48,7 +50,7 @@ impl SimulationState {
     fn follow(&mut self, group: &str, instance: &str, instances: &[String], now: i64, alive: &ProcessStates) {
         let best = instances
             .iter()
-            .filter(|other| *other != instance && self.link_state(alive, instance, other) == LinkState::Open)
+            .filter(|other| *other != instance && self.link_state(alive, instance, other) == NetworkLinkState::Open)
             .filter_map(|other| self.replica(other, group).map(|replica| (other, replica)))
             .filter(|(_, replica)| {
                 replica.is_primary() && !replica.taken_offline && replica.known.members.contains_key(instance)
@@ -59,7 +61,7 @@ impl SimulationState {
             let last = self.replica(instance, group).and_then(|replica| replica.primary.clone());
             if let Some(last) = last {
                 let is_primary = self.replica(&last, group).is_some_and(super::group::AvailabilityReplica::is_primary);
-                let path = if is_primary { self.link_state(alive, instance, &last) } else { LinkState::Closed };
+                let path = if is_primary { self.link_state(alive, instance, &last) } else { NetworkLinkState::Closed };
                 self.expire_session(group, instance, &last, path, now);
             }
             return;
@@ -81,11 +83,13 @@ impl SimulationState {
             // Only a replica in the SECONDARY role can receive log from the primary, so the network state matters only
             // in that case.
             Some(ReplicaRole::Secondary) => self.link_state(alive, primary, other),
-            _ if self.link_state(alive, primary, other) == LinkState::Unresponsive => LinkState::Unresponsive,
-            _ => LinkState::Closed,
+            _ if self.link_state(alive, primary, other) == NetworkLinkState::Unresponsive => {
+                NetworkLinkState::Unresponsive
+            }
+            _ => NetworkLinkState::Closed,
         };
         let follows = self.replica(other, group).and_then(|replica| replica.primary.clone());
-        if path == LinkState::Open && follows.as_deref().is_none_or(|name| name == primary) {
+        if path == NetworkLinkState::Open && follows.as_deref().is_none_or(|name| name == primary) {
             if let Some(replica) = self.replica_mut(primary, group) {
                 replica
                     .sessions
@@ -96,14 +100,15 @@ impl SimulationState {
                 group,
                 primary,
                 other,
-                if path == LinkState::Open { LinkState::Closed } else { path },
+                if path == NetworkLinkState::Open { NetworkLinkState::Closed } else { path },
                 now,
             );
         }
     }
 
-    /// Handles a session that gets no responses: it stays connected until the session timeout, then disconnects.
-    fn expire_session(&mut self, group: &str, instance: &str, other: &str, path: LinkState, now: i64) {
+    /// Disconnects the session between two replicas when `other` is unreachable. If `other` is merely unresponsive, the
+    /// session stays connected until the session timeout has passed.
+    fn expire_session(&mut self, group: &str, instance: &str, other: &str, path: NetworkLinkState, now: i64) {
         let Some(replica) = self.replica_mut(instance, group) else { return };
         let timeout_ms =
             replica.known.members.get(other).map_or(10_000, |entry| i64::from(entry.session_timeout_seconds) * 1000);
@@ -114,11 +119,11 @@ impl SimulationState {
         });
         if session.connected {
             let since = *session.silent_since.get_or_insert(now);
-            if path == LinkState::Unresponsive && now - since < timeout_ms {
+            if path == NetworkLinkState::Unresponsive && now - since < timeout_ms {
                 return;
             }
         }
-        let (number, reason) = if path == LinkState::Unresponsive {
+        let (number, reason) = if path == NetworkLinkState::Unresponsive {
             (
                 35201,
                 "A connection timeout has occurred while attempting to establish a connection to availability replica",
@@ -133,7 +138,7 @@ impl SimulationState {
         if is_primary {
             for ((instance, _), report) in &mut replica.reports {
                 if instance == other {
-                    report.movement = SynchronizationState::NotSynchronizing;
+                    report.movement = DatabaseSynchronizationState::NotSynchronizing;
                 }
             }
             replica.known.ready.retain(|(instance, _)| instance != other);
@@ -166,7 +171,7 @@ impl SimulationState {
         if let Some(server) = self.servers.get_mut(instance) {
             for hadr in server.databases.values_mut().filter_map(|database| database.hadr.as_mut()) {
                 if hadr.group == group {
-                    hadr.movement = SynchronizationState::NotSynchronizing;
+                    hadr.movement = DatabaseSynchronizationState::NotSynchronizing;
                 }
             }
         }
@@ -175,12 +180,13 @@ impl SimulationState {
     pub(super) fn stop_movement(&mut self, instance: &str) {
         if let Some(server) = self.servers.get_mut(instance) {
             for hadr in server.databases.values_mut().filter_map(|database| database.hadr.as_mut()) {
-                hadr.movement = SynchronizationState::NotSynchronizing;
+                hadr.movement = DatabaseSynchronizationState::NotSynchronizing;
             }
         }
     }
 
-    /// Whether both replicas use synchronous-commit mode.
+    /// Whether the replicas `primary` and `other` both use synchronous-commit mode, according to the primary's
+    /// configuration.
     pub fn synchronous_pair(&self, group: &str, primary: &str, other: &str) -> bool {
         self.replica(primary, group).is_some_and(|replica| {
             [primary, other].iter().all(|name| {
@@ -188,7 +194,7 @@ impl SimulationState {
                     .known
                     .members
                     .get(*name)
-                    .is_some_and(|member| member.availability == AvailabilityMode::Synchronous)
+                    .is_some_and(|member| member.availability == ReplicaAvailabilityMode::Synchronous)
             })
         })
     }
@@ -214,7 +220,7 @@ impl SimulationState {
                 let inbound = self.replica(&member, group).and_then(|replica| replica.sessions.get(&primary)).cloned();
                 let open =
                     [outbound, inbound].iter().all(|session| session.as_ref().is_some_and(|entry| entry.connected))
-                        && self.link_state(alive, &primary, &member) == LinkState::Open;
+                        && self.link_state(alive, &primary, &member) == NetworkLinkState::Open;
                 for database in &databases {
                     if open {
                         self.send_log(group, &primary, &member, database, elapsed);
@@ -253,30 +259,32 @@ impl SimulationState {
         };
         // The primary moved to another recovery fork while this copy was not replicating.
         if hadr.movement.is_receiving_log() && own_fork != fork {
-            hadr.movement = SynchronizationState::NotSynchronizing;
+            hadr.movement = DatabaseSynchronizationState::NotSynchronizing;
         }
         match hadr.movement {
-            SynchronizationState::NotSynchronizing => {
-                hadr.movement = SynchronizationState::Connecting { until: now + options.connect_ms }
+            DatabaseSynchronizationState::NotSynchronizing => {
+                hadr.movement = DatabaseSynchronizationState::Connecting { until: now + options.connect_ms }
             }
-            SynchronizationState::Connecting { until } | SynchronizationState::Initializing { until }
+            DatabaseSynchronizationState::Connecting { until }
+            | DatabaseSynchronizationState::Initializing { until }
                 if now >= until =>
             {
                 let common = log.last_common_lsn(own_fork, end, fork);
                 if common < end {
-                    hadr.movement = SynchronizationState::Reverting { until: now + options.revert_ms, to: common };
+                    hadr.movement =
+                        DatabaseSynchronizationState::Reverting { until: now + options.revert_ms, to: common };
                 } else {
                     copy.fork = fork;
-                    hadr.movement = SynchronizationState::Synchronizing { since: now };
+                    hadr.movement = DatabaseSynchronizationState::Synchronizing { since: now };
                 }
             }
-            SynchronizationState::Reverting { until, to } if now >= until => {
+            DatabaseSynchronizationState::Reverting { until, to } if now >= until => {
                 let to = to.min(log.last_common_lsn(own_fork, end, fork));
                 copy.end = to;
                 copy.redone = copy.redone.min(to);
                 copy.fork = fork;
                 hadr.recovery = to;
-                hadr.movement = SynchronizationState::Synchronizing { since: now };
+                hadr.movement = DatabaseSynchronizationState::Synchronizing { since: now };
             }
             _ => {}
         }
@@ -302,12 +310,14 @@ impl SimulationState {
             hadr.times.redone = now;
         }
         hadr.movement = match hadr.movement {
-            SynchronizationState::Synchronizing { since }
+            DatabaseSynchronizationState::Synchronizing { since }
                 if synchronous && copy.end == source_end && now - since >= options.synchronize_ms =>
             {
-                SynchronizationState::Synchronized
+                DatabaseSynchronizationState::Synchronized
             }
-            SynchronizationState::Synchronized if !synchronous => SynchronizationState::Synchronizing { since: now },
+            DatabaseSynchronizationState::Synchronized if !synchronous => {
+                DatabaseSynchronizationState::Synchronizing { since: now }
+            }
             other => other,
         };
     }
@@ -356,15 +366,18 @@ impl SimulationState {
         let since = self.clock;
         let Some(primary_replica) = self.replica_mut(primary, group) else { return };
         if let Some(report) = primary_replica.reports.get_mut(&(member.to_owned(), name.to_owned()))
-            && report.movement == SynchronizationState::Synchronized
+            && report.movement == DatabaseSynchronizationState::Synchronized
         {
-            report.movement = SynchronizationState::Synchronizing { since };
+            report.movement = DatabaseSynchronizationState::Synchronizing { since };
         }
     }
 
-    /// Updates `is_failover_ready` on the primary. Without quorum, it cannot be updated.
+    /// Updates the primary's `is_failover_ready` flag for one secondary database. In a Windows failover cluster, the
+    /// flag cannot change while the primary has no quorum.
     fn update_failover_readiness(&mut self, group: &str, primary: &str, member: &str, name: &str) {
-        if self.groups.get(group).is_some_and(|group| group.cluster == ClusterType::Wsfc) && !self.has_quorum(primary) {
+        if self.groups.get(group).is_some_and(|group| group.cluster == AvailabilityGroupClusterType::Wsfc)
+            && !self.has_quorum(primary)
+        {
             return;
         }
         let Some(primary_replica) = self.replica_mut(primary, group) else { return };
@@ -373,7 +386,7 @@ impl SimulationState {
         let synchronized = primary_replica
             .reports
             .get(&key)
-            .is_some_and(|report| report.movement == SynchronizationState::Synchronized);
+            .is_some_and(|report| report.movement == DatabaseSynchronizationState::Synchronized);
         if connected && synchronized {
             primary_replica.known.ready.insert(key);
         } else {
@@ -389,7 +402,7 @@ impl SimulationState {
                 .known
                 .members
                 .get(primary)
-                .is_some_and(|member| member.availability == AvailabilityMode::Synchronous);
+                .is_some_and(|member| member.availability == ReplicaAvailabilityMode::Synchronous);
             let key = (primary.to_owned(), name.clone());
             if state.is_some() {
                 primary_replica.known.joined.insert(key.clone());
@@ -422,14 +435,15 @@ impl SimulationState {
             .reports
             .iter()
             .filter(|((_, database), report)| {
-                database.eq_ignore_ascii_case(name) && report.movement == SynchronizationState::Synchronized
+                database.eq_ignore_ascii_case(name) && report.movement == DatabaseSynchronizationState::Synchronized
             })
             .filter(|((member, _), _)| replica.sessions.get(member).is_some_and(|session| session.connected))
             .map(|((member, _), _)| member.as_str())
             .collect()
     }
 
-    /// Whether this replica's view of its group is reliable, meaning that it is neither resolving nor failed.
+    /// Whether the replica on `instance` has a settled role: it is PRIMARY or SECONDARY, and its operational state is
+    /// ONLINE.
     pub fn is_role_stable(&self, instance: &str, group: &str) -> bool {
         self.replica(instance, group).is_some_and(|replica| {
             replica.role != ReplicaRole::Resolving && replica.operational == ReplicaOperationalState::Online

@@ -3,15 +3,15 @@
 //! All of this persists while the instance's process is dead.
 
 use super::database::SimulatedDatabase;
-use super::msdb::MsdbState;
+use super::msdb::MsdbDatabaseState;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct ServerInstance {
+pub struct SqlServerInstance {
     /// The instance name, in the form `HOST` or `HOST\INSTANCE`.
     pub name: String,
-    /// `host:port` where it listens.
+    /// The address on which the instance listens, as `host:port`.
     pub address: String,
     /// The cluster node that hosts the instance. Defaults to the host part of its name.
     pub node: String,
@@ -24,7 +24,7 @@ pub struct ServerInstance {
     pub logins: BTreeMap<String, SqlLoginAccount>,
     /// The instance's databases, including the system databases, keyed by lower-case name.
     pub databases: BTreeMap<String, SimulatedDatabase>,
-    pub msdb: MsdbState,
+    pub msdb: MsdbDatabaseState,
     pub started_at: i64,
     /// Whether a simulator process has ever been started for this instance. Until then, the instance is treated as
     /// running and in its initial state.
@@ -106,9 +106,9 @@ impl SqlLoginAccount {
     }
 }
 
-impl ServerInstance {
-    pub fn new(name: &str, address: &str, at: i64) -> ServerInstance {
-        ServerInstance {
+impl SqlServerInstance {
+    pub fn new(name: &str, address: &str, at: i64) -> SqlServerInstance {
+        SqlServerInstance {
             name: name.to_owned(),
             address: address.to_owned(),
             node: name.split('\\').next().unwrap_or(name).to_owned(),
@@ -118,7 +118,7 @@ impl ServerInstance {
             agent_running: true,
             logins: BTreeMap::new(),
             databases: BTreeMap::new(),
-            msdb: MsdbState::default(),
+            msdb: MsdbDatabaseState::default(),
             started_at: at,
             begun: false,
             force_encryption: false,

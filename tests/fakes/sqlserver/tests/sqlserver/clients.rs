@@ -15,10 +15,10 @@ use tokio_util::compat::TokioAsyncWriteCompatExt as _;
 
 /// The client library that runs a query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ClientDriver {
+pub enum SqlClientDriver {
     /// The Rust client tiberius. It reports only the first error of a response, and no informational messages.
     Tiberius,
-    /// python-tds. Reports every error and informational message.
+    /// The Python client python-tds. It reports every error and informational message.
     PyTds,
     /// The Python client pymssql, which uses FreeTDS. It reports a single error: the first one with the highest
     /// severity, combined with the texts of all errors. For a successful statement, it reports all informational
@@ -26,11 +26,11 @@ pub enum ClientDriver {
     PyMsSql,
 }
 
-pub const ALL: [ClientDriver; 3] = [ClientDriver::Tiberius, ClientDriver::PyTds, ClientDriver::PyMsSql];
+pub const ALL: [SqlClientDriver; 3] = [SqlClientDriver::Tiberius, SqlClientDriver::PyTds, SqlClientDriver::PyMsSql];
 
 /// The instance to connect to, and the login settings.
 #[derive(Debug, Clone)]
-pub struct ConnectionTarget {
+pub struct SqlConnectionSettings {
     pub address: SocketAddr,
     pub user: String,
     pub password: String,
@@ -38,17 +38,17 @@ pub struct ConnectionTarget {
     pub database: String,
     /// Sets ApplicationIntent=ReadOnly if the client supports it ([`Client::has_read_only_intent`]).
     pub read_only: bool,
-    /// The CA certificate file. If set, the connection uses TLS and the certificate is verified for the host name
-    /// `localhost`, which the Python clients then connect to. If unset, TLS is off, except for pymssql, which decides
-    /// on its own.
+    /// The CA certificate file. If set, the client connects to `localhost` with TLS and verifies the server certificate
+    /// for that name. If unset, the client does not use TLS, except for pymssql, which decides on its own.
     pub ca_file: Option<std::path::PathBuf>,
-    /// Keeps the Python clients' default settings, which open a transaction immediately. Otherwise they use autocommit.
+    /// If true, the Python clients keep their default settings, with which they open a transaction immediately. If
+    /// false, they use autocommit.
     pub defaults: bool,
     /// Time in seconds after which the Python clients cancel a query.
     pub timeout_s: Option<u32>,
 }
 
-impl ConnectionTarget {
+impl SqlConnectionSettings {
     pub fn new(address: SocketAddr, user: &str, password: &str) -> Self {
         Self {
             address,
@@ -88,21 +88,20 @@ impl ConnectionTarget {
     }
 }
 
-/// A statement to execute.
 #[derive(Debug, Clone)]
-pub enum ClientStatement {
-    /// Sent as a SQL batch.
+pub enum SqlClientStatement {
+    /// A statement that is sent as a plain SQL batch, without parameters.
     Batch(String),
     /// A parameterized query with numbers, strings, booleans or null. Placeholders are `@P1`, `@P2` for tiberius and
     /// `%s` for Python. pymssql interpolates the values into the text.
     Parameters(String, Vec<Json>),
-    /// A procedure call by name. Python clients only.
+    /// A call of a stored procedure by name, with its arguments. Only the Python clients support this.
     Procedure(String, Vec<Json>),
 }
 
-impl From<&str> for ClientStatement {
+impl From<&str> for SqlClientStatement {
     fn from(text: &str) -> Self {
-        ClientStatement::Batch(text.into())
+        SqlClientStatement::Batch(text.into())
     }
 }
 
@@ -115,7 +114,6 @@ pub struct ClientResultSet {
     pub rows: Vec<Vec<Json>>,
 }
 
-/// The result of a statement.
 #[derive(Debug, Clone, PartialEq, Default, serde::Deserialize)]
 pub struct ClientQueryResult {
     pub sets: Vec<ClientResultSet>,
@@ -133,7 +131,6 @@ impl ClientQueryResult {
     }
 }
 
-/// An error returned by the server.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Deserialize)]
 pub struct ServerError {
     pub number: i32,
@@ -144,32 +141,33 @@ pub struct ServerError {
 
 /// A failed statement or login. `errors` is empty if the connection or the client failed.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Deserialize)]
-pub struct ClientFailure {
+pub struct SqlClientError {
     pub errors: Vec<ServerError>,
     /// The client's own error text.
     pub text: String,
 }
 
-impl ClientFailure {
+impl SqlClientError {
     /// The error numbers that the client reports, or `[0]` if the server returned none.
     pub fn numbers(&self) -> Vec<i32> {
         if self.errors.is_empty() { vec![0] } else { self.errors.iter().map(|error| error.number).collect() }
     }
 }
 
-impl ClientDriver {
+impl SqlClientDriver {
     /// Whether this client can request read-only intent. The Python clients cannot: pytds 1.11 sets a nonexistent
     /// protocol bit, and pymssql has no such option.
     pub fn has_read_only_intent(self) -> bool {
-        self == ClientDriver::Tiberius
+        self == SqlClientDriver::Tiberius
     }
 
-    /// Given a response's errors in order, with their classes, returns the numbers that this client reports.
+    /// Returns the error numbers that this client reports when the server sends `errors`. Each entry of `errors` is an
+    /// error number and its severity class, in the order sent.
     pub fn reported_errors(self, errors: &[(i32, u8)]) -> Vec<i32> {
         match self {
-            ClientDriver::Tiberius => errors.iter().take(1).map(|error| error.0).collect(),
-            ClientDriver::PyTds => errors.iter().map(|error| error.0).collect(),
-            ClientDriver::PyMsSql => {
+            SqlClientDriver::Tiberius => errors.iter().take(1).map(|error| error.0).collect(),
+            SqlClientDriver::PyTds => errors.iter().map(|error| error.0).collect(),
+            SqlClientDriver::PyMsSql => {
                 let highest = errors.iter().map(|error| error.1).max();
                 errors.iter().find(|error| Some(error.1) == highest).map(|error| error.0).into_iter().collect()
             }
@@ -178,9 +176,9 @@ impl ClientDriver {
 
     fn python(self) -> Option<&'static str> {
         match self {
-            ClientDriver::Tiberius => None,
-            ClientDriver::PyTds => Some("pytds"),
-            ClientDriver::PyMsSql => Some("pymssql"),
+            SqlClientDriver::Tiberius => None,
+            SqlClientDriver::PyTds => Some("pytds"),
+            SqlClientDriver::PyMsSql => Some("pymssql"),
         }
     }
 }
@@ -188,27 +186,27 @@ impl ClientDriver {
 /// The timeout for a statement. It is longer than any test statement takes, and the test fails if it expires.
 const DEADLINE: std::time::Duration = std::time::Duration::from_secs(60);
 
-/// The results of statements on one connection. The outer error is a login failure.
-pub type ConnectionResults = Result<Vec<Result<ClientQueryResult, ClientFailure>>, ClientFailure>;
+/// The result of each statement that ran on one connection, or an error if the login failed.
+pub type StatementResults = Result<Vec<Result<ClientQueryResult, SqlClientError>>, SqlClientError>;
 
 /// Executes the statements in order on one connection.
 pub fn run<S>(
-    client: ClientDriver,
-    target: &ConnectionTarget,
+    client: SqlClientDriver,
+    target: &SqlConnectionSettings,
     statements: impl IntoIterator<Item = S>,
-) -> impl Future<Output = ConnectionResults>
+) -> impl Future<Output = StatementResults>
 where
-    S: Into<ClientStatement>,
+    S: Into<SqlClientStatement>,
 {
     run_all(client, target, statements.into_iter().map(Into::into).collect())
 }
 
 /// The non-generic implementation of `run`. It is a separate function so that it is compiled only once.
 async fn run_all(
-    client: ClientDriver,
-    target: &ConnectionTarget,
-    statements: Vec<ClientStatement>,
-) -> ConnectionResults {
+    client: SqlClientDriver,
+    target: &SqlConnectionSettings,
+    statements: Vec<SqlClientStatement>,
+) -> StatementResults {
     let execution = async {
         match client.python() {
             None => through_tiberius(target, &statements).await,
@@ -220,24 +218,28 @@ async fn run_all(
         .unwrap_or_else(|_| panic!("{client:?} timed out running {statements:?}"))
 }
 
-async fn through_python(name: &str, target: &ConnectionTarget, statements: &[ClientStatement]) -> ConnectionResults {
+async fn through_python(
+    name: &str,
+    target: &SqlConnectionSettings,
+    statements: &[SqlClientStatement],
+) -> StatementResults {
     #[derive(serde::Deserialize)]
     #[serde(untagged)]
     enum PythonStatementOutcome {
         Answer(ClientQueryResult),
-        Failure(ClientFailure),
+        Failure(SqlClientError),
     }
     #[derive(serde::Deserialize)]
     struct PythonClientOutput {
-        login: Option<ClientFailure>,
+        login: Option<SqlClientError>,
         answers: Vec<PythonStatementOutcome>,
     }
     let statements: Vec<Json> = statements
         .iter()
         .map(|statement| match statement {
-            ClientStatement::Batch(sql) => json!({ "sql": sql, "parameters": [] }),
-            ClientStatement::Parameters(sql, parameters) => json!({ "sql": sql, "parameters": parameters }),
-            ClientStatement::Procedure(name, parameters) => json!({ "procedure": name, "parameters": parameters }),
+            SqlClientStatement::Batch(sql) => json!({ "sql": sql, "parameters": [] }),
+            SqlClientStatement::Parameters(sql, parameters) => json!({ "sql": sql, "parameters": parameters }),
+            SqlClientStatement::Procedure(name, parameters) => json!({ "procedure": name, "parameters": parameters }),
         })
         .collect();
     let host = if target.ca_file.is_some() { "localhost".to_owned() } else { target.address.ip().to_string() };
@@ -269,10 +271,11 @@ async fn through_python(name: &str, target: &ConnectionTarget, statements: &[Cli
     }
 }
 
-/// The system Python, because the Debian packages are installed for it.
+/// The path of the system's Python interpreter. The tests need it because the SQL Server drivers are installed as
+/// Debian packages.
 const PYTHON: &str = "/usr/bin/python3";
 
-async fn python(name: &str, target: &ConnectionTarget, request: &Json) -> String {
+async fn python(name: &str, target: &SqlConnectionSettings, request: &Json) -> String {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/sqlserver/clients/ask.py");
     let mut command = tokio::process::Command::new(PYTHON);
     command
@@ -310,7 +313,7 @@ fn install_hint(name: &str) -> String {
     format!("{name} is not available: install the Debian packages {packages} (tests/run does this)")
 }
 
-async fn through_tiberius(target: &ConnectionTarget, statements: &[ClientStatement]) -> ConnectionResults {
+async fn through_tiberius(target: &SqlConnectionSettings, statements: &[SqlClientStatement]) -> StatementResults {
     let mut config = Config::new();
     config.host(if target.ca_file.is_some() { "localhost".to_owned() } else { target.address.ip().to_string() });
     config.port(target.address.port());
@@ -337,7 +340,7 @@ async fn through_tiberius(target: &ConnectionTarget, statements: &[ClientStateme
 
 async fn execute_statement<S>(
     client: &mut tiberius::Client<S>,
-    statement: &ClientStatement,
+    statement: &SqlClientStatement,
 ) -> tiberius::Result<ClientQueryResult>
 where
     S: futures::AsyncRead + futures::AsyncWrite + Unpin + Send,
@@ -345,13 +348,13 @@ where
     use futures::TryStreamExt as _;
     let owned: Vec<Box<dyn ToSql>>;
     let mut stream = match statement {
-        ClientStatement::Batch(sql) => client.simple_query(sql.as_str()).await?,
-        ClientStatement::Parameters(sql, parameters) => {
+        SqlClientStatement::Batch(sql) => client.simple_query(sql.as_str()).await?,
+        SqlClientStatement::Parameters(sql, parameters) => {
             owned = parameters.iter().map(parameter).collect();
             let borrowed: Vec<&dyn ToSql> = owned.iter().map(AsRef::as_ref).collect();
             client.query(sql.as_str(), &borrowed).await?
         }
-        ClientStatement::Procedure(..) => panic!("procedures by name go through Python"),
+        SqlClientStatement::Procedure(..) => panic!("procedures by name go through Python"),
     };
     let mut answer = ClientQueryResult::default();
     while let Some(item) = stream.try_next().await? {
@@ -402,10 +405,11 @@ fn json_of(data: ColumnData<'static>) -> Json {
             text(bytes.as_ref().map(|bytes| bytes.iter().fold("0x".to_owned(), |hex, byte| format!("{hex}{byte:02x}"))))
         }
         ColumnData::DateTime(_) => {
-            let time =
-                <tiberius::time::chrono::NaiveDateTime as tiberius::FromSql>::from_sql(&data).expect("it is a time");
+            let time = <tiberius::time::chrono::NaiveDateTime as tiberius::FromSql>::from_sql(&data)
+                .expect("a datetime column converts to NaiveDateTime");
             text(time.map(|time| {
-                // The debug format is already ISO 8601, with a variable number of fractional digits.
+                // The `Debug` format of `NaiveDateTime` is already ISO 8601, but its number of fractional digits
+                // varies. Pad or truncate the fraction to three digits.
                 let time = format!("{time:?}");
                 let (seconds, fraction) = time.split_once('.').unwrap_or((&time, ""));
                 format!("{seconds}.{fraction:0<3.3}")
@@ -415,12 +419,12 @@ fn json_of(data: ColumnData<'static>) -> Json {
     }
 }
 
-fn failure(error: &tiberius::error::Error) -> ClientFailure {
+fn failure(error: &tiberius::error::Error) -> SqlClientError {
     let errors = match error {
         tiberius::error::Error::Server(error) => {
             vec![ServerError { number: error.code() as i32, class: error.class(), message: error.message().to_owned() }]
         }
         _ => Vec::new(),
     };
-    ClientFailure { errors, text: error.to_string() }
+    SqlClientError { errors, text: error.to_string() }
 }

@@ -12,14 +12,14 @@ mod cases;
 mod fixture;
 mod durability;
 
-use crate::clients::ClientDriver;
+use crate::clients::SqlClientDriver;
 use fixture::ConformanceFixture;
 
 /// Number of cases that run concurrently.
 const CONCURRENT_CASES: usize = 4;
 const DEADLINE: Duration = Duration::from_secs(90);
 
-async fn run_all_cases(client: ClientDriver, behavior: UnconfirmedSqlServerBehavior) {
+async fn run_all_cases(client: SqlClientDriver, behavior: UnconfirmedSqlServerBehavior) {
     use futures::StreamExt as _;
     let results: Vec<(u8, bool)> = futures::stream::iter(cases::table())
         .map(|case| {
@@ -28,7 +28,9 @@ async fn run_all_cases(client: ClientDriver, behavior: UnconfirmedSqlServerBehav
                 let task = tokio::spawn(async move {
                     let fixture = ConformanceFixture::create(client, behavior, case.kind);
                     let run = (case.run)(fixture);
-                    tokio::time::timeout(DEADLINE, run).await.expect("the case ends in time");
+                    tokio::time::timeout(DEADLINE, run)
+                        .await
+                        .expect("the conformance case finishes before the deadline");
                 });
                 (case.number, task.await.is_ok())
             }
@@ -43,30 +45,30 @@ async fn run_all_cases(client: ClientDriver, behavior: UnconfirmedSqlServerBehav
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn conformance_cases_pass_with_tiberius_client() {
-    run_all_cases(ClientDriver::Tiberius, UnconfirmedSqlServerBehavior::default()).await;
+    run_all_cases(SqlClientDriver::Tiberius, UnconfirmedSqlServerBehavior::default()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn conformance_cases_pass_with_tiberius_and_alternate_server_behavior() {
-    run_all_cases(ClientDriver::Tiberius, UnconfirmedSqlServerBehavior::opposite()).await;
+async fn conformance_cases_pass_with_tiberius_when_unconfirmed_behaviors_are_inverted() {
+    run_all_cases(SqlClientDriver::Tiberius, UnconfirmedSqlServerBehavior::opposite()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn conformance_cases_pass_with_pytds_client() {
-    run_all_cases(ClientDriver::PyTds, UnconfirmedSqlServerBehavior::default()).await;
+    run_all_cases(SqlClientDriver::PyTds, UnconfirmedSqlServerBehavior::default()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn conformance_cases_pass_with_pytds_and_alternate_server_behavior() {
-    run_all_cases(ClientDriver::PyTds, UnconfirmedSqlServerBehavior::opposite()).await;
+async fn conformance_cases_pass_with_pytds_when_unconfirmed_behaviors_are_inverted() {
+    run_all_cases(SqlClientDriver::PyTds, UnconfirmedSqlServerBehavior::opposite()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn conformance_cases_pass_with_pymssql_client() {
-    run_all_cases(ClientDriver::PyMsSql, UnconfirmedSqlServerBehavior::default()).await;
+    run_all_cases(SqlClientDriver::PyMsSql, UnconfirmedSqlServerBehavior::default()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn conformance_cases_pass_with_pymssql_and_alternate_server_behavior() {
-    run_all_cases(ClientDriver::PyMsSql, UnconfirmedSqlServerBehavior::opposite()).await;
+async fn conformance_cases_pass_with_pymssql_when_unconfirmed_behaviors_are_inverted() {
+    run_all_cases(SqlClientDriver::PyMsSql, UnconfirmedSqlServerBehavior::opposite()).await;
 }

@@ -10,17 +10,19 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, Instant};
 
 use baton_sqlserver::control::{
-    AvailabilityGroupSpec, AvailabilityReplicaSpec, SimulationBuilder, SqlServerInstanceSpec,
+    AvailabilityGroupSpec, AvailabilityReplicaSpec, SqlServerInstanceSpec, SqlServerSimulationBuilder,
     SqlServerSimulationController,
 };
 use baton_sqlserver::instance::system_clock;
 use baton_sqlserver::world::fault::ClientConnectionMode;
-use baton_sqlserver::world::group::{AvailabilityGroupListener, ClusterType};
+use baton_sqlserver::world::group::{AvailabilityGroupClusterType, AvailabilityGroupListener};
 use baton_sqlserver::world::server::SqlLoginAccount;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 
-use crate::clients::{ALL, ClientDriver, ClientFailure, ClientQueryResult, ClientStatement, ConnectionTarget, run};
+use crate::clients::{
+    ALL, ClientQueryResult, SqlClientDriver, SqlClientError, SqlClientStatement, SqlConnectionSettings, run,
+};
 use crate::test_ca::TestCertificateAuthority;
 
 const PASSWORD: &str = "Simulated-1";
@@ -59,8 +61,8 @@ impl InstanceProcess {
         Self { address: address.parse().unwrap(), child }
     }
 
-    fn target(&self) -> ConnectionTarget {
-        ConnectionTarget::new(self.address, "sa", PASSWORD)
+    fn target(&self) -> SqlConnectionSettings {
+        SqlConnectionSettings::new(self.address, "sa", PASSWORD)
     }
 
     fn signal(&mut self, signal: Signal) -> std::process::ExitStatus {
@@ -82,7 +84,7 @@ struct SimulatorFixture {
 }
 
 impl SimulatorFixture {
-    fn create(builder: &SimulationBuilder) -> Self {
+    fn create(builder: &SqlServerSimulationBuilder) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let control = builder.create(&directory.path().join("world"), system_clock()()).unwrap();
         Self { directory, control }
@@ -93,17 +95,21 @@ impl SimulatorFixture {
     }
 }
 
-async fn query(client: ClientDriver, target: &ConnectionTarget, sql: &str) -> Result<ClientQueryResult, ClientFailure> {
+async fn query(
+    client: SqlClientDriver,
+    target: &SqlConnectionSettings,
+    sql: &str,
+) -> Result<ClientQueryResult, SqlClientError> {
     run(client, target, [sql]).await?.remove(0)
 }
 
 /// Polls until the query returns the expected value. On timeout, shows the last result.
-async fn wait_for_value(target: &ConnectionTarget, sql: &str, expected: &str) {
+async fn wait_for_value(target: &SqlConnectionSettings, sql: &str, expected: &str) {
     let started = Instant::now();
     loop {
         // Check the port first, so that a server that is not listening yet is not reported as a client failure.
         let listens = tokio::net::TcpStream::connect(target.address).await.is_ok();
-        let result = if listens { Some(query(ClientDriver::Tiberius, target, sql).await) } else { None };
+        let result = if listens { Some(query(SqlClientDriver::Tiberius, target, sql).await) } else { None };
         if let Some(Ok(result)) = &result
             && result.value() == &json!(expected)
         {
@@ -115,10 +121,11 @@ async fn wait_for_value(target: &ConnectionTarget, sql: &str, expected: &str) {
 }
 
 #[tokio::test]
-async fn instance_serves_every_client_before_and_after_restart() {
-    let world = SimulatorFixture::create(&SimulationBuilder::new().instance("S1", &address().to_string(), PASSWORD));
+async fn instance_answers_all_client_drivers_before_and_after_restart() {
+    let simulator =
+        SimulatorFixture::create(&SqlServerSimulationBuilder::new().instance("S1", &address().to_string(), PASSWORD));
     for _ in 0..2 {
-        let mut process = world.start("S1");
+        let mut process = simulator.start("S1");
         for client in ALL {
             let result = query(client, &process.target(), "SELECT @@SERVERNAME").await;
             assert_eq!(result.unwrap().value(), &json!("S1"), "{client:?}");
@@ -133,8 +140,9 @@ async fn instance_serves_every_client_before_and_after_restart() {
 
 #[tokio::test]
 async fn clients_work_with_default_driver_settings() {
-    let world = SimulatorFixture::create(&SimulationBuilder::new().instance("S1", &address().to_string(), PASSWORD));
-    let process = world.start("S1");
+    let simulator =
+        SimulatorFixture::create(&SqlServerSimulationBuilder::new().instance("S1", &address().to_string(), PASSWORD));
+    let process = simulator.start("S1");
     for client in ALL {
         let target = process.target().defaults();
         let results = run(client, &target, ["SELECT @@SERVERNAME", "SELECT 1"]).await.unwrap();
@@ -145,16 +153,19 @@ async fn clients_work_with_default_driver_settings() {
 
 #[tokio::test]
 async fn second_process_for_same_instance_fails_to_start() {
-    let world = SimulatorFixture::create(&SimulationBuilder::new().instance("S1", &address().to_string(), PASSWORD));
-    let mut first = world.start("S1");
-    let second =
-        InstanceProcess::command(&world.directory.path().join("world"), "S1").stderr(Stdio::piped()).output().unwrap();
+    let simulator =
+        SimulatorFixture::create(&SqlServerSimulationBuilder::new().instance("S1", &address().to_string(), PASSWORD));
+    let mut first = simulator.start("S1");
+    let second = InstanceProcess::command(&simulator.directory.path().join("world"), "S1")
+        .stderr(Stdio::piped())
+        .output()
+        .unwrap();
     assert!(!second.status.success());
     assert!(String::from_utf8_lossy(&second.stderr).contains("S1"), "{second:?}");
     // A killed process leaves no stale lock that blocks the next start.
     first.signal(Signal::KILL);
-    let again = world.start("S1");
-    query(ClientDriver::Tiberius, &again.target(), "SELECT 1").await.unwrap();
+    let again = simulator.start("S1");
+    query(SqlClientDriver::Tiberius, &again.target(), "SELECT 1").await.unwrap();
 }
 
 #[tokio::test]
@@ -166,19 +177,20 @@ async fn forced_encryption_rejects_plaintext_clients() {
         logins: vec![SqlLoginAccount::administrator("sa", PASSWORD)],
         ..SqlServerInstanceSpec::default()
     };
-    let world = SimulatorFixture::create(&SimulationBuilder::new().instance_with(instance));
-    let process = world.start("S1");
-    // This client does not use TLS, so it is rejected.
-    assert!(query(ClientDriver::PyTds, &process.target(), "SELECT 1").await.is_err());
+    let simulator = SimulatorFixture::create(&SqlServerSimulationBuilder::new().instance_with(instance));
+    let process = simulator.start("S1");
+    // python-tds connects without TLS here, so the server rejects it.
+    assert!(query(SqlClientDriver::PyTds, &process.target(), "SELECT 1").await.is_err());
     // FreeTDS encrypts when the server requires it.
-    query(ClientDriver::PyMsSql, &process.target(), "SELECT 1").await.unwrap();
+    query(SqlClientDriver::PyMsSql, &process.target(), "SELECT 1").await.unwrap();
 }
 
 #[tokio::test]
 async fn instance_presents_configured_certificate() {
     let authority = TestCertificateAuthority::new();
-    let world = SimulatorFixture::create(&SimulationBuilder::new().instance("S1", &address().to_string(), PASSWORD));
-    let mut command = InstanceProcess::command(&world.directory.path().join("world"), "S1");
+    let simulator =
+        SimulatorFixture::create(&SqlServerSimulationBuilder::new().instance("S1", &address().to_string(), PASSWORD));
+    let mut command = InstanceProcess::command(&simulator.directory.path().join("world"), "S1");
     command.args(["--listen", "127.0.0.1:0", "--encryption", "forced"]);
     command.arg("--certificate").arg(authority.server_chain.path()).arg("--key").arg(authority.server_key.path());
     let process = InstanceProcess::spawn("S1", &mut command);
@@ -187,43 +199,45 @@ async fn instance_presents_configured_certificate() {
         let result = query(client, &target, "SELECT @@SERVERNAME").await;
         assert_eq!(result.unwrap().value(), &json!("S1"), "{client:?}");
     }
-    assert!(query(ClientDriver::Tiberius, &process.target(), "SELECT 1").await.is_err());
+    assert!(query(SqlClientDriver::Tiberius, &process.target(), "SELECT 1").await.is_err());
 }
 
 #[tokio::test]
-async fn listener_follows_primary_after_failover() {
+async fn availability_group_listener_routes_to_new_primary_after_failover() {
     let (first, second, listener) = (address(), address(), address());
-    let builder = SimulationBuilder::new()
+    let builder = SqlServerSimulationBuilder::new()
         .instance("S1", &first.to_string(), PASSWORD)
         .instance("S2", &second.to_string(), PASSWORD)
         .group(AvailabilityGroupSpec {
             name: "ag1".into(),
-            cluster: ClusterType::Wsfc,
+            cluster: AvailabilityGroupClusterType::Wsfc,
             databases: vec!["db1".into()],
             replicas: vec![AvailabilityReplicaSpec::synchronous("S1"), AvailabilityReplicaSpec::synchronous("S2")],
             listener: Some(AvailabilityGroupListener { name: "ag1-listener".into(), address: listener.to_string() }),
             required_synchronized: 0,
         });
-    let world = SimulatorFixture::create(&builder);
-    let (_one, two) = (world.start("S1"), world.start("S2"));
-    let listening = ConnectionTarget::new(listener, "sa", PASSWORD);
+    let simulator = SimulatorFixture::create(&builder);
+    let (_one, two) = (simulator.start("S1"), simulator.start("S2"));
+    let listening = SqlConnectionSettings::new(listener, "sa", PASSWORD);
     wait_for_value(&listening, "SELECT @@SERVERNAME", "S1").await;
     let synchronized = "SELECT synchronization_state_desc FROM sys.dm_hadr_database_replica_states WHERE is_local = 1";
     wait_for_value(&two.target(), synchronized, "SYNCHRONIZED").await;
-    query(ClientDriver::Tiberius, &two.target(), "ALTER AVAILABILITY GROUP [ag1] FAILOVER").await.unwrap();
+    query(SqlClientDriver::Tiberius, &two.target(), "ALTER AVAILABILITY GROUP [ag1] FAILOVER").await.unwrap();
     wait_for_value(&listening, "SELECT @@SERVERNAME", "S2").await;
 }
 
 #[tokio::test]
 async fn injected_connection_fault_makes_server_refuse_or_ignore_clients() {
-    let world = SimulatorFixture::create(&SimulationBuilder::new().instance("S1", &address().to_string(), PASSWORD));
-    let process = world.start("S1");
+    let simulator =
+        SimulatorFixture::create(&SqlServerSimulationBuilder::new().instance("S1", &address().to_string(), PASSWORD));
+    let process = simulator.start("S1");
     let target = process.target();
     wait_for_value(&target, "SELECT @@SERVERNAME", "S1").await;
     for clients in [ClientConnectionMode::Refused, ClientConnectionMode::Silent] {
-        world.control.set_clients("S1", clients).unwrap();
+        simulator.control.set_clients("S1", clients).unwrap();
         let started = Instant::now();
-        // Connect and read: the connection is either closed or times out.
+        // Open connections until the fault takes effect. The server then either closes the connection or lets the read
+        // time out.
         loop {
             assert!(started.elapsed() < DEADLINE, "{clients:?}");
             let mut socket = std::net::TcpStream::connect(process.address).unwrap();
@@ -242,15 +256,16 @@ async fn injected_connection_fault_makes_server_refuse_or_ignore_clients() {
                 break;
             }
         }
-        world.control.heal().unwrap();
+        simulator.control.heal().unwrap();
         wait_for_value(&target, "SELECT @@SERVERNAME", "S1").await;
     }
 }
 
 #[tokio::test]
 async fn session_killed_by_another_session_receives_error_596() {
-    let world = SimulatorFixture::create(&SimulationBuilder::new().instance("S1", &address().to_string(), PASSWORD));
-    let process = world.start("S1");
+    let simulator =
+        SimulatorFixture::create(&SqlServerSimulationBuilder::new().instance("S1", &address().to_string(), PASSWORD));
+    let process = simulator.start("S1");
     for client in ALL {
         let target = process.target();
         let waits = run(client, &target, ["WAITFOR DELAY '00:05:00'", "SELECT 1"]);
@@ -259,9 +274,9 @@ async fn session_killed_by_another_session_receives_error_596() {
                 "SELECT session_id FROM sys.dm_exec_requests WHERE session_id <> @@SPID AND command = 'WAITFOR'";
             let started = Instant::now();
             loop {
-                let result = query(ClientDriver::Tiberius, &target, others).await.unwrap();
+                let result = query(SqlClientDriver::Tiberius, &target, others).await.unwrap();
                 if let [row] = result.sets[0].rows.as_slice() {
-                    return query(ClientDriver::Tiberius, &target, &format!("KILL {}", row[0])).await;
+                    return query(SqlClientDriver::Tiberius, &target, &format!("KILL {}", row[0])).await;
                 }
                 assert!(started.elapsed() < DEADLINE, "{client:?} is not in WAITFOR: {result:?}");
                 tokio::time::sleep(Duration::from_millis(20)).await;
@@ -276,27 +291,29 @@ async fn session_killed_by_another_session_receives_error_596() {
 
 #[tokio::test]
 async fn long_running_statement_can_be_cancelled() {
-    let world = SimulatorFixture::create(&SimulationBuilder::new().instance("S1", &address().to_string(), PASSWORD));
-    let process = world.start("S1");
+    let simulator =
+        SimulatorFixture::create(&SqlServerSimulationBuilder::new().instance("S1", &address().to_string(), PASSWORD));
+    let process = simulator.start("S1");
     let target = process.target().timeout_s(5);
-    let results = run(ClientDriver::PyTds, &target, ["WAITFOR DELAY '00:05:00'", "SELECT 1"]).await.unwrap();
+    let results = run(SqlClientDriver::PyTds, &target, ["WAITFOR DELAY '00:05:00'", "SELECT 1"]).await.unwrap();
     assert!(results[0].is_err());
     assert_eq!(results[1].as_ref().unwrap().value(), &json!(1));
 }
 
 #[tokio::test]
 async fn failed_login_returns_sql_server_error_messages() {
-    let world = SimulatorFixture::create(&SimulationBuilder::new().instance("S1", &address().to_string(), PASSWORD));
-    let process = world.start("S1");
+    let simulator =
+        SimulatorFixture::create(&SqlServerSimulationBuilder::new().instance("S1", &address().to_string(), PASSWORD));
+    let process = simulator.start("S1");
     for client in ALL {
         let failure = run(client, &process.target().database("nodb"), ["SELECT 1"]).await.unwrap_err();
         let expected = match client {
             // The pytds exception contains only the last of the login errors.
-            ClientDriver::PyTds => vec![18456],
+            SqlClientDriver::PyTds => vec![18456],
             _ => client.reported_errors(&[(4060, 11), (18456, 14)]),
         };
         assert_eq!(failure.numbers(), expected, "{client:?}: {failure:?}");
-        let wrong = ConnectionTarget::new(process.address, "sa", "wrong");
+        let wrong = SqlConnectionSettings::new(process.address, "sa", "wrong");
         let failure = run(client, &wrong, ["SELECT 1"]).await.unwrap_err();
         assert_eq!((failure.numbers(), failure.errors[0].class), (vec![18456], 14), "{client:?}: {failure:?}");
         assert_eq!(failure.errors[0].message, "Login failed for user 'sa'.", "{client:?}");
@@ -305,35 +322,36 @@ async fn failed_login_returns_sql_server_error_messages() {
 
 #[tokio::test]
 async fn query_parameters_are_passed_to_sql_engine() {
-    let world = SimulatorFixture::create(&SimulationBuilder::new().instance("S1", &address().to_string(), PASSWORD));
-    let process = world.start("S1");
+    let simulator =
+        SimulatorFixture::create(&SqlServerSimulationBuilder::new().instance("S1", &address().to_string(), PASSWORD));
+    let process = simulator.start("S1");
     let values = vec![json!(7), json!("größer"), json!(true)];
     for (client, sql) in [
-        (ClientDriver::Tiberius, "SELECT @P1, @P2, @P3"),
-        (ClientDriver::PyTds, "SELECT %s, %s, %s"),
-        (ClientDriver::PyMsSql, "SELECT %s, %s, %s"),
+        (SqlClientDriver::Tiberius, "SELECT @P1, @P2, @P3"),
+        (SqlClientDriver::PyTds, "SELECT %s, %s, %s"),
+        (SqlClientDriver::PyMsSql, "SELECT %s, %s, %s"),
     ] {
-        let statement = ClientStatement::Parameters(sql.into(), values.clone());
+        let statement = SqlClientStatement::Parameters(sql.into(), values.clone());
         let results = run(client, &process.target(), [statement]).await.unwrap();
         let row = &results[0].as_ref().unwrap().sets[0].rows[0];
         // pymssql sends an integer where other clients send a bit.
-        let bit = if client == ClientDriver::PyMsSql { json!(1) } else { json!(true) };
+        let bit = if client == SqlClientDriver::PyMsSql { json!(1) } else { json!(true) };
         assert_eq!(row, &vec![values[0].clone(), values[1].clone(), bit], "{client:?}");
     }
 }
 
 #[test]
-fn create_flag_initializes_simulator_from_json_file() {
+fn create_option_builds_simulator_state_from_json_file() {
     let directory = tempfile::tempdir().unwrap();
-    let (file, world) = (directory.path().join("world.json"), directory.path().join("world"));
-    let builder = SimulationBuilder::new().instance("S1", &address().to_string(), PASSWORD);
+    let (file, simulator) = (directory.path().join("world.json"), directory.path().join("world"));
+    let builder = SqlServerSimulationBuilder::new().instance("S1", &address().to_string(), PASSWORD);
     std::fs::write(&file, serde_json::to_string(&builder).unwrap()).unwrap();
     let make = || {
         let mut command = Command::new(env!("CARGO_BIN_EXE_baton-sqlserver"));
-        command.arg("--directory").arg(&world).arg("--create").arg(&file).stderr(Stdio::null()).status().unwrap()
+        command.arg("--directory").arg(&simulator).arg("--create").arg(&file).stderr(Stdio::null()).status().unwrap()
     };
     assert!(make().success());
-    assert!(SqlServerSimulationController::open(&world).world().unwrap().server("S1").is_some());
+    assert!(SqlServerSimulationController::open(&simulator).world().unwrap().server("S1").is_some());
     // Existing simulator state is not overwritten.
     assert!(!make().success());
 }

@@ -4,11 +4,13 @@
 use std::collections::BTreeMap;
 
 use baton_sqlserver::control::in_process::InProcessSqlServerSimulator;
-use baton_sqlserver::control::{AvailabilityGroupSpec, AvailabilityReplicaSpec, SimulationBuilder};
+use baton_sqlserver::control::{AvailabilityGroupSpec, AvailabilityReplicaSpec, SqlServerSimulationBuilder};
 use baton_sqlserver::sql::parse;
-use baton_sqlserver::world::database::SynchronizationState;
-use baton_sqlserver::world::group::{AvailabilityMode, ClusterType, FailoverMode, ReplicaRole};
-use baton_sqlserver::world::{ProcessState, SimulationState, SimulationTimings, UnconfirmedSqlServerBehavior};
+use baton_sqlserver::world::database::DatabaseSynchronizationState;
+use baton_sqlserver::world::group::{
+    AvailabilityGroupClusterType, ReplicaAvailabilityMode, ReplicaFailoverMode, ReplicaRole,
+};
+use baton_sqlserver::world::{InstanceProcessState, SimulationState, SimulationTimings, UnconfirmedSqlServerBehavior};
 use proptest::prelude::*;
 
 const NOW: i64 = 1_795_230_000_000;
@@ -72,30 +74,34 @@ fn outage_event() -> impl Strategy<Value = RandomClusterEvent> {
     ]
 }
 
-fn build_stage(cluster: ClusterType, seed: u64, doubts: UnconfirmedSqlServerBehavior) -> InProcessSqlServerSimulator {
-    let external = |name: &str, mode| AvailabilityReplicaSpec::new(name, mode, FailoverMode::External);
+fn build_simulator(
+    cluster: AvailabilityGroupClusterType,
+    seed: u64,
+    doubts: UnconfirmedSqlServerBehavior,
+) -> InProcessSqlServerSimulator {
+    let external = |name: &str, mode| AvailabilityReplicaSpec::new(name, mode, ReplicaFailoverMode::External);
     let replicas = match cluster {
-        ClusterType::Wsfc => {
+        AvailabilityGroupClusterType::Wsfc => {
             vec![
                 AvailabilityReplicaSpec::automatic("S1"),
                 AvailabilityReplicaSpec::automatic("S2"),
                 AvailabilityReplicaSpec::asynchronous("S3"),
             ]
         }
-        ClusterType::None => {
+        AvailabilityGroupClusterType::None => {
             vec![
                 AvailabilityReplicaSpec::synchronous("S1"),
                 AvailabilityReplicaSpec::synchronous("S2"),
                 AvailabilityReplicaSpec::asynchronous("S3"),
             ]
         }
-        ClusterType::External => vec![
-            external("S1", AvailabilityMode::Synchronous),
-            external("S2", AvailabilityMode::Synchronous),
-            external("S3", AvailabilityMode::Asynchronous),
+        AvailabilityGroupClusterType::External => vec![
+            external("S1", ReplicaAvailabilityMode::Synchronous),
+            external("S2", ReplicaAvailabilityMode::Synchronous),
+            external("S3", ReplicaAvailabilityMode::Asynchronous),
         ],
     };
-    let mut builder = SimulationBuilder::new().seed(seed).options(SimulationTimings::quick()).doubts(doubts);
+    let mut builder = SqlServerSimulationBuilder::new().seed(seed).options(SimulationTimings::quick()).doubts(doubts);
     for (at, name) in INSTANCES.iter().enumerate() {
         builder = builder.instance(name, &format!("127.0.0.1:{at}"), "x");
     }
@@ -108,84 +114,92 @@ fn build_stage(cluster: ClusterType, seed: u64, doubts: UnconfirmedSqlServerBeha
         listener: None,
         required_synchronized: 0,
     };
-    let mut stage = InProcessSqlServerSimulator::new(builder.group(group).build(NOW));
-    stage.world.options.load.insert("db2".into(), 20);
+    let mut simulator = InProcessSqlServerSimulator::new(builder.group(group).build(NOW));
+    simulator.world.options.load.insert("db2".into(), 20);
     for database in DATABASES {
         assert!(
-            stage.execute("S1", &format!("CREATE TABLE {database}.dbo.t (id int NOT NULL PRIMARY KEY)")).succeeded()
+            simulator
+                .execute("S1", &format!("CREATE TABLE {database}.dbo.t (id int NOT NULL PRIMARY KEY)"))
+                .succeeded()
         );
     }
-    stage.advance(1000);
-    stage
+    simulator.advance(1000);
+    simulator
 }
 
-/// State tracked across a sequence of events.
+/// The facts that a property test records while it applies random events, so that it can check invariants after each
+/// event.
 #[derive(Default)]
 struct ClusterEventHistory {
     next_row: i32,
     sequence: BTreeMap<String, u64>,
-    /// Acknowledged rows, by database.
+    /// The ids of the rows whose INSERT was acknowledged, keyed by database name.
     acknowledged: BTreeMap<&'static str, Vec<i32>>,
-    /// Data loss is allowed: a failover was forced, or the primary of a group without a cluster manager was demoted.
+    /// Whether the test tolerates the loss of acknowledged rows, for example because a failover was forced.
     loss_allowed: bool,
 }
 
-fn apply_event(stage: &mut InProcessSqlServerSimulator, history: &mut ClusterEventHistory, event: &RandomClusterEvent) {
-    let ask =
-        |stage: &mut InProcessSqlServerSimulator, at: usize, text: &str| stage.execute(INSTANCES[at], text).succeeded();
+fn apply_event(
+    simulator: &mut InProcessSqlServerSimulator,
+    history: &mut ClusterEventHistory,
+    event: &RandomClusterEvent,
+) {
+    let execute = |simulator: &mut InProcessSqlServerSimulator, at: usize, text: &str| {
+        simulator.execute(INSTANCES[at], text).succeeded()
+    };
     let context = "EXEC sp_set_session_context N'external_cluster', N'yes'; ";
     match event {
-        RandomClusterEvent::AdvanceTime(ms) => stage.advance(*ms),
-        RandomClusterEvent::Kill(at) => stage.kill(INSTANCES[*at]),
-        RandomClusterEvent::Start(at) => match stage.alive[INSTANCES[*at]] {
-            ProcessState::Dead => stage.start(INSTANCES[*at]),
+        RandomClusterEvent::AdvanceTime(ms) => simulator.advance(*ms),
+        RandomClusterEvent::Kill(at) => simulator.kill(INSTANCES[*at]),
+        RandomClusterEvent::Start(at) => match simulator.alive[INSTANCES[*at]] {
+            InstanceProcessState::Dead => simulator.start(INSTANCES[*at]),
             _ => {
-                stage.alive.insert(INSTANCES[*at].to_owned(), ProcessState::Running);
+                simulator.alive.insert(INSTANCES[*at].to_owned(), InstanceProcessState::Running);
             }
         },
         RandomClusterEvent::Hang(at) => {
-            if stage.alive[INSTANCES[*at]] == ProcessState::Running {
-                stage.alive.insert(INSTANCES[*at].to_owned(), ProcessState::Hung);
+            if simulator.alive[INSTANCES[*at]] == InstanceProcessState::Running {
+                simulator.alive.insert(INSTANCES[*at].to_owned(), InstanceProcessState::Hung);
             }
         }
-        RandomClusterEvent::Cut(one, other) => stage.world.cut_link(INSTANCES[*one], INSTANCES[*other]),
-        RandomClusterEvent::Heal(one, other) => stage.world.restore_link(INSTANCES[*one], INSTANCES[*other]),
+        RandomClusterEvent::Cut(one, other) => simulator.world.cut_link(INSTANCES[*one], INSTANCES[*other]),
+        RandomClusterEvent::Heal(one, other) => simulator.world.restore_link(INSTANCES[*one], INSTANCES[*other]),
         RandomClusterEvent::Quorum(lost) => {
-            if let Some(cluster) = &mut stage.world.cluster {
+            if let Some(cluster) = &mut simulator.world.cluster {
                 cluster.lost = *lost;
             }
         }
         RandomClusterEvent::FailOver(at) => {
-            ask(stage, *at, &format!("{context}ALTER AVAILABILITY GROUP ag1 FAILOVER"));
+            execute(simulator, *at, &format!("{context}ALTER AVAILABILITY GROUP ag1 FAILOVER"));
         }
         RandomClusterEvent::Force(at) => {
             history.loss_allowed = true;
-            ask(stage, *at, &format!("{context}ALTER AVAILABILITY GROUP ag1 FORCE_FAILOVER_ALLOW_DATA_LOSS"));
+            execute(simulator, *at, &format!("{context}ALTER AVAILABILITY GROUP ag1 FORCE_FAILOVER_ALLOW_DATA_LOSS"));
         }
         RandomClusterEvent::Offline(at) => {
-            ask(stage, *at, "ALTER AVAILABILITY GROUP ag1 OFFLINE");
+            execute(simulator, *at, "ALTER AVAILABILITY GROUP ag1 OFFLINE");
         }
         RandomClusterEvent::BecomeSecondary(at) => {
-            ask(stage, *at, "ALTER AVAILABILITY GROUP ag1 SET (ROLE = SECONDARY)");
+            execute(simulator, *at, "ALTER AVAILABILITY GROUP ag1 SET (ROLE = SECONDARY)");
         }
         RandomClusterEvent::Suspend(at, database) => {
-            ask(stage, *at, &format!("ALTER DATABASE {} SET HADR SUSPEND", DATABASES[*database]));
+            execute(simulator, *at, &format!("ALTER DATABASE {} SET HADR SUSPEND", DATABASES[*database]));
         }
         RandomClusterEvent::Resume(at, database) => {
-            ask(stage, *at, &format!("ALTER DATABASE {} SET HADR RESUME", DATABASES[*database]));
+            execute(simulator, *at, &format!("ALTER DATABASE {} SET HADR RESUME", DATABASES[*database]));
         }
         RandomClusterEvent::Mode(at, synchronous) => {
             let mode = if *synchronous { "SYNCHRONOUS_COMMIT" } else { "ASYNCHRONOUS_COMMIT" };
             for target in 0..3 {
                 let manual = "FAILOVER_MODE = MANUAL";
                 let name = INSTANCES[*at];
-                ask(
-                    stage,
+                execute(
+                    simulator,
                     target,
                     &format!("ALTER AVAILABILITY GROUP ag1 MODIFY REPLICA ON N'{name}' WITH ({manual})"),
                 );
-                ask(
-                    stage,
+                execute(
+                    simulator,
                     target,
                     &format!(
                         "ALTER AVAILABILITY GROUP ag1 MODIFY REPLICA ON N'{name}' WITH (AVAILABILITY_MODE = {mode})"
@@ -196,22 +210,22 @@ fn apply_event(stage: &mut InProcessSqlServerSimulator, history: &mut ClusterEve
         RandomClusterEvent::Insert(at, database) => {
             history.next_row += 1;
             let (row, name) = (history.next_row, DATABASES[*database]);
-            if ask(stage, *at, &format!("INSERT {name}.dbo.t VALUES ({row})")) {
+            if execute(simulator, *at, &format!("INSERT {name}.dbo.t VALUES ({row})")) {
                 history.acknowledged.entry(name).or_default().push(row);
             }
         }
         RandomClusterEvent::SendLimit(at, limit) => match limit {
             Some(limit) => {
-                stage.world.send_limit.insert(INSTANCES[*at].to_owned(), *limit);
+                simulator.world.send_limit.insert(INSTANCES[*at].to_owned(), *limit);
             }
             None => {
-                stage.world.send_limit.remove(INSTANCES[*at]);
+                simulator.world.send_limit.remove(INSTANCES[*at]);
             }
         },
     }
 }
 
-fn rows(world: &SimulationState, instance: &str, database: &str) -> Vec<i32> {
+fn row_ids(world: &SimulationState, instance: &str, database: &str) -> Vec<i32> {
     let copy = world.database(instance, database).expect("every instance has a copy");
     let tables = world.log_of(copy).tables(copy.fork, copy.end);
     let write = |row: &Vec<baton_sqlserver::interface::SqlValue>| match row[..] {
@@ -221,13 +235,17 @@ fn rows(world: &SimulationState, instance: &str, database: &str) -> Vec<i32> {
     tables["t"].rows.values().map(write).collect()
 }
 
-fn check_invariants(stage: &InProcessSqlServerSimulator, history: &mut ClusterEventHistory, cluster: ClusterType) {
-    let world = &stage.world;
+fn check_invariants(
+    simulator: &InProcessSqlServerSimulator,
+    history: &mut ClusterEventHistory,
+    cluster: AvailabilityGroupClusterType,
+) {
+    let world = &simulator.world;
     let group = &world.groups["ag1"];
     let primaries: Vec<&String> =
         group.replicas.iter().filter(|(_, replica)| replica.is_primary()).map(|(name, _)| name).collect();
-    if cluster == ClusterType::Wsfc {
-        let running: Vec<_> = primaries.iter().filter(|name| world.is_running(&stage.alive, name)).collect();
+    if cluster == AvailabilityGroupClusterType::Wsfc {
+        let running: Vec<_> = primaries.iter().filter(|name| world.is_running(&simulator.alive, name)).collect();
         assert!(running.len() <= 1, "one cluster, primaries {running:?}");
     }
     for (name, replica) in &group.replicas {
@@ -239,15 +257,18 @@ fn check_invariants(stage: &InProcessSqlServerSimulator, history: &mut ClusterEv
             let hadr = copy.hadr.as_ref().expect("no database leaves the group in this test");
             assert!(copy.redone <= copy.end, "{name}.{database}: redone beyond hardened");
             assert!(hadr.recovery <= copy.end, "{name}.{database}: recovery_lsn above what is hardened");
-            assert!(hadr.suspended.is_none() || hadr.movement.code() == 0, "{name}.{database}: suspended and moving");
+            assert!(
+                hadr.suspended.is_none() || hadr.movement.code() == 0,
+                "{name}.{database}: suspended but still replicating"
+            );
             let asynchronous = replica
                 .known
                 .members
                 .get(name)
-                .is_some_and(|member| member.availability == AvailabilityMode::Asynchronous);
+                .is_some_and(|member| member.availability == ReplicaAvailabilityMode::Asynchronous);
             if replica.role == ReplicaRole::Secondary
-                && hadr.movement == SynchronizationState::Synchronized
-                && world.is_running(&stage.alive, name)
+                && hadr.movement == DatabaseSynchronizationState::Synchronized
+                && world.is_running(&simulator.alive, name)
             {
                 assert!(
                     !asynchronous || !has_latest_config(world, name),
@@ -269,7 +290,7 @@ fn check_invariants(stage: &InProcessSqlServerSimulator, history: &mut ClusterEv
     // Without a forced failover, every primary has all acknowledged rows.
     for primary in primaries {
         for (database, acknowledged) in &history.acknowledged {
-            let present = rows(world, primary, database);
+            let present = row_ids(world, primary, database);
             let lost: Vec<_> = acknowledged.iter().filter(|row| !present.contains(row)).collect();
             assert!(
                 lost.is_empty() || !is_latest_primary(world, primary),
@@ -286,29 +307,29 @@ fn has_latest_config(world: &SimulationState, instance: &str) -> bool {
     Some(group.replicas[instance].known.sequence) == newest
 }
 
-/// Whether no other replica was promoted after this one.
+/// Whether `instance` is the most recently promoted primary of the availability group.
 fn is_latest_primary(world: &SimulationState, instance: &str) -> bool {
     let group = &world.groups["ag1"];
     let epoch = |name: &str| group.replicas[name].known.sequence >> 32;
-    let dead_or_old = |name: &String| epoch(name) <= epoch(instance);
-    group.replicas.keys().all(dead_or_old)
+    let not_newer = |name: &String| epoch(name) <= epoch(instance);
+    group.replicas.keys().all(not_newer)
 }
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 48, max_shrink_iters: 400, ..ProptestConfig::default() })]
 
     #[test]
-    fn wsfc_invariants_hold_under_random_events(
+    fn random_events_never_violate_invariants_in_windows_failover_cluster(
         seed in any::<u64>(),
-        other_way in any::<bool>(),
+        invert_behavior in any::<bool>(),
         events in proptest::collection::vec(any_event(), 1..60),
     ) {
-        let doubts = if other_way { UnconfirmedSqlServerBehavior::opposite() } else { UnconfirmedSqlServerBehavior::default() };
-        let mut stage = build_stage(ClusterType::Wsfc, seed, doubts);
+        let doubts = if invert_behavior { UnconfirmedSqlServerBehavior::opposite() } else { UnconfirmedSqlServerBehavior::default() };
+        let mut simulator = build_simulator(AvailabilityGroupClusterType::Wsfc, seed, doubts);
         let mut history = ClusterEventHistory::default();
         for one in &events {
-            apply_event(&mut stage, &mut history, one);
-            check_invariants(&stage, &mut history, ClusterType::Wsfc);
+            apply_event(&mut simulator, &mut history, one);
+            check_invariants(&simulator, &mut history, AvailabilityGroupClusterType::Wsfc);
         }
     }
 
@@ -318,30 +339,30 @@ proptest! {
         seed in any::<u64>(),
         events in proptest::collection::vec(outage_event(), 5..60),
     ) {
-        let mut stage = build_stage(ClusterType::Wsfc, seed, UnconfirmedSqlServerBehavior::default());
+        let mut simulator = build_simulator(AvailabilityGroupClusterType::Wsfc, seed, UnconfirmedSqlServerBehavior::default());
         let mut history = ClusterEventHistory::default();
         for one in &events {
-            apply_event(&mut stage, &mut history, one);
-            check_invariants(&stage, &mut history, ClusterType::Wsfc);
+            apply_event(&mut simulator, &mut history, one);
+            check_invariants(&simulator, &mut history, AvailabilityGroupClusterType::Wsfc);
         }
     }
 
     #[test]
-    fn invariants_hold_for_groups_without_wsfc(
+    fn random_events_never_violate_invariants_without_windows_failover_cluster(
         seed in any::<u64>(),
         external in any::<bool>(),
-        other_way in any::<bool>(),
+        invert_behavior in any::<bool>(),
         events in proptest::collection::vec(any_event(), 1..60),
     ) {
-        let doubts = if other_way { UnconfirmedSqlServerBehavior::opposite() } else { UnconfirmedSqlServerBehavior::default() };
-        let cluster = if external { ClusterType::External } else { ClusterType::None };
-        let mut stage = build_stage(cluster, seed, doubts);
-        // Allow data loss for EXTERNAL groups. Their planned failover may lose rows, because this test has no cluster
-        // manager to prevent that.
+        let doubts = if invert_behavior { UnconfirmedSqlServerBehavior::opposite() } else { UnconfirmedSqlServerBehavior::default() };
+        let cluster = if external { AvailabilityGroupClusterType::External } else { AvailabilityGroupClusterType::None };
+        let mut simulator = build_simulator(cluster, seed, doubts);
+        // Allow data loss if the cluster type is EXTERNAL. A planned failover may then lose rows, because this test has
+        // no cluster manager to prevent that.
         let mut history = ClusterEventHistory { loss_allowed: external, ..ClusterEventHistory::default() };
         for one in &events {
-            apply_event(&mut stage, &mut history, one);
-            check_invariants(&stage, &mut history, cluster);
+            apply_event(&mut simulator, &mut history, one);
+            check_invariants(&simulator, &mut history, cluster);
         }
     }
 
@@ -351,12 +372,12 @@ proptest! {
         events in proptest::collection::vec(any_event(), 1..25),
     ) {
         let play = || {
-            let mut stage = build_stage(ClusterType::Wsfc, seed, UnconfirmedSqlServerBehavior::default());
+            let mut simulator = build_simulator(AvailabilityGroupClusterType::Wsfc, seed, UnconfirmedSqlServerBehavior::default());
             let mut history = ClusterEventHistory::default();
             for one in &events {
-                apply_event(&mut stage, &mut history, one);
+                apply_event(&mut simulator, &mut history, one);
             }
-            stage.world
+            simulator.world
         };
         prop_assert!(play() == play());
     }
@@ -379,9 +400,9 @@ proptest! {
     fn random_sql_tokens_never_panic_parser_or_engine(words in proptest::collection::vec(sql_token(), 0..40)) {
         let text = words.join(" ");
         if parse::batch(&text).is_ok() {
-            let world = SimulationBuilder::new().instance("S1", "127.0.0.1:1", "x").build(NOW);
-            let mut stage = InProcessSqlServerSimulator::new(world);
-            let _ = stage.execute("S1", &text);
+            let world = SqlServerSimulationBuilder::new().instance("S1", "127.0.0.1:1", "x").build(NOW);
+            let mut simulator = InProcessSqlServerSimulator::new(world);
+            let _ = simulator.execute("S1", &text);
         }
     }
 }

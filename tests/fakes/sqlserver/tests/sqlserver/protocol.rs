@@ -1,9 +1,9 @@
 //! Tests the TDS protocol with real clients (tiberius, python-tds, pymssql) and with arbitrary bytes.
 //!
-//! The engine behind the protocol is a stub. Everything else is real.
+//! The TDS server under test is the real one, but the SQL engine behind it is a stub.
 
 mod raw;
-mod toy;
+mod stub_engine;
 
 mod encryption;
 mod requests;

@@ -7,8 +7,8 @@ mod queries;
 mod shipping;
 
 use baton_sqlserver::control::in_process::InProcessSqlServerSimulator;
-use baton_sqlserver::control::{AvailabilityGroupSpec, AvailabilityReplicaSpec, SimulationBuilder};
-use baton_sqlserver::world::group::{AvailabilityMode, ClusterType, FailoverMode};
+use baton_sqlserver::control::{AvailabilityGroupSpec, AvailabilityReplicaSpec, SqlServerSimulationBuilder};
+use baton_sqlserver::world::group::{AvailabilityGroupClusterType, ReplicaAvailabilityMode, ReplicaFailoverMode};
 use baton_sqlserver::world::server::{ServerPermission, SqlLoginAccount};
 use baton_sqlserver::world::{SimulationTimings, UnconfirmedSqlServerBehavior};
 
@@ -18,24 +18,28 @@ pub const NOW: i64 = 1_795_230_000_000;
 /// Builds the availability group `ag1` with databases `db1` and `db2`. Instance S1 is the primary, S2 a synchronous
 /// secondary and S3 an asynchronous one.
 pub fn three_replicas(
-    cluster: ClusterType,
+    cluster: AvailabilityGroupClusterType,
     unconfirmed_behavior: UnconfirmedSqlServerBehavior,
 ) -> InProcessSqlServerSimulator {
     let (first, second) = match cluster {
-        ClusterType::Wsfc => (AvailabilityReplicaSpec::automatic("S1"), AvailabilityReplicaSpec::automatic("S2")),
-        ClusterType::None => (AvailabilityReplicaSpec::synchronous("S1"), AvailabilityReplicaSpec::synchronous("S2")),
-        ClusterType::External => (
-            AvailabilityReplicaSpec::new("S1", AvailabilityMode::Synchronous, FailoverMode::External),
-            AvailabilityReplicaSpec::new("S2", AvailabilityMode::Synchronous, FailoverMode::External),
+        AvailabilityGroupClusterType::Wsfc => {
+            (AvailabilityReplicaSpec::automatic("S1"), AvailabilityReplicaSpec::automatic("S2"))
+        }
+        AvailabilityGroupClusterType::None => {
+            (AvailabilityReplicaSpec::synchronous("S1"), AvailabilityReplicaSpec::synchronous("S2"))
+        }
+        AvailabilityGroupClusterType::External => (
+            AvailabilityReplicaSpec::new("S1", ReplicaAvailabilityMode::Synchronous, ReplicaFailoverMode::External),
+            AvailabilityReplicaSpec::new("S2", ReplicaAvailabilityMode::Synchronous, ReplicaFailoverMode::External),
         ),
     };
     let third = match cluster {
-        ClusterType::External => {
-            AvailabilityReplicaSpec::new("S3", AvailabilityMode::Asynchronous, FailoverMode::External)
+        AvailabilityGroupClusterType::External => {
+            AvailabilityReplicaSpec::new("S3", ReplicaAvailabilityMode::Asynchronous, ReplicaFailoverMode::External)
         }
         _ => AvailabilityReplicaSpec::asynchronous("S3"),
     };
-    let world = SimulationBuilder::new()
+    let world = SqlServerSimulationBuilder::new()
         .options(SimulationTimings::quick())
         .doubts(unconfirmed_behavior)
         .instance("S1", "127.0.0.1:11", "secret")
@@ -60,7 +64,7 @@ pub fn three_replicas(
 }
 
 pub fn wsfc() -> InProcessSqlServerSimulator {
-    three_replicas(ClusterType::Wsfc, UnconfirmedSqlServerBehavior::default())
+    three_replicas(AvailabilityGroupClusterType::Wsfc, UnconfirmedSqlServerBehavior::default())
 }
 
 /// Advances the clock until the condition holds. Fails after one simulated minute.

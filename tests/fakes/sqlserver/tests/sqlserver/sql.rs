@@ -86,7 +86,7 @@ fn text_comparison_follows_sql_server_coercion_rules() {
 }
 
 #[test]
-fn like_supports_wildcards_ranges_and_escapes() {
+fn sql_like_operator_supports_wildcards_ranges_and_escapes() {
     assert!(like("SQLAgent - Job", "sqlagent%", None));
     assert!(like("a_b", "a!_b", Some('!')) && !like("axb", "a!_b", Some('!')));
     assert!(like("b7", "[a-c][^x]", None) && !like("d7", "[a-c]_", None));

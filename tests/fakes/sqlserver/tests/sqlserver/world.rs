@@ -10,7 +10,7 @@ use baton_sqlserver::world::lsn::Lsn;
 use baton_sqlserver::world::{SimulationState, SqlError};
 
 #[test]
-fn lsn_round_trips_through_log_block_number() {
+fn lsn_round_trips_through_sql_server_numeric_format() {
     let lsns = [1, 2, 16, 99_999, 100_000, 250_123].map(Lsn);
     for lsn in lsns {
         assert_eq!(Lsn::of_block(lsn.block()), Some(lsn));
@@ -31,7 +31,7 @@ fn insert(row: u64) -> Vec<TableChange> {
 }
 
 #[test]
-fn log_fork_keeps_only_records_before_fork_point() {
+fn forked_transaction_log_excludes_parent_records_after_fork_point() {
     let mut log = log();
     log.append(0, 1, 1, vec![TableChange::Create { table: "T".into(), columns: Vec::new() }]);
     let kept = log.append(0, 2, 2, insert(1));
@@ -133,19 +133,19 @@ fn sql_error_template_arguments_are_substituted() {
 
 #[test]
 fn state_file_is_not_rewritten_when_only_clock_changes() {
-    let temp_dir = tempfile::tempdir().expect("a folder");
+    let temp_dir = tempfile::tempdir().expect("create a temporary directory");
     let directory = SimulationStateDirectory::new(temp_dir.path());
-    directory.create(&SimulationState::new(1, 5)).expect("a new world");
+    directory.create(&SimulationState::new(1, 5)).expect("create the simulation state");
     let file = || std::fs::metadata(temp_dir.path().join("world")).expect("a file").ino();
-    let (first, cached) = (file(), directory.load().expect("a world"));
-    let (before, mut world) = directory.load().expect("a world");
+    let (first, cached) = (file(), directory.load().expect("load the simulation state"));
+    let (before, mut world) = directory.load().expect("load the simulation state");
     world.clock = 7;
     let after = directory.update(&before, &world).expect("written");
     assert_eq!((&after, file()), (&before, first));
-    let cached = directory.reload(Some(cached)).expect("a world");
+    let cached = directory.reload(Some(cached)).expect("reload the simulation state");
     assert_eq!(cached.1, world);
     world.next_row = 9;
     directory.update(&after, &world).expect("written");
     assert_ne!(file(), first);
-    assert_eq!(directory.reload(Some(cached)).expect("a world").1, world);
+    assert_eq!(directory.reload(Some(cached)).expect("reload the simulation state").1, world);
 }

@@ -1,5 +1,5 @@
-//! Models how the agent executes a task after accepting its order. It stands in for `executor/attempt.rs`,
-//! `executor/raises.rs` and the scheduling in `executor.rs`.
+//! Models how the agent executes a task that it has accepted from a coordinator. It stands in for
+//! `executor/attempt.rs`, `executor/raises.rs` and the scheduling in `executor.rs`.
 
 use baton_agent_engine::{
     decide::{self, CrashRecoveryDecision, TaskStartDecision},
@@ -78,8 +78,8 @@ impl DispatchModelHost {
         self.active.insert(task.clone(), ActiveTaskState::Acted);
     }
 
-    /// Ends a task without an effect. If its action is unobservable and was cancelled, the outcome is reported as
-    /// unknown.
+    /// Ends a task whose action did not take effect. The reported outcome is "unknown" if the task was cancelled and
+    /// the agent cannot observe the action's effect, and "failed" otherwise.
     pub(super) fn fail(&mut self, task: &TaskId, rules: HostModelSettings, outputs: &mut Vec<ModelHostOutput>) {
         let cancelled = self.active.get(task) == Some(&ActiveTaskState::Begun { cancelled: true });
         let outcome = if cancelled && rules.actions == ActionObservability::Blind {

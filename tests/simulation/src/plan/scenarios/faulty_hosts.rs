@@ -1,18 +1,18 @@
 //! Scenarios with faulty hosts: no watchdog or start condition, services that fail to stop, maximum clock drift, or
 //! paused machines.
 //!
-//! They are never combined with a scripted fault sequence. Half of these scenarios also get the usual random faults. In
+//! These scenarios are never combined with a scripted fault sequence. Half of them also get the usual random faults. In
 //! the other half, the primary role of the group `pair` moves away from the member `west` while exactly one fault is
 //! active on that member. Services that fail to stop get dedicated scenarios, because random selection produced them
 //! too rarely.
 
 use super::{AGENTS, FaultScenario, InjectedFault, ScenarioBuilder, members, pick_name};
-use crate::{chance::NamedRandomStream, ground::ServiceStopFault, operator::OperatorCommand, product};
+use crate::{operator::OperatorCommand, product, random_streams::NamedRandomStream, simulated_hosts::ServiceStopFault};
 
 /// One in this many simulations without a scripted fault sequence has faulty hosts.
 const ONE_IN: u64 = 2;
-/// Of the simulations without another scenario, one in this many has services that fail to stop. That is about one in
-/// ten overall.
+/// Of the simulations that have no other scenario, one in this many has services that fail to stop. That is about one
+/// in ten of all simulations.
 const UNSTOPPED_ONE_IN: u64 = 3;
 const STOP_FAILURE_MODES: [ServiceStopFault; 3] =
     [ServiceStopFault::Hangs, ServiceStopFault::EndsEarly, ServiceStopFault::ComesBack];
@@ -21,8 +21,8 @@ const HOLDERS: [&str; 2] = ["w1", "w2"];
 /// The number of ticks after which the lease of the group `pair` has definitely expired and the other member is
 /// serving.
 const TAKEOVER_TICKS: u64 = 2_500;
-/// A long lease duration, in seconds. It is long enough that a slow clock's 8 % error exceeds all other safety margins
-/// of the lease.
+/// A long lease duration, in seconds. Over this duration, the 8 % error of a slow clock exceeds all other safety
+/// margins of the lease.
 const LONG_LEASE: u64 = 120;
 const LONG_LEASE_TAKEOVER_TICKS: u64 = 14_500;
 /// The drift of a slow clock, in parts per million. A real clock can run up to one twelfth slower while it is being
@@ -48,7 +48,8 @@ pub(super) fn generate(seed: u64, ticks: u64) -> FaultScenario {
 }
 
 impl ScenarioBuilder {
-    /// Adds random host defects to the usual faults. Does not extend the simulation.
+    /// Injects random host faults in addition to the usual random faults. Returns 0, because these faults do not need a
+    /// longer simulation.
     fn random_host_faults(&mut self, ticks: u64) -> u64 {
         for host in AGENTS.map(str::to_owned) {
             if self.rng.one_in(3) {
@@ -75,7 +76,8 @@ impl ScenarioBuilder {
         0
     }
 
-    /// Transfers the role while the old primary has exactly one fault. Returns the required duration.
+    /// Transfers the primary role while the old primary has exactly one fault. Returns how many ticks the simulation
+    /// must last.
     fn takeover_with_one_fault(&mut self) -> u64 {
         self.abort_open_run("pair");
         let host = pick_name(&mut self.rng, &HOLDERS);
@@ -89,8 +91,8 @@ impl ScenarioBuilder {
         }
     }
 
-    /// The host reboots after the other member has taken over. Its enabled services start at boot, and its agent cannot
-    /// reach any coordinator.
+    /// Scenario: the old primary's host reboots after the other member has taken over. Its services start at boot, and
+    /// its agent cannot reach any coordinator.
     fn services_start_before_agent(&mut self, host: String, at: u64) -> u64 {
         let off = TAKEOVER_TICKS + self.rng.between(0, 500);
         self.fault(0, InjectedFault::StartsFreely { host: host.clone() });
@@ -100,9 +102,10 @@ impl ScenarioBuilder {
         at + off + 1_500
     }
 
-    /// A service fails to stop and its host has no watchdog. Usually the host is also unreachable.
+    /// Scenario: a service on the old primary fails to stop, and its host has no watchdog. Usually the host is also
+    /// unreachable.
     fn bad_stop(&mut self, host: String, at: u64) -> u64 {
-        // Favour the hanging stop, because only a kill can end such a service.
+        // Choose a hanging stop more often than the other faults, because it forces the agent to kill the service.
         let habit = if self.rng.one_in(2) { ServiceStopFault::Hangs } else { *self.rng.pick(&STOP_FAILURE_MODES) };
         self.fault(0, InjectedFault::Unwatched { host: host.clone() });
         self.fault(0, InjectedFault::StartsFreely { host: host.clone() });
@@ -114,8 +117,9 @@ impl ScenarioBuilder {
         at + TAKEOVER_TICKS + 1_000
     }
 
-    /// The old primary's hosts are unreachable, have no watchdog, and their stop commands fail: one hangs, the other
-    /// returns while the service keeps running. Only a kill stops both before the other member takes over.
+    /// Scenario: both hosts of the old primary are unreachable, have no watchdog, and fail to stop their service. One
+    /// stop command hangs, and the other reports success while the service keeps running. The agents must kill both
+    /// services before the other member takes over.
     fn all_stops_fail(&mut self) -> u64 {
         self.abort_open_run("pair");
         let at = self.begin + self.rng.between(300, 600);
@@ -133,8 +137,8 @@ impl ScenarioBuilder {
         at + duration
     }
 
-    /// The machine is paused and resumes after the other member has taken over. By its own clock, its lease is still
-    /// valid.
+    /// Scenario: the old primary's machine is paused and resumes after the other member has taken over. By the
+    /// machine's own clock, its lease is still valid.
     fn paused_machine(&mut self, host: String, at: u64) -> u64 {
         self.fault(at, InjectedFault::StandsStill { host: host.clone(), ticks: 3_000 });
         if self.rng.one_in(2) {
@@ -144,8 +148,8 @@ impl ScenarioBuilder {
         at + 6_000
     }
 
-    /// One host is powered off. An operator knows this and overrides the wait for the lease. The other host is healthy
-    /// but slow to stop.
+    /// Scenario: one of the old primary's two hosts is powered off. An operator knows this and overrides the wait for
+    /// lease expiry. The other host is healthy but slow to stop its service.
     fn one_of_two_dead(&mut self, host: String, at: u64) -> u64 {
         let alive = if host == HOLDERS[0] { HOLDERS[1] } else { HOLDERS[0] };
         self.fault(
@@ -159,7 +163,7 @@ impl ScenarioBuilder {
         at + TAKEOVER_TICKS
     }
 
-    /// The host measures a long lease with a slow clock.
+    /// Scenario: the old primary's host has a slow clock, so it believes that a long lease lasts longer than it does.
     fn slow_clock(&mut self, host: String, at: u64) -> u64 {
         self.fault(0, InjectedFault::Drift { who: host.clone(), ppm: SLOW_PPM });
         self.operator_command(0, self.begin, OperatorCommand::Lease { seconds: LONG_LEASE });

@@ -1,24 +1,25 @@
-//! Membership scenarios: coordinators are replaced, added or removed, one loses its disk, one forces a quorum because
-//! the others are lost or believed lost, or one restores a backup after all disks are lost. Meanwhile a coordinator,
-//! usually the leader, loses power.
+//! Generates scenarios that change the coordinator cluster's membership. Coordinators are replaced, added or removed,
+//! or one loses its disk. In the disaster scenarios, one coordinator forces a quorum because the others are lost or
+//! believed lost, or restores a backup after all disks are lost.
 //!
-//! The power is cut at the Nth sync. Iterating over N covers every point at which a coordinator can crash between two
-//! entries.
+//! During each scenario, a coordinator (usually the leader) loses power at its Nth disk sync. Iterating over N covers
+//! every point at which a coordinator can crash between two Raft log entries.
 
 use super::{FaultScenario, InjectedFault, ScenarioBuilder, others};
-use crate::{chance::NamedRandomStream, coordinator, operator::OperatorCommand, product};
+use crate::{coordinator, operator::OperatorCommand, product, random_streams::NamedRandomStream};
 
-/// The first seed that may have a membership scenario. The lower seeds, which `tests/run` uses, have none, because each
-/// such scenario adds minutes of simulated time.
+/// The lowest seed that may have a membership scenario. Such a scenario adds minutes of simulated time, so the lower
+/// seeds, which `tests/run` uses, have none.
 const FIRST_MEMBERSHIP_SEED: u64 = 100;
 /// One in this many simulations without another scenario has a membership scenario.
 const ONE_IN: u64 = 2;
-/// The number of kinds of membership scenario. Kinds from `FIRST_EXCLUSIVE_KIND` up run without other faults, because
-/// Baton gives no guarantees for data lost with a majority of the disks.
+/// The number of kinds of membership scenario. Kinds numbered `FIRST_EXCLUSIVE_KIND` and higher lose a majority of the
+/// coordinators. They run without other faults, because Baton gives no guarantees for data that is lost with that
+/// majority.
 const KINDS: u64 = 6;
 const FIRST_EXCLUSIVE_KIND: u64 = 3;
-/// The power cut happens at one of this many first disk syncs, chosen by the seed. A membership change may make more
-/// syncs; `--entries` tests all of them.
+/// The seed chooses one of a coordinator's first `SYNCS` disk syncs for the power cut. A membership change may make
+/// more syncs than that; `cargo sim --entries` tests all of them.
 const SYNCS: u64 = 40;
 /// A disk sync number that no simulation reaches, so a power cut scheduled for it never happens.
 const NEVER: u64 = 1 << 40;
@@ -26,12 +27,14 @@ const NEVER: u64 = 1 << 40;
 const ELECTION_TICKS: u64 = 300;
 /// Ticks until a membership change completes, even if a coordinator crashes during it.
 const CHANGE_TICKS: u64 = 4_000;
-/// The number of ticks until all components with a lease have stopped and all dispatched tasks have finished.
+/// The number of ticks until all lease-protected services have stopped and all dispatched tasks have finished.
 const QUIESCE_TICKS: u64 = 3_500;
-/// Ticks that the other coordinators stay down: long enough for force-quorum to complete.
+/// How many ticks the two lost coordinators stay down in a force-quorum scenario. This is long enough for force-quorum
+/// to complete.
 const OUTAGE_TICKS: u64 = 8_500;
 
-/// The roles of the coordinators in a scenario. The force-quorum survivor is always the third coordinator.
+/// Says which coordinator leads, which leaves and which crashes in a membership scenario. Force-quorum scenarios ignore
+/// this: their survivor is always `c3`.
 #[derive(Debug, Clone, Copy)]
 struct MembershipScenarioRoles {
     leader: &'static str,
@@ -41,8 +44,8 @@ struct MembershipScenarioRoles {
     crashing: &'static str,
 }
 
-/// The tested combinations of leading, leaving and crashing coordinator. A leader that leaves first transfers
-/// leadership to the first of the other coordinators.
+/// The tested combinations of leading, leaving and crashing coordinator. If the leader is the one that leaves, it first
+/// transfers leadership to the first of the other coordinators.
 static ROLE_ASSIGNMENTS: [MembershipScenarioRoles; 3] = [
     MembershipScenarioRoles { leader: "c2", leaving: "c3", crashing: "c2" },
     MembershipScenarioRoles { leader: "c2", leaving: "c2", crashing: "c1" },
@@ -64,8 +67,8 @@ pub(super) fn generate(seed: u64) -> FaultScenario {
     FaultScenario { exclusive, ..of_kind(kind, sync, roles, rng) }
 }
 
-/// Returns a seed and a scenario for every kind of membership change with every combination of coordinator roles. Their
-/// power cuts never trigger.
+/// Returns a seed and a scenario for every kind of membership change, with every tested combination of coordinator
+/// roles. Each scenario's power cut is scheduled for a disk sync that never happens.
 pub(in crate::plan) fn undisturbed() -> impl Iterator<Item = (u64, FaultScenario)> {
     let all = (0..KINDS).flat_map(|kind| role_assignments(kind).iter().map(move |roles| (kind, *roles)));
     (FIRST_MEMBERSHIP_SEED..).zip(all).map(|(seed, (kind, roles))| {
@@ -138,8 +141,8 @@ impl ScenarioBuilder {
         self.force_quorum(at, forced)
     }
 
-    /// Two coordinators are partitioned from everything else but still form a majority. An operator has already
-    /// requested force-quorum on the third.
+    /// Scenario: two coordinators are cut off from the rest of the network but still form a majority. An operator has
+    /// already requested force-quorum on the third coordinator.
     fn majority_presumed_lost(&mut self, sync: u64) -> u64 {
         let at = self.begin + 300;
         self.fault(at, InjectedFault::Apart { whom: others("c3").collect(), ticks: OUTAGE_TICKS });
@@ -148,8 +151,8 @@ impl ScenarioBuilder {
         self.force_quorum(at, requested_at)
     }
 
-    /// The third coordinator forces a quorum while the others have been down since `at`. Returns the tick by which they
-    /// have rejoined with empty disks.
+    /// Makes an operator force a quorum on coordinator `c3`, while the other two coordinators are unavailable from tick
+    /// `at`. Returns the tick by which those two have rejoined with empty disks.
     fn force_quorum(&mut self, at: u64, requested_at: u64) -> u64 {
         let lost = others("c3").collect();
         self.operator_command(0, requested_at, OperatorCommand::GoOnAlone { who: "c3".to_owned(), gone: lost });
@@ -160,8 +163,8 @@ impl ScenarioBuilder {
         others("c3").fold(back, |at, name| self.replace_disk(at, &name))
     }
 
-    /// All disks are lost after a run that is missing from the last backup. The third coordinator restores that backup,
-    /// and the others are added to it.
+    /// Scenario: all coordinators lose their disks after a switchover that the last backup does not contain.
+    /// Coordinator `c3` restores that backup, and the other two then rejoin the cluster.
     fn restore_from_backup(&mut self, sync: u64) -> u64 {
         self.operator_command(0, self.begin, OperatorCommand::BackUp);
         let run = self.begin + ELECTION_TICKS;
@@ -179,7 +182,7 @@ impl ScenarioBuilder {
         back + CHANGE_TICKS
     }
 
-    /// After a disaster recovery, operators confirm the primaries and start the leased services.
+    /// After a disaster recovery, makes the operators confirm each group's primary and start the primary-only services.
     fn resume_groups(&mut self, at: u64) {
         for group in product::GROUPS.map(str::to_owned) {
             self.operator_command(0, at, OperatorCommand::Mend { group });
@@ -197,8 +200,8 @@ impl ScenarioBuilder {
         at + off + ELECTION_TICKS + CHANGE_TICKS
     }
 
-    /// Transfers leadership, and schedules a power cut at a coordinator's Nth sync. Returns the tick from which syncs
-    /// are counted.
+    /// Transfers leadership to `roles.leader`, and schedules a power cut for `roles.crashing` at its disk sync number
+    /// `sync`. Returns the tick from which syncs are counted.
     fn schedule_power_cut(&mut self, sync: u64, roles: MembershipScenarioRoles) -> u64 {
         self.operator_command(0, self.begin, OperatorCommand::Lead { to: roles.leader.to_owned() });
         let at = self.begin + ELECTION_TICKS;

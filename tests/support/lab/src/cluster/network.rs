@@ -1,4 +1,5 @@
-//! The network of a lab cluster: coordinator addresses, timings, and how to start a process on a node.
+//! Describes the network of a test cluster: coordinator addresses, timing settings, and how to start a process on a
+//! node.
 //!
 //! A cluster can run on loopback addresses, where connections never fail, or in network namespaces, where a test can
 //! cut them.
@@ -19,7 +20,7 @@ const FIRST_COORDINATOR: u8 = 201;
 
 type NodeCommandBuilder = Box<dyn Fn(&str, &Path) -> Command + Send + Sync>;
 
-/// The addresses and timings of a lab cluster, and how to start a process on one of its nodes.
+/// The addresses and timing settings of a test cluster, and how to start a process on one of its nodes.
 pub struct TestClusterNetwork {
     pub coordinators: [SocketAddr; 3],
     /// The addresses of coordinators that are added later.
@@ -27,7 +28,7 @@ pub struct TestClusterNetwork {
     /// The `raft` and `delivery` TOML tables for every coordinator.
     pub timing_config: String,
     /// Builds the command that runs a program on the named node. If `None`, programs run directly.
-    enter: Option<NodeCommandBuilder>,
+    node_command: Option<NodeCommandBuilder>,
 }
 
 impl TestClusterNetwork {
@@ -38,17 +39,18 @@ impl TestClusterNetwork {
             coordinators: [0, 1, 2].map(|number| SocketAddr::from((address(number), PORT))),
             extra_coordinators: Vec::new(),
             timing_config: "[delivery]\nunreachable_after_ms = 5000\n".to_owned(),
-            enter: None,
+            node_command: None,
         }
     }
 
-    /// Uses the given addresses and timings.
+    /// Creates a network with the given coordinator addresses and timing settings. `enter` builds the command that runs
+    /// a program on a named node.
     pub fn new(
         coordinators: [SocketAddr; 3],
         timing_config: String,
         enter: impl Fn(&str, &Path) -> Command + Send + Sync + 'static,
     ) -> Self {
-        Self { coordinators, extra_coordinators: Vec::new(), timing_config, enter: Some(Box::new(enter)) }
+        Self { coordinators, extra_coordinators: Vec::new(), timing_config, node_command: Some(Box::new(enter)) }
     }
 
     /// Adds addresses for coordinators that are added later.
@@ -56,7 +58,8 @@ impl TestClusterNetwork {
         Self { extra_coordinators, ..self }
     }
 
-    /// Returns a coordinator's address. Extra coordinators without a configured address follow the first three.
+    /// Returns a coordinator's address. An extra coordinator without a configured address gets the next IP address
+    /// after the first three coordinators.
     pub(super) fn coordinator(&self, number: u8) -> SocketAddr {
         let first = self.coordinators[0];
         let configured = self.coordinators.iter().chain(&self.extra_coordinators).nth(usize::from(number));
@@ -70,8 +73,9 @@ impl TestClusterNetwork {
     }
 
     pub(super) fn command(&self, node: &str, program: &Path) -> Command {
-        let start =
-            |program: &Path| self.enter.as_ref().map_or_else(|| Command::new(program), |enter| enter(node, program));
+        let start = |program: &Path| {
+            self.node_command.as_ref().map_or_else(|| Command::new(program), |enter| enter(node, program))
+        };
         if windows::is_windows_binary(program) {
             windows::wine_command(start(Path::new(WINE)), program)
         } else {

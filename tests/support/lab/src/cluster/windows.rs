@@ -1,6 +1,7 @@
 //! Simulated Windows hosts, whose agents are Windows binaries running under Wine.
 //!
-//! The rest of the lab stays on Linux. Both sides see the same files, because Wine maps drive Z: to the root directory.
+//! The rest of the test environment runs on Linux. Windows and Linux programs see the same files, because Wine maps
+//! drive Z: to the root directory.
 
 use std::{
     fs,
@@ -67,13 +68,13 @@ fn convert_paths(value: &mut Value) {
     }
 }
 
-/// Keeps the Wine server running. All Wine programs share one server, which belongs to the first of them. If that were
-/// an agent, a simulated power failure of its host would kill the programs of all hosts.
+/// Keeps the shared Wine server running outside any agent. The first Wine program to start owns that server. If an
+/// agent owned it, a simulated power failure of the agent's host would kill the Wine programs of all hosts.
 pub struct WineServer(Child);
 
 impl WineServer {
     pub fn start() -> Result<Self> {
-        // The shell waits on stdin, so it exits with this process at the latest.
+        // Start an idle Windows shell that waits on stdin, so that it exits when this test process does.
         let mut shell = wine_command(Command::new(WINE), Path::new("cmd"));
         shell.args(["/k", "echo", "ready"]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
         let mut wine = Self(shell.process_group(0).spawn().with_context(|| format!("start {WINE}"))?);
@@ -82,9 +83,9 @@ impl WineServer {
         Ok(wine)
     }
 
-    /// Avoids a startup delay for the next agents. Each checks whether it is a service by connecting to the pipe of the
-    /// last started service, which takes ten seconds in Wine if that service is running. Call this after Wine's own
-    /// services have started.
+    /// Resets Wine's record of the last started Windows service, to avoid a startup delay for agents. Each agent checks
+    /// whether it runs as a service by connecting to that service's pipe, which takes ten seconds in Wine if the
+    /// service is running. Call this after Wine's own services have started.
     pub fn forget_last_service(&self) -> Result<()> {
         let key = r"HKLM\SYSTEM\CurrentControlSet\Control\ServiceCurrent";
         let mut registry = wine_command(Command::new(WINE), Path::new("reg"));

@@ -1,5 +1,5 @@
-//! A minimal stand-in for ActiveMQ. A client that connects and sends its name receives the number of agents,
-//! immediately and after each change.
+//! A minimal stand-in for the ActiveMQ broker. A client connects and sends its name. It then receives the number of
+//! connected Data Mover agents, immediately and after each change.
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 

@@ -38,7 +38,8 @@ pub struct HostActivePeriod {
 pub struct SplitBrainReport {
     /// The periods in which a host accepted jobs, in chronological order.
     pub active_periods: Vec<HostActivePeriod>,
-    /// Evidence of split brain or of an inconsistent history. Empty if only one side was active at a time.
+    /// Evidence of split brain or of an inconsistent history. It is empty if only one Data Mover server was active at a
+    /// time.
     pub violations: Vec<String>,
 }
 
@@ -54,7 +55,8 @@ impl SplitBrainReport {
     }
 }
 
-/// Returns the current time of the monotonic clock that all lab processes share.
+/// Returns the current time of the monotonic clock, in nanoseconds. All processes in the test environment share this
+/// clock.
 pub fn monotonic_ns() -> i64 {
     let now = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
     now.tv_sec * 1_000_000_000 + now.tv_nsec
@@ -97,7 +99,8 @@ pub fn check_single_active_side(record: &[AcknowledgedJob]) -> SplitBrainReport 
     SplitBrainReport { active_periods: periods, violations }
 }
 
-/// Returns the downtime before the first job of `epoch`, or `None` if there was no job in or before that epoch.
+/// Returns the downtime between the last job accepted before `epoch` and the first job accepted in it. Returns `None`
+/// if either job does not exist.
 pub fn outage(record: &[AcknowledgedJob], epoch: i64) -> Option<Duration> {
     let first = record.iter().filter(|one| one.epoch == epoch).map(|one| one.at_ns).min()?;
     let last = record.iter().filter(|one| one.epoch < epoch).map(|one| one.at_ns).max()?;
@@ -170,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn outage_is_measured_between_jobs_of_consecutive_epochs() {
+    fn downtime_is_gap_between_accepted_jobs_across_failover() {
         let record = [(1, "dm1", 1), (2, "dm1", 1), (7, "dm2", 2), (8, "dm2", 2)];
         let record = record.map(|(number, host, epoch)| acknowledged(number, host, epoch));
         assert_eq!(outage(&record, 2), Some(Duration::from_micros(5)));

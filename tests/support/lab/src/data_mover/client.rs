@@ -47,7 +47,7 @@ pub struct DataMoverJobClient {
     tasks: Vec<JoinHandle<Result<()>>>,
 }
 
-struct DataMoverJobClientState {
+struct SharedJobSubmissionState {
     record: Arc<Mutex<DataMoverJobHistory>>,
     file: File,
     last_job_number: AtomicI64,
@@ -58,8 +58,11 @@ impl DataMoverJobClient {
     pub fn start(services: &[SocketAddr], pause: Duration, file: &Path) -> Result<Self> {
         let file = OpenOptions::new().create(true).append(true).open(file)?;
         let (stop, record) = (CancellationToken::new(), Arc::new(Mutex::new(DataMoverJobHistory::default())));
-        let state =
-            Arc::new(DataMoverJobClientState { record: Arc::clone(&record), file, last_job_number: AtomicI64::new(0) });
+        let state = Arc::new(SharedJobSubmissionState {
+            record: Arc::clone(&record),
+            file,
+            last_job_number: AtomicI64::new(0),
+        });
         let write = |service: &SocketAddr| tokio::spawn(submit_jobs(*service, pause, stop.clone(), Arc::clone(&state)));
         let tasks = services.iter().map(write).collect();
         Ok(Self { stop, record, tasks })
@@ -109,7 +112,7 @@ impl DataMoverJobClient {
         Ok(())
     }
 
-    /// Stops after the jobs in flight, and returns the job history.
+    /// Waits for the pending job submissions to finish, stops the client, and returns the job history.
     pub async fn stop(mut self) -> Result<DataMoverJobHistory> {
         self.stop.cancel();
         for task in self.tasks.drain(..) {
@@ -129,7 +132,7 @@ async fn submit_jobs(
     service: SocketAddr,
     pause: Duration,
     stop: CancellationToken,
-    state: Arc<DataMoverJobClientState>,
+    state: Arc<SharedJobSubmissionState>,
 ) -> Result<()> {
     while !stop.is_cancelled() {
         let number = state.last_job_number.fetch_add(1, Ordering::Relaxed) + 1;

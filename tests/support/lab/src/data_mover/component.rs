@@ -1,5 +1,5 @@
-//! The process behind every simulated Data Mover component. It listens on its port until SIGTERM. Components need their
-//! dependencies: a daemon without its repository accepts no jobs.
+//! Runs one simulated Data Mover component as a process that listens on its port until SIGTERM. Components depend on
+//! each other as the real ones do. For example, a daemon without its repository accepts no jobs.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
@@ -23,9 +23,9 @@ pub enum DataMoverComponent {
         broker: SocketAddr,
         repository: DataMoverRepository,
     },
-    /// Passes jobs to the daemon.
+    /// The REST service, which passes submitted jobs to the daemon.
     Rest { daemon: SocketAddr },
-    /// Tracks the connected agents.
+    /// The simulated ActiveMQ broker, which counts the connected Data Mover agents.
     Broker,
     /// A Data Mover agent, which does nothing but stay connected to the broker.
     Agent { broker: SocketAddr },
@@ -47,8 +47,8 @@ impl DataMoverComponent {
         }
     }
 
-    /// Runs the component until SIGTERM. Calls `started` once its port is bound, because no second instance can run
-    /// from then on.
+    /// Runs the component until SIGTERM. Calls `started` once the component has bound its port, which guarantees that
+    /// it is the only running instance.
     pub async fn serve(
         self,
         address: Ipv4Addr,

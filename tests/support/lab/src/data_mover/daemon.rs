@@ -90,7 +90,8 @@ impl DataMoverDaemon {
         let job: [&(dyn tokio_postgres::types::ToSql + Sync); 5] = [&number, &payload, &self.host, &self.epoch, &at];
         match timeout(WRITE_TIMEOUT, open.execute(INSERT_JOB, &job)).await {
             Ok(Ok(_)) => format!("accepted {} {} {}", self.host, self.epoch, monotonic_ns()),
-            // The server rejected the job for a reason other than a shutdown (SQLSTATE 57P).
+            // PostgreSQL rejected the insert, so the job was definitely not stored. Shutdown errors (SQLSTATE 57P) are
+            // excluded, because they leave the outcome unknown.
             Ok(Err(error)) if error.code().is_some_and(|code| !code.code().starts_with("57P")) => {
                 format!("refused {error}")
             }

@@ -1,7 +1,8 @@
-//! Baton installed on the simulated Data Mover: an agent on every machine, the group applied, and a client that submits
-//! jobs.
+//! Installs Baton on the simulated Teradata Data Mover: starts an agent on every machine, applies the group file, and
+//! provides a client that submits jobs.
 //!
-//! The shipped files are used as a customer would use them: only names, addresses and timings are filled in.
+//! Baton's shipped group and runbook files are used as a customer would use them: only names, addresses and timings are
+//! filled in.
 
 use std::{
     collections::BTreeMap,
@@ -26,22 +27,22 @@ use crate::{
     story::command,
 };
 
-/// The shipped runbooks.
+/// The Data Mover runbooks that ship with Baton, as pairs of file name and content.
 const SHIPPED_RUNBOOKS: [(&str, &str); 3] = [
     ("configure.yaml", include_str!("../../../../../deploy/runbooks/teradata-data-mover/configure.yaml")),
     ("failover.yaml", include_str!("../../../../../deploy/runbooks/teradata-data-mover/failover.yaml")),
     ("switchback.yaml", include_str!("../../../../../deploy/runbooks/teradata-data-mover/switchback.yaml")),
 ];
-/// The shipped sample group.
+/// The sample Data Mover group file that ships with Baton.
 const GROUP_FILE: &str = include_str!("../../../../../deploy/runbooks/teradata-data-mover/group.yaml");
 
-/// The group's name.
+/// The name of the Baton group that manages Data Mover.
 pub const NAME: &str = "dm";
 pub const ACCEPT_DATA_LOSS: &str = "--accept-data-loss=dm";
 const STATUS_TIMEOUT: Duration = Duration::from_secs(60);
 const AGENT_CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The settings in which the lab's group differs from the shipped sample.
+/// The settings in which the test's Data Mover group differs from the sample group file that ships with Baton.
 #[derive(Debug, Clone)]
 pub struct DataMoverGroupOptions {
     /// The automatic failover mode: `off`, `observe` or `on`.
@@ -66,19 +67,20 @@ impl DataMoverGroupOptions {
     }
 }
 
-/// The simulated product with Baton installed.
+/// A simulated Teradata Data Mover with Baton installed on its machines.
 pub struct DataMoverInstallation {
-    // Declared first, so that it is dropped first: the processes that Baton started must exit before the simulated
-    // product does.
+    // This field is declared first so that it is dropped first. The processes that Baton started must exit before the
+    // simulated Data Mover does.
     pub cluster: TestBatonCluster,
-    pub world: SimulatedDataMover,
+    pub data_mover: SimulatedDataMover,
     programs: DatabaseBinaries,
     files: PathBuf,
     options: DataMoverGroupOptions,
 }
 
 impl DataMoverInstallation {
-    /// Builds the product in `directory`, then installs Baton in it, and returns when all agents are connected.
+    /// Builds the simulated Data Mover in `directory` and installs Baton on it. Returns when all Baton agents are
+    /// connected.
     pub async fn build(
         directory: &Path,
         programs: DatabaseBinaries,
@@ -103,10 +105,11 @@ impl DataMoverInstallation {
             )?;
         }
         let (files, options) = (directory.join("files"), options.clone());
-        let installation = Self { cluster, world, programs, files, options };
+        let installation = Self { cluster, data_mover: world, programs, files, options };
         installation.cluster.wait_for_agents(&machines, AGENT_CONNECT_TIMEOUT)?;
         report_progress("applying the group from the shipped sample files");
-        // Start with automatic failover off. No service is running yet, which would otherwise trigger a failover.
+        // Start with automatic failover off. No service is running yet, and Baton would treat that as a failure of the
+        // primary.
         installation.write_files(&DataMoverGroupOptions { automatic: "off", ..installation.options.clone() })?;
         installation.apply("initial lab setup")?;
         Ok(installation)
@@ -134,7 +137,7 @@ impl DataMoverInstallation {
     /// Starts a client that submits jobs to both the primary and the secondary Data Mover server. Its history is also
     /// written to a file next to the group file.
     pub fn start_client(&self) -> Result<DataMoverJobClient> {
-        let services = DataMoverSite::BOTH.map(|side| self.world.rest(side));
+        let services = DataMoverSite::BOTH.map(|side| self.data_mover.rest(side));
         DataMoverJobClient::start(&services, Duration::from_millis(25), &self.files.join("acknowledged.jsonl"))
     }
 
@@ -142,19 +145,19 @@ impl DataMoverInstallation {
     /// Returns the number of killed processes.
     pub fn crash(&mut self, side: DataMoverSite) -> Result<usize> {
         // Kill the repository first, so that no job is accepted after the crash.
-        let mut killed = self.world.kill_repository(side)?;
+        let mut killed = self.data_mover.kill_repository(side)?;
         for machine in side.machines() {
             self.cluster.kill_agent(machine);
-            killed += 1 + self.world.fleet.crash(machine)?;
+            killed += 1 + self.data_mover.fleet.crash(machine)?;
         }
         Ok(killed)
     }
 
     /// Boots the primary or secondary Data Mover machines, starting only their repository and Baton agents.
     pub async fn boot(&mut self, side: DataMoverSite) -> Result<()> {
-        self.world.start_repository(side).await?;
+        self.data_mover.start_repository(side).await?;
         for machine in side.machines() {
-            self.cluster.start_agent(self.world.fleet.registry(), machine)?;
+            self.cluster.start_agent(self.data_mover.fleet.registry(), machine)?;
         }
         self.cluster.wait_for_agents(&side.machines(), AGENT_CONNECT_TIMEOUT)
     }
@@ -215,7 +218,7 @@ impl DataMoverInstallation {
         };
         for side in DataMoverSite::BOTH {
             for name in side.machines() {
-                let machine = self.world.fleet.machine(name);
+                let machine = self.data_mover.fleet.machine(name);
                 let settings = if name == side.server() { PROPERTIES } else { AGENT_PROPERTIES };
                 let vars = format!(
                     ", vars: {{ daemon_properties: {:?}, settings: {:?}, copies: {:?}, process: \"machine-service {} \" }} }}",
@@ -229,15 +232,15 @@ impl DataMoverInstallation {
                 replace(sample, &format!("  {name}: {{ address: {}{vars}", machine.address))?;
             }
         }
-        // Give the primary and the secondary their own Data Mover agents, so that the tests notice any component that
-        // starts on the wrong one.
+        // Give the primary and the secondary server their own Data Mover agents, so that the tests notice any component
+        // that starts on the wrong server.
         replace("shared_agents: true", "shared_agents: false")?;
         replace("  agents:\n    on: agent\n", "  agents:\n    on: agent\n    exclusive: true\n")?;
         // Add the path of the daemon's properties file to the group's variables. The daemon reads its epoch from that
         // file and reports it for the split-brain checker.
         let copies = "  copies: /var/lib/baton/data-mover\n";
         replace(copies, &format!("{copies}  daemon_properties: {PROPERTIES}\n"))?;
-        let port = self.world.repository(DataMoverSite::Primary).address.port();
+        let port = self.data_mover.repository(DataMoverSite::Primary).address.port();
         replace("repository: 5432", &format!("repository: {port}"))?;
         replace("port: 5432", &format!("port: {port}"))?;
         replace("tls: verify, ca_file: /etc/baton/repository-ca.pem", "tls: off")?;

@@ -1,5 +1,6 @@
-//! The Data Mover repository: a real PostgreSQL server that stores the jobs. The primary and the secondary each have
-//! one that always runs, and the secondary's subscribes to the primary's.
+//! The Data Mover repository: a real PostgreSQL server that stores the jobs. The primary and the secondary server each
+//! have a repository that always runs. The secondary repository subscribes to the primary one through logical
+//! replication.
 
 use std::{collections::BTreeMap, net::SocketAddr};
 

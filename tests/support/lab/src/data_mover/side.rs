@@ -1,5 +1,5 @@
-//! The two sides of a Data Mover installation (its primary and secondary servers), with the names, ports and services
-//! of their machines. The simulated product, Baton's files and the scenario all use these definitions.
+//! Defines the primary and secondary sites of a Data Mover installation, with the names, ports and services of their
+//! machines. The simulated Data Mover, Baton's group file and the test scenario all use these definitions.
 
 /// The primary or secondary set of Data Mover servers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,7 +25,7 @@ pub const DSA_PORT: u16 = 25368;
 /// The port of the synchronization monitor. Nothing connects to it; it is bound only to prevent a second instance.
 pub const SYNC_PORT: u16 = 25468;
 
-/// The daemon's settings file, which also holds the lab's epoch.
+/// The Data Mover daemon's settings file. The tests also store the group's epoch in it, for the split-brain checker.
 pub const PROPERTIES: &str = "/etc/opt/teradata/datamover/daemon.properties";
 /// A Data Mover agent's settings file.
 pub const AGENT_PROPERTIES: &str = "/etc/opt/teradata/datamover/agent.properties";

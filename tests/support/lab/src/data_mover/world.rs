@@ -1,4 +1,5 @@
-//! The simulated Data Mover environment: the machines and repositories of both sides, and fault injection.
+//! The simulated Teradata Data Mover environment: the machines and repositories of the primary and secondary sites, and
+//! fault injection.
 
 use std::{
     collections::BTreeMap,
@@ -34,7 +35,7 @@ const REPLICATION_SETTINGS: &str = "wal_level = logical\nwal_retrieve_retry_inte
 
 /// The Data Mover component to kill in an injected fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum DataMoverFault {
+pub enum DataMoverComponentToKill {
     Daemon,
     Rest,
     Repository,
@@ -43,7 +44,7 @@ pub enum DataMoverFault {
     AllAgents,
 }
 
-impl DataMoverFault {
+impl DataMoverComponentToKill {
     /// Returns the component's display name.
     pub fn description(self) -> &'static str {
         match self {
@@ -202,8 +203,8 @@ impl SimulatedDataMover {
         Ok(())
     }
 
-    /// Starts a service without using Baton. A Baton agent may stop it before the init script sees it running, so
-    /// success is judged by the machine's log of service starts.
+    /// Starts a service without using Baton. A Baton agent may stop the service before the init script sees it running.
+    /// The start therefore counts as successful if it appears in the machine's log of service starts.
     pub async fn start_service(&self, machine: &str, service: &str) -> Result<()> {
         let started = || -> Result<usize> {
             let effects = self.effects()?;
@@ -229,7 +230,7 @@ impl SimulatedDataMover {
     }
 
     /// Kills the given component with SIGKILL.
-    pub fn inject_fault(&self, side: DataMoverSite, fault: DataMoverFault) -> Result<()> {
+    pub fn inject_fault(&self, side: DataMoverSite, fault: DataMoverComponentToKill) -> Result<()> {
         let server = |service| self.fleet.kill(side.server(), service);
         let agents = |count| -> Result<bool> {
             side.agents()
@@ -238,12 +239,12 @@ impl SimulatedDataMover {
                 .try_fold(true, |all, machine| Ok(all & self.fleet.kill(machine, AGENT)?))
         };
         let was_running = match fault {
-            DataMoverFault::Daemon => server(DAEMON)?,
-            DataMoverFault::Rest => server(REST)?,
-            DataMoverFault::Broker => server(BROKER)?,
-            DataMoverFault::Repository => self.kill_repository(side)? > 0,
-            DataMoverFault::OneAgent => agents(1)?,
-            DataMoverFault::AllAgents => agents(3)?,
+            DataMoverComponentToKill::Daemon => server(DAEMON)?,
+            DataMoverComponentToKill::Rest => server(REST)?,
+            DataMoverComponentToKill::Broker => server(BROKER)?,
+            DataMoverComponentToKill::Repository => self.kill_repository(side)? > 0,
+            DataMoverComponentToKill::OneAgent => agents(1)?,
+            DataMoverComponentToKill::AllAgents => agents(3)?,
         };
         ensure!(was_running, "{} was not running on the {} servers", fault.description(), side.name());
         Ok(())

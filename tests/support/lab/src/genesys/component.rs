@@ -1,13 +1,14 @@
-//! The process behind every simulated Framework component. It listens on its port while its dependencies are available,
-//! and keeps a TCP connection to its upstream server.
+//! Runs one simulated Genesys Framework component as a process. The component listens on its port while its
+//! dependencies are available, and keeps a TCP connection to its upstream server.
 //!
-//! A client of the Configuration Servers tries them in order, and moves on to the next one automatically when its
-//! server is gone.
+//! A client of the Configuration Servers tries them in turn, and moves on to the next one automatically when its server
+//! is gone.
 //!
-//! From the vendor's documentation: the backup of a pair connects to its primary, and accepts no clients until it has
-//! taken over. Assumed: its port is closed until then, and it steps down when the primary returns. A Configuration
-//! Server accepts no clients while the databases of its own instance are not writable. No Solution Control Server
-//! starts anything automatically, as the product's page requires.
+//! According to the vendor's documentation, the backup server of a pair connects to its primary, and accepts no clients
+//! until it has taken over. The simulation assumes that the backup's port is closed until then, and that the backup
+//! steps down when the primary returns. A Configuration Server accepts no clients while the databases of its own SQL
+//! Server instance are not writable. No Solution Control Server starts anything automatically, as the product's page
+//! requires.
 
 use std::{
     fs,
@@ -34,7 +35,7 @@ use crate::sqlserver::SqlServerEndpoint;
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct GenesysComponent {
     pub port: u16,
-    /// The databases that must be writable, and their login.
+    /// The SQL Server databases that must be writable before this component accepts clients, and the login for them.
     pub databases: Option<RequiredWritableDatabases>,
     /// If this component is the backup in a high-availability pair, the address of the pair's primary.
     pub backup_of: Option<SocketAddr>,
@@ -64,8 +65,8 @@ pub fn peer_file(root: &Path, name: &str) -> PathBuf {
 }
 
 impl GenesysComponent {
-    /// Runs the component until SIGTERM. Calls `started` once its lock port is bound, because no second instance can
-    /// run from then on.
+    /// Runs the component until SIGTERM. Calls `started` once the component has bound its lock port, which guarantees
+    /// that it is the only running instance.
     pub async fn serve(
         self,
         root: &Path,

@@ -1,8 +1,9 @@
-//! Simulated DNS for the names of the active Configuration Servers.
+//! Simulates DNS for the host names of the active Genesys Configuration Servers.
 //!
-//! From the vendor's documentation: the pairs of both sites share two names but have their own addresses. All other
-//! components find the active pair by these names, and after a disaster an operator points them to the other site.
-//! Assumed: a component that loses its server resolves the names again, and nothing caches old records.
+//! According to the vendor's documentation, each site has a pair of these servers with its own addresses, and both
+//! pairs use the same two names. All other components find the active pair by these names. After a disaster, an
+//! operator points the names to the other site. The simulation assumes that a component resolves the names again when
+//! it loses its server, and that nothing caches old records.
 
 use std::{
     fs,

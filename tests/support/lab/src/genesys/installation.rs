@@ -1,7 +1,7 @@
-//! Baton installed on the simulated Genesys Framework: an agent on every machine, the group applied, and a client that
-//! writes to each database.
+//! Installs Baton on the simulated Genesys Framework: starts an agent on every machine, applies the group file, and
+//! provides a client that writes to each database.
 //!
-//! The shipped group file is used as a customer would use it: only names and addresses are filled in.
+//! Baton's shipped group file is used as a customer would use it: only names and addresses are filled in.
 
 use std::{
     collections::BTreeMap,
@@ -27,7 +27,7 @@ use crate::{
     sqlserver::{self, SqlServerWriter, writer},
 };
 
-/// The shipped runbooks.
+/// The Genesys runbooks that ship with Baton, as pairs of file name and content.
 const SHIPPED_RUNBOOKS: &[(&str, &str)] = &[
     ("start.yaml", include_str!("../../../../../deploy/runbooks/genesys-framework/start.yaml")),
     ("failover.yaml", include_str!("../../../../../deploy/runbooks/genesys-framework/failover.yaml")),
@@ -36,23 +36,24 @@ const SHIPPED_RUNBOOKS: &[(&str, &str)] = &[
     ("add-database.yaml", include_str!("../../../../../deploy/runbooks/genesys-framework/add-database.yaml")),
 ];
 
-/// The group's name.
+/// The name of the Baton group that manages Genesys Framework.
 pub const NAME: &str = "framework";
 /// The flag that accepts data loss for this group.
 pub const ACCEPT_DATA_LOSS: &str = "--accept-data-loss=framework";
 const AGENT_CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The simulated product with Baton installed.
+/// A simulated Genesys Framework with Baton installed on its machines.
 pub struct GenesysInstallation {
-    // Declared first, so that it is dropped first: the processes that Baton started must exit before the simulated
-    // product does.
+    // This field is declared first so that it is dropped first. The processes that Baton started must exit before the
+    // simulated Genesys Framework does.
     pub cluster: TestBatonCluster,
-    pub world: SimulatedGenesys,
+    pub genesys: SimulatedGenesys,
     files: PathBuf,
 }
 
 impl GenesysInstallation {
-    /// Builds the product in `directory`, then installs Baton in it, and returns when all agents are connected.
+    /// Builds the simulated Genesys Framework in `directory` and installs Baton on it. Returns when all Baton agents
+    /// are connected.
     pub async fn build(
         directory: &Path,
         helper: PathBuf,
@@ -73,7 +74,7 @@ impl GenesysInstallation {
         for machine in &machines {
             cluster.add_agent(registry, machine, &world.fleet.agent_config(machine, &agent_policy())?)?;
         }
-        let installation = Self { cluster, world, files: directory.join("files") };
+        let installation = Self { cluster, genesys: world, files: directory.join("files") };
         installation.write_files()?;
         let names: Vec<&str> = machines.iter().map(String::as_str).collect();
         installation.cluster.wait_for_agents(&names, AGENT_CONNECT_TIMEOUT)?;
@@ -122,7 +123,7 @@ impl GenesysInstallation {
                 site.backup()
             );
             for machine in site.machines() {
-                let machine = self.world.fleet.machine(&machine);
+                let machine = self.genesys.fleet.machine(&machine);
                 let vars = match machine.name == node {
                     true => format!(
                         "connection: {node}, instance: {}, backups: \"{}/\"",
@@ -144,7 +145,7 @@ impl GenesysInstallation {
             }
             connections += &format!(
                 "  {node}: {{ kind: sqlserver, host: {}, database: master, user: sa, password: \"${{secret('sql')}}\", tls: trust, server_name: {} }}\n",
-                self.world.fleet.machine(&node).address,
+                self.genesys.fleet.machine(&node).address,
                 site.instance()
             );
         }
@@ -172,7 +173,7 @@ impl GenesysInstallation {
              runbooks: {{ start: start.yaml, failover: failover.yaml, switchback: switchback.yaml, reseed: reseed.yaml, add-database: add-database.yaml }}\n\
              automatic: {{ manual_only: \"the vendor's procedure requires an operator's decision\" }}\n",
             databases.join(", "),
-            self.world.share.display(),
+            self.genesys.share.display(),
             sqlserver::SERVICE,
             sqlserver::PORT,
             exclusive = exclusive.concat(),
@@ -185,8 +186,8 @@ impl GenesysInstallation {
     pub async fn start_writers(&self, pause: Duration) -> Result<BTreeMap<String, SqlServerWriter>> {
         let mut writers = BTreeMap::new();
         for database in DATABASES {
-            writer::prepare(&self.world.database(GenesysSite::One, database)).await?;
-            let endpoints = GenesysSite::BOTH.map(|site| self.world.database(site, database)).to_vec();
+            writer::prepare(&self.genesys.database(GenesysSite::One, database)).await?;
+            let endpoints = GenesysSite::BOTH.map(|site| self.genesys.database(site, database)).to_vec();
             writers.insert(database.to_owned(), SqlServerWriter::start(endpoints, pause));
         }
         Ok(writers)
@@ -194,7 +195,7 @@ impl GenesysInstallation {
 
     /// Simulates a power failure of a whole site: its machines, their agents, and its coordinator.
     pub fn crash(&mut self, site: GenesysSite) -> Result<usize> {
-        let killed = self.world.crash(site)?;
+        let killed = self.genesys.crash(site)?;
         for machine in site.machines() {
             self.cluster.kill_agent(&machine);
         }
@@ -205,7 +206,7 @@ impl GenesysInstallation {
 
     /// Boots the site's machines, starting only the Baton agents and the site's coordinator.
     pub fn boot(&mut self, site: GenesysSite) -> Result<()> {
-        let registry = self.world.fleet.registry();
+        let registry = self.genesys.fleet.registry();
         self.cluster.start_coordinator(registry, usize::from(site.number()) - 1)?;
         let machines = site.machines();
         for machine in &machines {
@@ -216,7 +217,7 @@ impl GenesysInstallation {
     }
 }
 
-/// Builds the agents' policy for this product.
+/// Builds the security policy for the Baton agents on the Genesys machines.
 fn agent_policy() -> TestAgentPolicy {
     TestAgentPolicy {
         databases: vec!["*".to_owned()],

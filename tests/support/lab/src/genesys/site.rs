@@ -1,5 +1,5 @@
-//! The two Genesys sites, with the names, ports and services of their machines. Shared by the simulated product,
-//! Baton's files and the scenario.
+//! Defines the two Genesys sites, with the names, ports and services of their machines. The simulated Genesys
+//! Framework, Baton's group file and the test scenario all use these definitions.
 
 /// One of the two Genesys sites.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

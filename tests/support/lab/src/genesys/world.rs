@@ -21,12 +21,13 @@ use crate::{
     horizon::LoopbackAddressRange,
     machine::{SimulatedMachine, SimulatedMachineFleet, SimulatedServiceDefinition, SimulatedServiceKind},
     sqlserver::{
-        self, AvailabilityGroupSpec, AvailabilityReplicaSpec, SimulationBuilder, SqlServerEndpoint, SqlServerInstances,
-        world::{SimulationTimings, group::ClusterType},
+        self, AvailabilityGroupSpec, AvailabilityReplicaSpec, SqlServerEndpoint, SqlServerInstances,
+        SqlServerSimulationBuilder,
+        world::{SimulationTimings, group::AvailabilityGroupClusterType},
     },
 };
 
-/// The password of all simulated instances.
+/// The password of all simulated SQL Server instances.
 pub const PASSWORD: &str = "a Password 1";
 
 /// Simulated timing: the lag of the asynchronous replica, and the duration of SQL Server operations.
@@ -43,7 +44,7 @@ pub enum GenesysSimulationSpeed {
 pub struct SimulatedGenesys {
     pub fleet: SimulatedMachineFleet,
     pub instances: SqlServerInstances,
-    /// A directory that both instances can read and write.
+    /// A directory that both SQL Server instances can read and write.
     pub share: PathBuf,
 }
 
@@ -140,20 +141,20 @@ impl SimulatedGenesys {
     }
 }
 
-fn plan_sql_servers(network: &LoopbackAddressRange, timing: GenesysSimulationSpeed) -> SimulationBuilder {
+fn plan_sql_servers(network: &LoopbackAddressRange, timing: GenesysSimulationSpeed) -> SqlServerSimulationBuilder {
     let address = |site: GenesysSite| SocketAddr::from((network.address(site.host(1)), sqlserver::PORT)).to_string();
     let options = match timing {
         GenesysSimulationSpeed::Demo => SimulationTimings { asynchronous_lag_ms: 1500, ..SimulationTimings::default() },
         GenesysSimulationSpeed::Quick => SimulationTimings { asynchronous_lag_ms: 400, ..SimulationTimings::quick() },
     };
     let [first, two] = GenesysSite::BOTH;
-    SimulationBuilder::new()
+    SqlServerSimulationBuilder::new()
         .options(options)
         .instance(&first.instance(), &address(first), PASSWORD)
         .instance(&two.instance(), &address(two), PASSWORD)
         .group(AvailabilityGroupSpec {
             name: GROUP.to_owned(),
-            cluster: ClusterType::Wsfc,
+            cluster: AvailabilityGroupClusterType::Wsfc,
             databases: DATABASES.map(str::to_owned).to_vec(),
             replicas: vec![
                 AvailabilityReplicaSpec::asynchronous(&first.instance()),

@@ -53,7 +53,7 @@ impl HorizonOrganization {
         }
     }
 
-    /// The databases its appliances have.
+    /// Returns the databases that this organisation's appliances have.
     pub fn databases(self) -> &'static [ApplianceDatabase] {
         match self {
             Self::Provider => &[ApplianceDatabase::Fdb],
@@ -76,8 +76,8 @@ pub enum AppliancePairMember {
 pub enum ApplianceService {
     /// The appliance's main service. It uses the fabric database (`fdb`) configured in `fdb.properties`.
     DtService,
-    /// The App Volumes Manager service. It uses the `avdb` database configured in `avdb.properties`. The provider has
-    /// no such database, so there it uses `fdb`.
+    /// The App Volumes Manager service. On a tenant appliance it uses the `avdb` database configured in
+    /// `avdb.properties`. A service provider appliance has no such database, so the service uses `fdb` instead.
     AvManager,
     /// The diagnostics service. It uses the databases at the JDBC addresses in `application.properties`.
     Diagnose,
@@ -145,7 +145,7 @@ impl HorizonAppliance {
         self.root.join(vendor.trim_start_matches('/'))
     }
 
-    /// The properties file that names a database's hosts.
+    /// Returns the path of the properties file that lists a database's hosts.
     pub fn properties(&self, database: ApplianceDatabase) -> PathBuf {
         // The vendor puts fdb.properties in conf/, and the others one level up.
         self.path(match database {
@@ -155,7 +155,7 @@ impl HorizonAppliance {
         })
     }
 
-    /// The file with the JDBC addresses.
+    /// Returns the path of the diagnostics service's `application.properties`, which contains its JDBC URLs.
     pub fn application_properties(&self) -> PathBuf {
         self.path("/usr/local/xmpms/diagnose/config/application.properties")
     }
@@ -165,23 +165,24 @@ impl HorizonAppliance {
         self.path("/usr/local/desktone/scripts/av-setup")
     }
 
-    /// The script that starts the slon of a database.
+    /// Returns the path of the script that starts a database's slon, the Slony replication daemon.
     pub fn slon_script(&self, database: ApplianceDatabase) -> PathBuf {
         self.path(&format!("/usr/local/desktone/scripts/start_slon_{database}.sh"))
     }
 
-    /// The script that starts the watchdog that restarts slons.
+    /// Returns the path of the script that starts the watchdog for the Slony daemons. The watchdog restarts daemons
+    /// that have exited.
     pub fn watchdog_script(&self) -> PathBuf {
         self.path("/usr/local/desktone/scripts/start_slon_watchdog.sh")
     }
 
-    /// Returns a slon's pid file. The path is also on the slon's command line, which distinguishes it from other
-    /// appliances' slons.
+    /// Returns the path of the pid file of a database's Slony daemon (slon). The path also appears on the daemon's
+    /// command line, which distinguishes it from the daemons of other appliances.
     pub fn slon_pid_file(&self, database: ApplianceDatabase) -> PathBuf {
         self.path(&format!("/run/slon_{database}.pid"))
     }
 
-    /// The service manager: `service NAME start|stop|restart|status`.
+    /// Returns the path of the appliance's service manager, which is run as `service NAME start|stop|restart|status`.
     pub fn service_command(&self) -> PathBuf {
         self.path("/bin/service")
     }

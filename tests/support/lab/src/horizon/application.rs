@@ -1,9 +1,11 @@
-//! The process behind dtService, av-manager and diagnose: a hidden subcommand of `baton-lab`.
+//! Simulates the Horizon DaaS services dtService, av-manager and diagnose. Each runs as a hidden subcommand of
+//! `baton-lab`.
 //!
-//! It stands in for the vendor's services, and depends on the databases as they do: its health endpoint returns 200
-//! only while it can write to the database named in its configuration file. The file is read on every request. The
-//! hosts are tried in file order, and the first that accepts a write is used. So a service whose file still names a
-//! returned old primary really writes to the wrong server. `/console` returns a redirect, like a web console.
+//! A simulated service depends on the databases as the real one does. Its health endpoint returns 200 only while it can
+//! write to the database named in its configuration file. The file is read on every request. The service tries the
+//! hosts in the sequence listed, and uses the first that accepts a write. If the file still names an old primary that
+//! has come back, the service therefore really writes to the wrong server. `/console` returns a redirect, like a web
+//! console.
 
 use std::{
     fs,
@@ -31,7 +33,8 @@ use super::{
 /// The hidden subcommand: `baton-lab appliance-service ROOT NAME`.
 pub const SUBCOMMAND: &str = "appliance-service";
 
-/// The timeout per database host before the next one is tried. Long enough not to mistake a busy server for a dead one.
+/// How long a service waits for one database host before it tries the next. This is long enough not to mistake a busy
+/// server for a dead one.
 const HOST_TIMEOUT: Duration = Duration::from_secs(4);
 /// The timeout for a whole HTTP request.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -77,7 +80,8 @@ async fn serve(root: &Path, service: ApplianceService) -> std::io::Result<()> {
     }
 }
 
-/// Appends a line to the effects log, as the scripts do. A single write keeps lines from interleaving.
+/// Appends a start or stop to the appliance's service event log, as the appliance's scripts do. A single write keeps
+/// lines from interleaving.
 fn log_effect(root: &Path, service: ApplianceService, verb: &str) -> std::io::Result<()> {
     let mut journal = fs::OpenOptions::new().append(true).create(true).open(root.join("var/effects.log"))?;
     let at = jiff::Timestamp::now().strftime("%Y-%m-%dT%H:%M:%S%.3fZ");
@@ -124,7 +128,7 @@ async fn check_health(root: &Path, service: ApplianceService) -> Result<Vec<Stri
         .await
 }
 
-async fn first_writable(candidates: DatabaseCandidates, password: &str) -> Result<String, String> {
+async fn first_writable(candidates: DatabaseServersToTry, password: &str) -> Result<String, String> {
     let mut refusals = Vec::new();
     for (address, database) in candidates {
         let endpoint = PostgresEndpoint { address, database, user: "desktone".into(), password: password.to_owned() };
@@ -138,10 +142,10 @@ async fn first_writable(candidates: DatabaseCandidates, password: &str) -> Resul
     Err(refusals.join("; "))
 }
 
-type DatabaseCandidates = Vec<(SocketAddr, String)>;
+type DatabaseServersToTry = Vec<(SocketAddr, String)>;
 
 /// Returns the databases that a service needs, each with the servers to try in order.
-fn required_databases(root: &Path, service: ApplianceService) -> Result<Vec<DatabaseCandidates>, String> {
+fn required_databases(root: &Path, service: ApplianceService) -> Result<Vec<DatabaseServersToTry>, String> {
     let active = "usr/local/desktone/release/active";
     let avdb: PathBuf = root.join(active).join("avdb.properties");
     match service {
@@ -168,7 +172,7 @@ fn required_databases(root: &Path, service: ApplianceService) -> Result<Vec<Data
     }
 }
 
-fn read_hosts(path: &Path, database: ApplianceDatabase) -> Result<DatabaseCandidates, String> {
+fn read_hosts(path: &Path, database: ApplianceDatabase) -> Result<DatabaseServersToTry, String> {
     let text = fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))?;
     let invalid = |problem: &str| format!("{}: {problem}", path.display());
     let port: u16 =

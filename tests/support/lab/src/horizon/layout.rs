@@ -13,9 +13,9 @@ use super::{
 
 /// The values substituted into an appliance's file templates, besides those of the appliance itself.
 pub struct ApplianceTemplateValues<'a> {
-    /// The `baton-lab` program, which also provides the services.
+    /// The path of the `baton-lab` program, which also implements the simulated appliance services.
     pub helper: &'a Path,
-    /// Slony's daemon.
+    /// The path of `slon`, the Slony replication daemon.
     pub slon: &'a Path,
     /// PostgreSQL's command-line client.
     pub psql: &'a Path,
@@ -23,7 +23,7 @@ pub struct ApplianceTemplateValues<'a> {
     pub registry: &'a Path,
     /// The value that marks this environment's processes. See [`crate::processes::WORLD_VARIABLE`].
     pub mark: &'a str,
-    /// Options of every slon, for example `-s 200 -t 1000`.
+    /// The command-line options for every Slony daemon, for example `-s 200 -t 1000`.
     pub slon_options: &'a str,
     /// The password of the role `desktone`: `DB_PASSWORD`.
     pub database_password: &'a str,

@@ -1,7 +1,7 @@
-//! Loopback address ranges, so that several lab environments can run on one machine at the same time.
+//! Reserves loopback address ranges, so that several test environments can run on one machine at the same time.
 //!
-//! Each environment owns `127.X.Y.0/24`. It claims the range with a listening socket on the last address, which the
-//! kernel releases however the lab exits.
+//! Each environment owns `127.X.Y.0/24`. It reserves the range with a listening socket on the range's last address. The
+//! kernel releases that socket no matter how the process exits.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 
@@ -11,12 +11,13 @@ use super::TestEnvironmentError;
 
 /// The last octet of the address on which a listening socket reserves the loopback range.
 const CLAIM_HOST: u8 = 254;
-/// Candidate PostgreSQL ports. The first that is free on all addresses is used; 5432 is the vendor's.
+/// The candidate ports for PostgreSQL, starting with the vendor's port 5432. The first port that is free on all
+/// addresses is used.
 const DATABASE_PORTS: [u16; 3] = [5432, 15432, 25432];
 /// The ports of the services on every appliance.
 const SERVICE_PORTS: [u16; 3] = [8080, 8081, 8082];
 
-/// A claimed range of loopback addresses.
+/// A range of loopback addresses that is reserved for one test environment.
 #[derive(Debug)]
 pub struct LoopbackAddressRange {
     prefix: [u8; 2],
@@ -26,7 +27,7 @@ pub struct LoopbackAddressRange {
 }
 
 impl LoopbackAddressRange {
-    /// Claims `127.X.Y.0/24`.
+    /// Reserves the address range `127.X.Y.0/24`. Fails if the range or the ports that it needs are in use.
     pub fn claim(x: u8, y: u8) -> Result<Self, TestEnvironmentError> {
         let refused = |reason: String| TestEnvironmentError::Network { reason };
         let claim = TcpListener::bind((Ipv4Addr::new(127, x, y, CLAIM_HOST), DATABASE_PORTS[0] - 1))
@@ -40,7 +41,7 @@ impl LoopbackAddressRange {
         Ok(Self { prefix: [x, y], port, _claim: claim })
     }
 
-    /// Claims a random free range, for tests that run concurrently.
+    /// Reserves a random free address range, so that tests can run concurrently.
     pub fn claim_any() -> Result<Self, TestEnvironmentError> {
         let mut last = None;
         for _ in 0..50 {
@@ -62,7 +63,7 @@ impl LoopbackAddressRange {
         self.port
     }
 
-    /// The database server of host number `host`.
+    /// Returns the address of the database server on host number `host`.
     pub fn database(&self, host: u8) -> SocketAddr {
         SocketAddr::from((self.address(host), self.port))
     }
@@ -73,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn claimed_loopback_range_is_unavailable_until_released() {
+    fn reserved_loopback_range_is_unavailable_until_released() {
         let first = LoopbackAddressRange::claim_any().unwrap();
         let [x, y] = first.prefix;
         assert!(matches!(LoopbackAddressRange::claim(x, y), Err(TestEnvironmentError::Network { .. })));

@@ -1,7 +1,7 @@
-//! A lab machine's PostgreSQL server, and connections to it.
+//! Runs and connects to the PostgreSQL server of a simulated host in the test environment.
 //!
-//! `fsync` and `synchronous_commit` stay on, so that crashes are realistic. Only `initdb` skips its syncs, when there
-//! is no data to lose yet.
+//! `fsync` and `synchronous_commit` stay on, so that crashes are realistic. Only `initdb` skips its syncs, because
+//! there is no data to lose yet.
 
 use std::{
     ffi::OsStr,
@@ -88,7 +88,8 @@ pub struct PostgresOsUser {
 }
 
 impl PostgresOsUser {
-    /// Returns the user `postgres` if the lab runs as root, or `None` to use the current user.
+    /// Returns the OS user `postgres` if this process runs as root. Otherwise returns `None`, and the servers run as
+    /// the current user.
     pub fn detect() -> Result<Option<Self>, TestEnvironmentError> {
         if !rustix::process::geteuid().is_root() {
             return Ok(None);
@@ -139,7 +140,7 @@ impl From<&HorizonAppliance> for PostgresServerLocation {
     }
 }
 
-/// The PostgreSQL server of one lab machine.
+/// The PostgreSQL server of one simulated host.
 #[derive(Debug, Clone)]
 pub struct TestPostgresServer {
     programs: DatabaseBinaries,
@@ -157,8 +158,8 @@ impl TestPostgresServer {
         Self { programs: programs.clone(), user, location: location.into() }
     }
 
-    /// Creates empty servers with the superuser `postgres`. Only the first runs `initdb`, which takes a second of CPU
-    /// time. The others are copies of it.
+    /// Initializes an empty data directory for each server, with the superuser `postgres`. `initdb` takes a second of
+    /// CPU time, so it runs only for the first server, and the other servers get a copy of the result.
     pub async fn initialize(servers: &[Self], password: &str) -> Result<(), TestEnvironmentError> {
         for server in servers {
             let PostgresServerLocation { data, log, .. } = &server.location;
@@ -168,7 +169,7 @@ impl TestPostgresServer {
         }
         let Some((first, others)) = servers.split_first() else { return Ok(()) };
         first.initdb(password).await?;
-        // Allow password logins from the lab's loopback addresses only.
+        // Allow password logins from loopback addresses only.
         first.write("pg_hba.conf", "host all all 127.0.0.0/8 scram-sha-256\n")?;
         for other in others {
             let mut copy = other.as_user("cp");

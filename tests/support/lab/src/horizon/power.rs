@@ -32,11 +32,11 @@ impl SimulatedHorizon {
         Ok(self.registry().members_on(&appliance.name, &appliance.data())?)
     }
 
-    /// Simulates a power failure by sending SIGKILL to all processes of the appliance, and to `also`, until none is
-    /// left. Returns the number of killed processes.
+    /// Simulates a power failure by sending SIGKILL to all processes of the appliance, and to the extra processes in
+    /// `also`, until none is left. Returns the number of killed processes.
     ///
-    /// Unlike in a real power failure, peers see their connections closed immediately. [`SimulatedHorizon::freeze`] leaves them
-    /// open and unresponsive.
+    /// Unlike in a real power failure, peers see their connections closed immediately. Use [`SimulatedHorizon::freeze`]
+    /// to leave connections open and unresponsive.
     pub fn crash(
         &self,
         appliance: &HorizonAppliance,
@@ -57,8 +57,8 @@ impl SimulatedHorizon {
         Ok(first.len() + also.len())
     }
 
-    /// Kills an appliance's slons with SIGKILL, because an orphaned worker ignores other signals. A running watchdog
-    /// restarts them.
+    /// Kills an appliance's Slony daemons (slons). Uses SIGKILL, because an orphaned slon worker ignores other signals.
+    /// If the watchdog is running, it restarts the daemons.
     pub fn stop_slons(&self, appliance: &HorizonAppliance) -> Result<usize, TestEnvironmentError> {
         let slons = || {
             let running = self.running_on(appliance).unwrap_or_default();

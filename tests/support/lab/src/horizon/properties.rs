@@ -1,9 +1,9 @@
-//! Reads Java properties files as the vendor's programs do. The lab has its own parser, so that it checks Baton's
-//! output independently.
+//! Reads Java properties files as the Horizon DaaS services do. The tests use this separate parser to check the files
+//! that Baton writes independently of Baton's own code.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
-/// The value of a key; the last one wins, as in Java.
+/// Returns the value of a property. If the key occurs more than once, the last value is used, as in Java.
 pub fn value(text: &str, key: &str) -> Option<String> {
     text.lines().rev().find_map(|line| {
         let line = line.trim();

@@ -1,6 +1,7 @@
-//! Sets up Slony-I between the two appliances of an organisation through slonik, and waits until the copy is active.
+//! Sets up Slony-I replication between the two appliances of an organisation with slonik, and waits until the
+//! subscription is active.
 //!
-//! This is the state before any failover, and it is set up without Baton.
+//! This creates the initial state for failover tests, without using Baton.
 
 use std::{fmt::Write as _, path::Path, path::PathBuf, process::Stdio, time::Duration};
 
@@ -34,7 +35,8 @@ impl SlonSyncIntervals {
     }
 }
 
-/// One replicated database: node 1 is `origin`, node 2 is `subscriber`.
+/// One database that Slony replicates between two appliances. `origin` is Slony node 1 and `subscriber` is Slony node
+/// 2.
 #[derive(Debug, Clone)]
 pub struct SlonyReplicationPair<'a> {
     /// The writable appliance.
@@ -125,7 +127,8 @@ impl SlonyReplicationPair<'_> {
         script
     }
 
-    /// Returns the script that subscribes, and waits for the initial copy and one more SYNC.
+    /// Returns the slonik script that subscribes node 2 to the replication set, then waits for the initial copy and one
+    /// more SYNC event.
     pub fn subscription(&self) -> String {
         let wait = "wait for event (origin = 1, confirmed = 2, wait on = 1, timeout = 60);\n";
         let subscribe = "subscribe set (id = 1, provider = 1, receiver = 2, forward = yes);\n";

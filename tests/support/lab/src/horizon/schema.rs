@@ -35,19 +35,20 @@ create table app_stack(id serial primary key, name text not null unique, detail 
 create table attachment(id bigserial primary key, app_stack_id integer not null references app_stack, person text not null);
 ";
 
-/// The two bits of `capabilities` that make an appliance the primary of its organisation.
+/// The two bits in the `appliance.capabilities` column that mark an appliance as the primary of its organisation.
 pub const PRIMARY_CAPABILITIES: i32 = 192;
 /// The bits of the `capabilities` column that every appliance has, whether or not it is primary.
 const ORDINARY_CAPABILITIES: i32 = 7;
 
-/// The statements that create a database's tables, on both appliances.
+/// Returns the SQL that creates a database's tables. It is run on both appliances of a pair.
 pub fn tables(database: ApplianceDatabase) -> String {
     let own = match database {
         ApplianceDatabase::Fdb => FDB,
         ApplianceDatabase::Edb => EDB,
         ApplianceDatabase::Avdb => AVDB,
     };
-    // The application's own role owns its tables, as in the product; Slony's role is a superuser.
+    // As in Horizon DaaS, the application role `desktone` owns the tables. Slony can still access them, because its
+    // role is a superuser.
     format!("set role desktone; {COMMON} {own} reset role;")
 }
 

@@ -13,10 +13,10 @@ use tokio_postgres::Client;
 
 use super::{CLUSTER, SET_COMMENT, TestEnvironmentError, postgres::PostgresEndpoint, schema::PRIMARY_CAPABILITIES};
 
-/// The vendor's verification query, verbatim.
+/// The query that the Horizon DaaS vendor prescribes for verifying Slony replication, copied verbatim.
 pub const VENDOR_QUERY: &str = "SELECT a.set_id, a.set_comment, (SELECT last_value FROM _slony.sl_local_node_id) AS local_id, CASE WHEN a.set_origin = (SELECT last_value FROM _slony.sl_local_node_id)THEN TRUE ELSE FALSE END AS master_node from _slony.sl_set a;";
 
-/// A row of the vendor's query.
+/// One result row of [`VENDOR_QUERY`], the vendor's query for verifying Slony replication.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SlonyVerificationQueryRow {
     /// The id of the Slony replication set, which is expected to be 1.
@@ -48,7 +48,7 @@ pub struct SlonySet {
     pub id: i32,
     /// The id of the origin node.
     pub origin: i32,
-    /// Whether it is locked against writes, as during a move.
+    /// Whether the replication set is locked against writes, as it is while its origin moves to another node.
     pub locked: bool,
     pub comment: String,
     /// The number of replicated tables.
@@ -89,7 +89,7 @@ pub struct SlonyNodeStatus {
     pub unreplicated: Vec<String>,
 }
 
-/// The role of a database, according to its set and its triggers.
+/// The Slony replication role of a database, derived from its replication set and its table triggers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SlonyRole {
     /// There is no `_slony` schema and no trigger: an ordinary writable database.
@@ -100,7 +100,7 @@ pub enum SlonyRole {
     LockedOrigin,
     /// A subscriber, which rejects writes.
     Subscriber,
-    /// The schema exists, without a set.
+    /// The `_slony` schema exists, but contains no replication set.
     Empty,
     /// The replication set and the table triggers indicate different roles.
     Contradictory,
@@ -322,7 +322,8 @@ pub async fn primaries(endpoint: &PostgresEndpoint) -> Result<BTreeMap<i32, Vec<
 }
 
 /// Returns the row count and a content digest of every table outside Slony's schema.
-/// Only meaningful while there are no writes, or after a SYNC that no write followed.
+///
+/// Results from two nodes are comparable only if writes have stopped and the subscriber has caught up.
 pub async fn contents(endpoint: &PostgresEndpoint) -> Result<BTreeMap<String, (i64, String)>, TestEnvironmentError> {
     let client = endpoint.connect().await?;
     let relations = super::replication::ReplicatedRelations::read(endpoint).await?;

@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{
     packages::DatabaseBinaries,
-    processes::{CleanupProcess, ProcessInfo, ProcessRegistry},
+    processes::{CleanupProcess, ProcessInfo, TestProcessRegistry},
 };
 
 /// Options for building the Horizon appliances.
@@ -37,7 +37,7 @@ pub struct HorizonBuildOptions {
     pub helper: PathBuf,
     /// Whether there is a tenant besides the service provider.
     pub tenant: bool,
-    /// The processes to start on each appliance, besides its server and slons.
+    /// The processes to start on each appliance, in addition to its PostgreSQL server and Slony daemons.
     pub boot: ApplianceBootOptions,
     pub tuning: SlonSyncIntervals,
     /// The size of each database's large tables, in thousands of rows. Ten gives about 5 MB per database.
@@ -68,7 +68,7 @@ pub struct SimulatedHorizon {
     timings: BuildPhaseTimings,
     // Dropping the registry kills all processes. The cleanup process is dropped afterwards, so it has nothing left to
     // do.
-    registry: ProcessRegistry,
+    registry: TestProcessRegistry,
     _keeper: CleanupProcess,
 }
 
@@ -90,8 +90,8 @@ fn random_password() -> String {
 }
 
 impl SimulatedHorizon {
-    /// Builds the environment, and returns once replication of every database is verified. First kills any processes
-    /// left in the directory by a crashed lab.
+    /// Builds the simulated Horizon environment, and returns once replication of every database is verified. First
+    /// kills any processes that a crashed earlier test left running in the same directory.
     pub async fn build(options: HorizonBuildOptions) -> Result<Self, TestEnvironmentError> {
         let mut clock = BuildPhaseStopwatch::start();
         layout::create_directory(&options.directory)?;
@@ -99,7 +99,7 @@ impl SimulatedHorizon {
         if let Some(user) = user {
             user.check_access(&options.directory)?;
         }
-        let (registry, swept) = ProcessRegistry::create(&options.directory)?;
+        let (registry, swept) = TestProcessRegistry::create(&options.directory)?;
         if swept > 0 {
             tracing::warn!(swept, directory = %options.directory.display(), "killed processes left by a crashed lab");
         }
@@ -141,7 +141,7 @@ impl SimulatedHorizon {
         &self.timings
     }
 
-    /// All appliances: `sp-a`, `sp-b`, then `ta-a`, `ta-b`.
+    /// Returns all appliances: the service provider's (`sp-a`, `sp-b`), then the tenant's (`ta-a`, `ta-b`).
     pub fn appliances(&self) -> &[HorizonAppliance] {
         &self.appliances
     }
@@ -153,9 +153,9 @@ impl SimulatedHorizon {
         self.appliances.iter().find(wanted).expect("the environment has this organisation")
     }
 
-    /// The registry of this lab's processes. Other parts of the lab can add theirs, marked by
-    /// [`crate::processes::WORLD_VARIABLE`] and [`crate::processes::APPLIANCE_VARIABLE`].
-    pub fn registry(&self) -> &ProcessRegistry {
+    /// Returns the registry of the test environment's processes. Other test code can add a process by starting it with
+    /// the environment variables [`crate::processes::WORLD_VARIABLE`] and [`crate::processes::APPLIANCE_VARIABLE`].
+    pub fn registry(&self) -> &TestProcessRegistry {
         &self.registry
     }
 
@@ -174,12 +174,12 @@ impl SimulatedHorizon {
         &self.passwords.slony
     }
 
-    /// The superuser's connection, for checks.
+    /// Returns the connection parameters of the superuser `postgres`, which tests use to inspect a database.
     pub fn superuser(&self, appliance: &HorizonAppliance, database: ApplianceDatabase) -> PostgresEndpoint {
         self.endpoint(appliance, database.name(), "postgres", &self.passwords.superuser)
     }
 
-    /// The application's connection, for writes.
+    /// Returns the connection parameters of the application role `desktone`, which test clients use to write.
     pub fn application(&self, appliance: &HorizonAppliance, database: ApplianceDatabase) -> PostgresEndpoint {
         self.endpoint(appliance, database.name(), "desktone", &self.passwords.desktone)
     }
@@ -240,7 +240,8 @@ impl SimulatedHorizon {
         replication::run_script(&appliance.service_command(), &[service.name(), verb]).await
     }
 
-    /// Waits until a service returns 200, and returns the databases that it reports writing to.
+    /// Waits until a service's health endpoint returns HTTP 200. Returns the response body, which lists the databases
+    /// that the service writes to.
     pub async fn wait_until_ready(
         &self,
         appliance: &HorizonAppliance,
@@ -262,7 +263,7 @@ impl SimulatedHorizon {
         }
     }
 
-    /// Starts an appliance's slons with its own scripts.
+    /// Starts an appliance's Slony daemons by running the appliance's start scripts.
     pub async fn start_slons(&self, appliance: &HorizonAppliance) -> Result<(), TestEnvironmentError> {
         let scripts = appliance.databases().iter().map(|database| appliance.slon_script(*database));
         try_join_all(scripts.map(|path| async move { replication::run_script(&path, &[]).await })).await.map(drop)
@@ -274,12 +275,13 @@ impl SimulatedHorizon {
         read_effects(&path).map_err(|source| TestEnvironmentError::File { verb: "read", path, source })
     }
 
-    /// Runs the caller's slonik script with the lab's passwords. See [`SlonyReplicationPair::preamble`].
+    /// Runs a slonik script with the test environment's password file. Start the script with
+    /// [`SlonyReplicationPair::preamble`].
     pub async fn slonik(&self, what: &str, script: &str, within: Duration) -> Result<(), TestEnvironmentError> {
         self.slonik.run(what, script, within).await
     }
 
-    /// All running processes of this lab.
+    /// Lists all running processes of this test environment.
     pub fn running(&self) -> Result<Vec<ProcessInfo>, TestEnvironmentError> {
         Ok(self.registry.members()?)
     }
@@ -328,7 +330,8 @@ impl SimulatedHorizon {
         let known = schema::appliances_in_fdb(appliance.organization, &self.appliances);
         for database in appliance.databases() {
             superuser.run("create the database", &format!("create database {database} owner desktone")).await?;
-            // The schema belongs to the database's owner, as in every PostgreSQL before 15.
+            // Give the `public` schema to the database's owner, so that the owner can create tables in it as before
+            // PostgreSQL 15.
             let mut sql = "alter schema public owner to desktone;".to_owned() + &schema::tables(*database);
             if appliance.side == AppliancePairMember::A {
                 sql += &schema::rows(*database, &known, self.options.thousands);

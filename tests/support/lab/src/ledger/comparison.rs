@@ -26,7 +26,7 @@ pub struct StoredLedgerRow {
 pub struct CommitLedgerComparison {
     /// How many commits of this database were acknowledged.
     pub acknowledged: usize,
-    /// Rows that were acknowledged and are missing: they are lost.
+    /// Commits that a server acknowledged, but whose rows are missing. These are lost writes.
     pub missing: Vec<CommitLedgerEntry>,
     /// Acknowledged rows whose content or sequence value has changed.
     pub altered: Vec<CommitLedgerEntry>,
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn ledger_matches_server_with_all_acknowledged_rows() {
+    fn ledger_comparison_succeeds_when_server_has_every_acknowledged_row() {
         let entries: Vec<CommitLedgerEntry> =
             (1..=4).map(|number| entry(number, CommitOutcome::Acknowledged)).collect();
         let rows: Vec<StoredLedgerRow> = entries.iter().map(row).collect();

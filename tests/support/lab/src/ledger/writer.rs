@@ -1,4 +1,4 @@
-//! A client that writes continuously to the server that its resolver reports as primary.
+//! A test client that writes continuously to the current primary and records each commit in the commit ledger.
 
 use std::{
     net::SocketAddr,
@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use super::{CommitLedger, CommitLedgerEntry, CommitLedgerError, CommitLedgerTable, CommitOutcome};
 use crate::horizon::PostgresEndpoint;
 
-/// The client drops the connection if a write takes longer.
+/// The timeout for one write. After it expires, the client drops its connection.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -39,7 +39,7 @@ pub fn in_file(path: &Path, endpoint: PostgresEndpoint) -> PrimaryEndpointResolv
     })
 }
 
-/// The configuration of a ledger writer.
+/// The configuration of a test client that writes rows and records its commits in the commit ledger.
 #[derive(Clone)]
 pub struct LedgerWriterConfig {
     /// The name of the replicated database in the ledger, such as `sp/fdb`.
@@ -69,7 +69,7 @@ struct AtomicWriteCounters {
     failed: AtomicU64,
 }
 
-/// A running ledger writer. Dropping it cancels its task.
+/// A running test client that writes rows and records its commits in the commit ledger. Dropping it stops the client.
 #[derive(Debug)]
 pub struct LedgerWriter {
     stop: CancellationToken,
@@ -78,7 +78,7 @@ pub struct LedgerWriter {
 }
 
 impl LedgerWriter {
-    /// Starts writing.
+    /// Spawns the background task that writes rows until the writer is stopped.
     pub fn start(ledger: &CommitLedger, target: LedgerWriterConfig) -> Self {
         let (stop, counters) = (CancellationToken::new(), Arc::new(AtomicWriteCounters::default()));
         let task = tokio::spawn(write_loop(ledger.clone(), target, stop.clone(), counters.clone()));
@@ -145,7 +145,8 @@ async fn write_loop(
             let (server, at_ms) = (endpoint.address, jiff::Timestamp::now().as_millisecond());
             ledger.add(&CommitLedgerEntry { place, writer, number, table, id, payload, server, at_ms, outcome })?;
         }
-        // The entry is recorded before it is counted, so a test that waits for the count finds it.
+        // Increment the counter only after appending to the ledger, so that a test that waits for the count also finds
+        // the ledger entry.
         counter.fetch_add(1, Ordering::Relaxed);
         if written != LedgerWriteOutcome::Acknowledged {
             connected = None;

@@ -16,19 +16,19 @@ use super::{ServiceEventLogEntry, SimulatedMachine, SimulatedServiceDefinition, 
 use crate::{
     cluster::TestAgentConfig,
     horizon::LoopbackAddressRange,
-    processes::{CleanupProcess, PidWithStartTime, ProcessInfo, ProcessRegistry, kill_until_gone, signal},
+    processes::{CleanupProcess, PidWithStartTime, ProcessInfo, TestProcessRegistry, kill_until_gone, signal},
 };
 
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The simulated machines of a lab. Dropping this kills all their processes.
+/// All simulated machines of one test environment. Dropping the fleet kills all their processes.
 #[derive(Debug)]
 pub struct SimulatedMachineFleet {
     directory: PathBuf,
     helper: PathBuf,
     machines: BTreeMap<String, SimulatedMachine>,
     network: LoopbackAddressRange,
-    registry: ProcessRegistry,
+    registry: TestProcessRegistry,
     _keeper: CleanupProcess,
 }
 
@@ -51,7 +51,7 @@ impl SimulatedMachineFleet {
     pub fn build(directory: &Path, network: LoopbackAddressRange, helper: PathBuf) -> Result<Self> {
         fs::create_dir_all(directory).with_context(|| format!("cannot create {}", directory.display()))?;
         let directory = fs::canonicalize(directory)?;
-        let (registry, swept) = ProcessRegistry::create(&directory)?;
+        let (registry, swept) = TestProcessRegistry::create(&directory)?;
         if swept > 0 {
             tracing::warn!(swept, directory = %directory.display(), "killed processes left by a crashed lab");
         }
@@ -84,8 +84,8 @@ impl SimulatedMachineFleet {
         &self.network
     }
 
-    /// The registry of processes, for starting more of them.
-    pub fn registry(&self) -> &ProcessRegistry {
+    /// Returns the process registry, which callers need to start additional processes in this test environment.
+    pub fn registry(&self) -> &TestProcessRegistry {
         &self.registry
     }
 
@@ -145,7 +145,7 @@ impl SimulatedMachineFleet {
         Ok(killed)
     }
 
-    /// The starts and stops of a machine's services, as they recorded them.
+    /// Reads a machine's log of service starts and stops, which the services write themselves.
     pub fn effects(&self, machine: &str) -> Result<Vec<ServiceEventLogEntry>> {
         let path = self.machine(machine).effects();
         read_effects(&path).with_context(|| format!("read {}", path.display()))

@@ -5,15 +5,15 @@ use std::{fs, os::unix::fs::PermissionsExt as _, path::Path};
 use anyhow::{Context as _, Result};
 
 use super::{SimulatedMachine, SimulatedServiceDefinition};
-use crate::processes::ProcessRegistry;
+use crate::processes::TestProcessRegistry;
 
 const SCRIPT_MODE: u32 = 0o755;
 const FILE_MODE: u32 = 0o644;
 /// The file mode for service definitions. Only the owner may read them, because they may contain a password.
 const SECRET_MODE: u32 = 0o600;
 
-/// Creates a machine's directory without services, replacing any left by an earlier lab.
-pub(super) fn write(machine: &SimulatedMachine, helper: &Path, registry: &ProcessRegistry) -> Result<()> {
+/// Creates a machine's directory without any services. Replaces a directory left by an earlier test.
+pub(super) fn write(machine: &SimulatedMachine, helper: &Path, registry: &TestProcessRegistry) -> Result<()> {
     match fs::remove_dir_all(&machine.root) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
             return Err(error).with_context(|| format!("remove {}", machine.root.display()));

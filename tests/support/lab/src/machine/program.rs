@@ -1,7 +1,7 @@
-//! The process behind a machine's service: a hidden subcommand of `baton-lab`.
+//! Runs a simulated service as a process, through a hidden subcommand of `baton-lab`.
 //!
-//! It writes its own pid file, and logs its own start and stop. Only one process can bind its port, so each start is
-//! logged exactly once, whatever happens to the init script.
+//! The process writes its own pid file, and logs its own start and stop. Only one process can bind the service's port,
+//! so each start is logged exactly once, even if the init script is killed or run twice.
 
 use std::{
     fs,
@@ -127,7 +127,8 @@ fn write_pid(root: &Path, name: &str) -> Result<()> {
     fs::rename(&temp_path, &path).with_context(|| format!("write {}", path.display()))
 }
 
-/// Appends a line to the effects log, as the scripts do. A single write keeps lines from interleaving.
+/// Appends a service start or stop to `var/effects.log`. The line is appended in a single write, so that lines from
+/// different processes do not interleave.
 fn log_effect(root: &Path, name: &str, verb: &str) -> Result<()> {
     let path = root.join("var/effects.log");
     let mut journal = fs::OpenOptions::new().append(true).create(true).open(&path)?;

@@ -1,4 +1,5 @@
-//! The definition of a machine's service, written by the lab and read by the service's process.
+//! The definition of a simulated service. Test setup writes it to a JSON file, which the service's process reads at
+//! startup.
 
 use std::{net::SocketAddr, path::PathBuf};
 
@@ -19,8 +20,8 @@ pub enum SimulatedServiceKind {
     /// and otherwise 503 with the reason. `GET /NAME` reports on one sub-service.
     Application {
         port: u16,
-        /// Sub-services, for `service PART status`. Each starts once all dependencies are available and the previous
-        /// one is running, and runs until the whole service stops.
+        /// The names of the sub-services, which `service NAME status` can query individually. They start in order, each
+        /// once all dependencies are available, and run until the whole service stops.
         parts: Vec<String>,
         needs: Vec<ServiceDependency>,
         /// How long each sub-service takes to start. If there are none, how long the service itself takes.

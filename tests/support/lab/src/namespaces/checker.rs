@@ -1,12 +1,12 @@
-//! The split-brain checker: determines whether the component ever ran on two hosts at once. It uses only the logs of
-//! the component and its clients, so its result stays valid under any injected fault.
+//! Detects split brain: checks whether the primary-only test service (the component) ever ran on two hosts at once. The
+//! check uses only the logs of the service and its clients, so injected faults cannot invalidate its result.
 
 use std::{collections::BTreeMap, time::Duration};
 
 /// The epoch recorded for a component that was started manually rather than by Baton.
 pub const MANUAL_START_EPOCH: u64 = 0;
 
-/// One period in which the component ran on a host, from its first log line to its last.
+/// One period in which the primary-only test service ran on a host, from its first log line to its last.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ComponentRunPeriod {
     pub host: String,
@@ -17,7 +17,7 @@ pub struct ComponentRunPeriod {
     pub event_count: u64,
 }
 
-/// A write that a component acknowledged to a client.
+/// A write that the primary-only test service acknowledged to a client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ComponentWriteAck {
     pub host: String,
@@ -28,9 +28,10 @@ pub struct ComponentWriteAck {
 /// The result of a split-brain check that found no violation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SplitBrainCheckSummary {
-    /// For each role transfer in order, the time from the last activity on one host to the first on the other.
+    /// For each change of primary, the time between the last activity on the old host and the first activity on the new
+    /// host.
     pub gaps: Vec<Duration>,
-    /// All run periods in order, excluding manual starts.
+    /// All periods in which the service ran, sorted by start time. Periods that began with a manual start are excluded.
     pub run_periods: Vec<ComponentRunPeriod>,
 }
 
@@ -46,8 +47,8 @@ impl SplitBrainCheckSummary {
     }
 }
 
-/// Checks that the component never ran on two hosts at once. Manual starts are ignored: other tests check how soon they
-/// are stopped.
+/// Checks that the primary-only service never ran on two hosts at once. Manually started instances are ignored, because
+/// other tests check how quickly Baton stops those.
 pub fn check_exclusivity(
     periods: &[ComponentRunPeriod],
     acks: &[ComponentWriteAck],
@@ -101,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn split_brain_check_accepts_non_overlapping_runs() {
+    fn split_brain_check_passes_when_hosts_are_never_active_together() {
         let ran = [ran("h1", 1, 0, 10), ran("h1", 1, 20, 30), ran("h2", 2, 35, 50), ran("h1", 3, 70, 90)];
         let report = check_exclusivity(&ran, &[ack("h2", 2, 55)]).expect("no violation");
         assert_eq!(report.gaps, [Duration::from_nanos(5), Duration::from_nanos(15)]);
@@ -114,10 +115,11 @@ mod tests {
             check_exclusivity(ran, acks).expect_err("a violation")
         };
         assert!(violation(&[ran("h1", 1, 0, 10), ran("h2", 2, 10, 20)], &[]).contains("both were active"));
-        // A short run on h1 lies within a long one, so the overlapping h1 and h2 runs are not adjacent in the list.
+        // h1 has a long active period that overlaps h2's. A second, short h1 period sorts between the two, so the check
+        // must compare more than adjacent periods.
         let within = [ran("h1", 1, 0, 100), ran("h1", 1, 10, 11), ran("h2", 2, 50, 60)];
         assert!(violation(&within, &[]).contains("both were active for 10ns"), "{}", violation(&within, &[]));
-        // The activity logs show no overlap, but a client's acknowledgement does.
+        // The hosts' activity logs do not overlap. Only a late write acknowledgement from h1 reveals the split brain.
         let disjoint = [ran("h1", 1, 0, 10), ran("h2", 2, 20, 30)];
         assert!(check_exclusivity(&disjoint, &[]).is_ok());
         assert!(violation(&disjoint, &[ack("h1", 1, 25)]).contains("both were active"));

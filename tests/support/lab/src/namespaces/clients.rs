@@ -1,8 +1,8 @@
-//! Clients that write continuously. Each host has a local client, which no partition affects, and an outside client
-//! uses any component that responds.
+//! Test clients that write continuously to the primary-only test service. Each host has a local client, which no
+//! network partition affects. One outside client writes to whichever host responds.
 //!
-//! Each client is a thread in its node's namespace. It records only acknowledged writes, and does not ask Baton for the
-//! primary.
+//! Each client is a thread in its node's network namespace. It records only acknowledged writes, and does not ask Baton
+//! which host is primary.
 
 use std::{
     fs::File,
@@ -21,13 +21,13 @@ use anyhow::{Context as _, Result};
 use super::{
     checker::ComponentWriteAck,
     component,
-    network::{self, HOSTS, NamespaceNetwork, OUTSIDE, address},
+    network::{self, HOSTS, LinuxNamespaceNetwork, OUTSIDE, address},
 };
 
 const PAUSE: Duration = Duration::from_millis(5);
 const IO_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// All write clients of a namespace lab. Dropping this stops them.
+/// All write clients of the network namespace test environment. Dropping this value stops them.
 pub struct ContinuousWriteClients {
     acks: Arc<Mutex<Vec<ComponentWriteAck>>>,
     stop: Arc<AtomicBool>,
@@ -35,7 +35,7 @@ pub struct ContinuousWriteClients {
 }
 
 impl ContinuousWriteClients {
-    pub fn start(network: &NamespaceNetwork) -> Result<Self> {
+    pub fn start(network: &LinuxNamespaceNetwork) -> Result<Self> {
         let mut clients = Self { acks: Arc::default(), stop: Arc::default(), threads: Vec::new() };
         for host in HOSTS {
             clients.add(network, host, vec![Ipv4Addr::LOCALHOST])?;
@@ -44,7 +44,7 @@ impl ContinuousWriteClients {
         Ok(clients)
     }
 
-    fn add(&mut self, network: &NamespaceNetwork, node: &str, targets: Vec<Ipv4Addr>) -> Result<()> {
+    fn add(&mut self, network: &LinuxNamespaceNetwork, node: &str, targets: Vec<Ipv4Addr>) -> Result<()> {
         let file = network.file(node);
         let namespace = File::open(&file).with_context(|| format!("open {}", file.display()))?;
         let (acks, stop) = (Arc::clone(&self.acks), Arc::clone(&self.stop));

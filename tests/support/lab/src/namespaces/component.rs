@@ -1,8 +1,9 @@
-//! The exclusive component: a process that may run on only one host at a time, and logs continuously while it runs.
+//! A primary-only test service (an exclusive component): a process that may run on only one host at a time, and logs
+//! continuously while it runs.
 //!
 //! It is a hidden subcommand of `baton-lab`. Each line of its activity log has a timestamp from the machine's monotonic
-//! clock, so the logs of two hosts can be compared exactly. It does not check whether it may run, because enforcing
-//! that is Baton's job under test.
+//! clock, so the logs of two hosts can be compared exactly. The service never checks whether it is allowed to run,
+//! because the tests verify that Baton enforces this.
 
 use std::{
     fs::{File, OpenOptions},

@@ -1,7 +1,7 @@
-//! The group and its runbooks, as an operator would write them: one exclusive component with a lease, and automatic
-//! failover.
+//! Writes the group file and runbooks for the network namespace tests. The group has automatic failover and one
+//! primary-only service (an exclusive component) that is protected by a lease.
 //!
-//! The timings are as short as a small machine allows, so that fifty failovers take minutes.
+//! The timings are as short as a small machine allows, so that fifty failovers take only minutes.
 
 use std::{fs, path::Path, time::Duration};
 
@@ -50,7 +50,7 @@ const OLD_PRIMARY_NOTE_STEP: &str = "  - name: Note that it leaves
     exec.run: { argv: [/bin/sh, -c, 'echo left >>\"$0/farewells\"', \"${host.vars.directory}\"], repeatable: true }
 ";
 
-/// The timings of a group, and how its component is probed.
+/// The lease and automatic failover timings of the test group, and the health probe of its service.
 #[derive(Debug, Clone)]
 pub struct GroupFailoverTimings {
     pub lease: String,
@@ -59,7 +59,7 @@ pub struct GroupFailoverTimings {
     pub probe: ComponentProbeKind,
 }
 
-/// How the exclusive component is probed.
+/// The kind of health probe that checks whether the primary-only test service is running.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ComponentProbeKind {
     /// A process probe, which detects a crash immediately.
@@ -81,7 +81,8 @@ impl Default for GroupFailoverTimings {
     }
 }
 
-/// Returns the steps that start the component on the hosts of `on`, with the epoch given by the expression `epoch`.
+/// Returns the runbook steps that start the test service. `on` selects the member (`old` or `new`), and `epoch` is the
+/// runbook expression for the epoch to pass to the service.
 fn start(on: &str, epoch: &str) -> String {
     format!(
         "  - name: Start it

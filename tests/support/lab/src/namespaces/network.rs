@@ -1,8 +1,8 @@
-//! The network namespaces of a lab, connected by a bridge in its own namespace.
+//! Creates a test network from Linux network namespaces, one per node, connected by a bridge in a separate namespace.
 //!
-//! The machine's own namespace is not used, so its addresses and rules are untouched. Each namespace's name identifies
-//! its owner process, so that those left by a crashed test can be removed. Namespaces of running owners and of other
-//! programs are never removed.
+//! The machine's default namespace is not used, so its addresses and rules are untouched. Each namespace's name
+//! identifies the test process that owns it, so that namespaces left by a crashed test can be removed. Namespaces of
+//! running tests and of other programs are never removed.
 
 use std::{
     collections::BTreeSet,
@@ -25,7 +25,7 @@ const PREFIX: &str = "baton-t";
 const NAMESPACES: &str = "/run/netns";
 /// The namespace of the bridge. No process runs there.
 const BRIDGE: &str = "bridge";
-/// The nodes of a lab: coordinators, hosts, and one for operators and outside clients.
+/// The nodes of the test network: three coordinators, two hosts, and one node for the operator CLI and outside clients.
 pub const NODES: [&str; 6] = ["c1", "c2", "c3", "h1", "h2", OUTSIDE];
 /// The names of the network nodes for coordinators that a test adds later.
 pub const EXTRA_COORDINATORS: [&str; 5] = ["c4", "c5", "c6", "c7", "c8"];
@@ -34,9 +34,9 @@ pub const HOSTS: [&str; 2] = ["h1", "h2"];
 pub const OUTSIDE: &str = "out";
 static NETWORK_COUNTER: AtomicU32 = AtomicU32::new(0);
 
-/// The network namespaces of a lab. Dropping this removes them and kills their processes.
+/// A test network of Linux network namespaces. Dropping it removes the namespaces and kills their processes.
 #[derive(Debug)]
-pub struct NamespaceNetwork {
+pub struct LinuxNamespaceNetwork {
     prefix: String,
     /// Pairs (from, to): packets from `from` to `to` are dropped.
     cuts: BTreeSet<(String, String)>,
@@ -45,8 +45,8 @@ pub struct NamespaceNetwork {
     nodes: Vec<&'static str>,
 }
 
-impl NamespaceNetwork {
-    /// Creates a fully connected network, after removing the namespaces of dead owners.
+impl LinuxNamespaceNetwork {
+    /// Creates a fully connected network. First removes any namespaces left by test processes that have exited.
     pub fn create() -> Result<Self> {
         sweep()?;
         let own = i32::try_from(std::process::id()).context("the process id does not fit in an i32")?;
@@ -171,7 +171,7 @@ impl NamespaceProcesses {
     }
 }
 
-impl Drop for NamespaceNetwork {
+impl Drop for LinuxNamespaceNetwork {
     fn drop(&mut self) {
         let nodes = self.nodes.iter().chain([&BRIDGE]);
         for node in nodes {
@@ -194,7 +194,7 @@ pub fn enter(namespace: &File) {
     entered.expect("root can enter the namespace that it created");
 }
 
-/// Removes the namespaces of dead owners, and kills their remaining processes.
+/// Removes the namespaces left by test processes that have exited, and kills any processes still running in them.
 fn sweep() -> Result<()> {
     let Ok(entries) = fs::read_dir(NAMESPACES) else { return Ok(()) };
     for entry in entries.flatten() {
@@ -234,7 +234,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn owner_process_is_parsed_only_from_test_namespace_names() {
+    fn owner_pid_is_parsed_only_from_namespace_names_created_by_tests() {
         assert_eq!(owner("baton-t12-345-0-c1"), Some(PidWithStartTime { pid: 12, started: 345 }));
         for foreign in ["baton-thing", "baton-t12", "baton-t12-345", "bato-t12-345-0-c1", "docker-1-2-3"] {
             assert_eq!(owner(foreign), None, "{foreign}");

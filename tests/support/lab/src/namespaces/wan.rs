@@ -1,7 +1,7 @@
 //! Simulates WAN links between sites, with latency, packet loss and link failures.
 //!
 //! Every packet between two sites passes through this process, over a TUN device on each node. So the kernel's TCP has
-//! to recover from loss, as on a real link. Cuts made with [`NamespaceNetwork`] still apply, and traffic within a site is
+//! to recover from loss, as on a real link. Cuts made with [`LinuxNamespaceNetwork`] still apply, and traffic within a site is
 //! unaffected.
 
 use std::{
@@ -21,7 +21,7 @@ use std::{
 use anyhow::{Context as _, Result};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
-use super::network::{self, NamespaceNetwork, address};
+use super::network::{self, LinuxNamespaceNetwork, address};
 
 /// The name of the TUN device on each node.
 const DEVICE: &str = "far0";
@@ -53,7 +53,12 @@ struct TunEndpoint {
 
 impl WanSimulator {
     /// Connects the sites, each given as a list of nodes. `seed` determines which packets are dropped.
-    pub fn between(network: &NamespaceNetwork, sites: &[&[&str]], link: WanLinkProfile, seed: u64) -> Result<Self> {
+    pub fn between(
+        network: &LinuxNamespaceNetwork,
+        sites: &[&[&str]],
+        link: WanLinkProfile,
+        seed: u64,
+    ) -> Result<Self> {
         let nodes = || sites.iter().enumerate().flat_map(|(site, nodes)| nodes.iter().map(move |node| (site, *node)));
         let mut endpoints = Vec::new();
         for (site, node) in nodes() {
@@ -67,11 +72,11 @@ impl WanSimulator {
             let (down, stop) = (Arc::clone(&down), Arc::clone(&stop));
             move || forward_packets(&endpoints, link, &down, &stop, StdRng::seed_from_u64(seed))
         });
-        let distance = Self { down, stop, forwarder: Some(forwarder) };
+        let simulator = Self { down, stop, forwarder: Some(forwarder) };
         for (site, from) in nodes() {
             nodes().filter(|(other, _)| *other != site).try_for_each(|(_, to)| network.add_route(from, to, DEVICE))?;
         }
-        Ok(distance)
+        Ok(simulator)
     }
 
     /// Brings the link between two sites up or down, in both directions. Sites are identified by their index in

@@ -1,7 +1,7 @@
-//! A simulated host watchdog: it resets the host unless it is fed in time.
+//! A simulated hardware watchdog that resets its host unless the agent sends keepalives in time.
 //!
-//! It replaces the hardware behind the agent's `[watchdog]`, with a pipe as the device. The first byte arms it, and the
-//! kernel's magic close byte disarms it.
+//! A named pipe stands in for the device in the agent's `[watchdog]` configuration. The first byte written arms the
+//! watchdog. The Linux "magic close" byte disarms it.
 
 use std::{
     fs::{File, OpenOptions},

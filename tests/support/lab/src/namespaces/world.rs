@@ -1,8 +1,8 @@
-//! The network namespace lab: Baton's release binaries, each in its own namespace, plus a group, its component and
-//! clients.
+//! Builds the network namespace test environment: Baton's release binaries, each in its own namespace, plus one group
+//! with a primary-only test service (the component) and its clients.
 //!
-//! It waits for conditions, never for durations. Where possible, results are read from the component's own activity log
-//! and not from Baton.
+//! The helpers wait for conditions, never for fixed durations. Where possible, they read results from the service's own
+//! activity log rather than from Baton.
 
 use std::{
     collections::BTreeMap,
@@ -20,7 +20,7 @@ use serde_json::Value;
 
 use crate::{
     cluster::{BatonBinaries, OPERATOR, PORT, TestAgentConfig, TestBatonCluster, TestClusterNetwork},
-    processes::{ProcessInfo, ProcessRegistry, signal},
+    processes::{ProcessInfo, TestProcessRegistry, signal},
 };
 
 use super::{
@@ -28,13 +28,13 @@ use super::{
     clients::ContinuousWriteClients,
     clocks::{FakeClocks, FaketimeCleanupGuard},
     component, group,
-    network::{COORDINATORS, EXTRA_COORDINATORS, HOSTS, NamespaceNetwork, OUTSIDE, address},
+    network::{COORDINATORS, EXTRA_COORDINATORS, HOSTS, LinuxNamespaceNetwork, OUTSIDE, address},
     watchdog::SimulatedWatchdog,
 };
 
 /// Timeout for any wait, long enough for a busy machine.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
-/// A component that has written within this time counts as active.
+/// The test service counts as active if it has written to its activity log within this time.
 const ACTIVE_WINDOW: Duration = Duration::from_millis(100);
 
 /// Default coordinator timings. Tests can override them.
@@ -53,14 +53,14 @@ pub struct NamespaceLabOptions {
     pub watchdogs: bool,
 }
 
-/// The running namespace lab. Dropping it kills all processes that it started.
+/// The running network namespace test environment. Dropping it kills all processes that it started.
 pub struct NetworkNamespaceLab {
     // The fields are declared in drop order: first the clients, then the processes, the network and the files.
     pub clients: ContinuousWriteClients,
     pub cluster: TestBatonCluster,
     pub watchdogs: BTreeMap<&'static str, SimulatedWatchdog>,
-    pub registry: ProcessRegistry,
-    pub network: NamespaceNetwork,
+    pub registry: TestProcessRegistry,
+    pub network: LinuxNamespaceNetwork,
     clocks: Option<FakeClocks>,
     _leftovers: FaketimeCleanupGuard,
     records: Mutex<[component::ActivityLogReader; HOSTS.len()]>,
@@ -70,13 +70,14 @@ pub struct NetworkNamespaceLab {
 }
 
 impl NetworkNamespaceLab {
-    /// Builds the lab. Its component is active on h1. `helper` is the program `baton-lab`.
+    /// Builds the test environment, and returns once the test service is active on h1. `helper` is the path of the
+    /// `baton-lab` binary.
     pub fn build(helper: PathBuf, binaries: BatonBinaries, options: &NamespaceLabOptions) -> Result<Self> {
         baton_platform::tls::install_crypto_provider();
         let directory = tempfile::Builder::new().prefix("baton-lab-").tempdir()?;
         let root = directory.path().canonicalize()?;
-        let (registry, _) = ProcessRegistry::create_with_cleanup(&root)?;
-        let network = NamespaceNetwork::create()?;
+        let (registry, _) = TestProcessRegistry::create_with_cleanup(&root)?;
+        let network = LinuxNamespaceNetwork::create()?;
         let files: BTreeMap<String, PathBuf> = COORDINATORS
             .iter()
             .chain(&EXTRA_COORDINATORS)
@@ -191,7 +192,8 @@ impl NetworkNamespaceLab {
         Ok(())
     }
 
-    /// The group's status from Baton, for failure messages and for state that only Baton has.
+    /// Returns the output of `baton status` for the group. Tests use it in failure messages, and to check state that
+    /// the activity logs cannot show.
     pub fn status(&self) -> Result<Value> {
         self.cluster.json(&["status", group::GROUP])
     }
@@ -207,9 +209,9 @@ impl NetworkNamespaceLab {
         // Take the time before reading the activity logs. Reading can be slow, which would make an active component
         // look idle.
         let now = component::now_ns();
-        let mut tenancies = self.active_periods();
-        tenancies.retain(|entry| Duration::from_nanos(now.saturating_sub(entry.last_ns)) < ACTIVE_WINDOW);
-        tenancies
+        let mut periods = self.active_periods();
+        periods.retain(|entry| Duration::from_nanos(now.saturating_sub(entry.last_ns)) < ACTIVE_WINDOW);
+        periods
     }
 
     /// The highest epoch that the component has been started with.
@@ -217,8 +219,8 @@ impl NetworkNamespaceLab {
         self.active_periods().iter().map(|entry| entry.epoch).max().unwrap_or(0)
     }
 
-    /// Waits for a condition on the activity logs or the clients. On timeout, the error includes diagnostics. They are
-    /// fetched only then, because that spawns a process.
+    /// Polls `check` until it succeeds. On timeout, the error includes the network faults and group status. These
+    /// diagnostics are collected only on timeout, because collecting them spawns a process.
     fn until<T>(&self, description: &str, check: impl FnMut() -> Result<T>) -> Result<T> {
         until(description, check).map_err(|error| error.context(self.diagnostics()))
     }
@@ -270,7 +272,7 @@ impl NetworkNamespaceLab {
         Ok(Duration::from_nanos(pauses.max().unwrap_or(0).max(at[0] - started_ns)))
     }
 
-    /// How many lines the runbook `note` has written on a host.
+    /// Returns how often the `note` runbook has run on a host, by counting the lines that it appended to its file.
     pub fn notes(&self, host: &str) -> usize {
         fs::read_to_string(self.component_dir(host).join("notes")).unwrap_or_default().lines().count()
     }
@@ -303,7 +305,7 @@ impl NetworkNamespaceLab {
             .context("the leader's index has no coordinator name")
     }
 
-    /// Waits until all agents are connected, no run is open, and each host has the state that its role demands.
+    /// Waits until all agents are connected and the group has no unfinished run. Returns the group's status.
     pub fn until_settled(&self) -> Result<Value> {
         self.cluster.wait_for_agents(&HOSTS, WAIT_TIMEOUT)?;
         until("the group to have no open run", || {
@@ -357,7 +359,7 @@ impl NetworkNamespaceLab {
         found.filter(|process| signal(process.id, rustix::process::Signal::KILL)).count() > 0
     }
 
-    /// Checks the invariants against everything recorded so far.
+    /// Checks all activity logs and acknowledged writes recorded so far for split brain.
     pub fn check_invariants(&self) -> Result<SplitBrainCheckSummary> {
         // Read the acknowledgements first, so that the activity log covers every acknowledged write.
         let acks = self.clients.acks();
@@ -386,8 +388,8 @@ impl Drop for NetworkNamespaceLab {
     }
 }
 
-/// Polls until the check succeeds. It sleeps for at least half of the elapsed time to limit CPU use, because many
-/// checks spawn a process.
+/// Polls until the check succeeds. After each failed attempt, sleeps at least as long as the attempt took. This limits
+/// CPU use, because many checks spawn a process.
 pub fn until<T>(description: &str, mut check: impl FnMut() -> Result<T>) -> Result<T> {
     let started = Instant::now();
     loop {

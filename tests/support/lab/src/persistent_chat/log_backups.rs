@@ -11,7 +11,7 @@ use std::{
 use anyhow::{Context as _, Result, anyhow, ensure};
 
 use super::{DATABASE, PersistentChatLab, PersistentChatSite};
-use crate::sqlserver::{SqlServerEndpoint, SqlServerWriter, control::LogShippingJobSelector, disk::local_path, writer};
+use crate::sqlserver::{SqlServerEndpoint, SqlServerWriter, control::LogShippingJobType, disk::local_path, writer};
 
 /// One restore of the chat database (`mgc`), as recorded in the SQL Server instance's msdb.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,16 +26,16 @@ pub struct DatabaseRestoreRecord {
 
 impl PersistentChatLab {
     /// Runs a log shipping job, as its schedule would.
-    pub fn run_job(&self, site: PersistentChatSite, which: LogShippingJobSelector) -> Result<()> {
+    pub fn run_job(&self, site: PersistentChatSite, which: LogShippingJobType) -> Result<()> {
         let ran = self.control().run_shipping_job(&site.instance(), DATABASE, which)?;
         ran.map_err(|error| anyhow!("{which:?} job failed at {}: {} ({})", site.name(), error.text, error.number))
     }
 
     /// Runs the backup, copy and restore jobs to ship the rows from one site to the other.
     pub fn ship(&self, from: PersistentChatSite, to: PersistentChatSite) -> Result<()> {
-        self.run_job(from, LogShippingJobSelector::Backup)?;
-        self.run_job(to, LogShippingJobSelector::Copy)?;
-        self.run_job(to, LogShippingJobSelector::Restore)
+        self.run_job(from, LogShippingJobType::Backup)?;
+        self.run_job(to, LogShippingJobType::Copy)?;
+        self.run_job(to, LogShippingJobType::Restore)
     }
 
     /// The log backups on the share, by name.
@@ -59,7 +59,7 @@ impl PersistentChatLab {
             writer.wait_for_writes(3, Duration::from_secs(30)).await?;
             covered = writer.record().acknowledged;
             let before = self.backups_on_share()?;
-            self.run_job(PersistentChatSite::Atlanta, LogShippingJobSelector::Backup)?;
+            self.run_job(PersistentChatSite::Atlanta, LogShippingJobType::Backup)?;
             let after = self.backups_on_share()?;
             let fresh = after.difference(&before).next().context("the backup job created no file")?;
             let path = self.share().join(name);
@@ -95,8 +95,8 @@ impl PersistentChatLab {
             .collect())
     }
 
-    /// A failback backs up the database that it replaces. This restores those backups as the manual describes, and
-    /// returns their rows. `attempt` is the prefix of their file names.
+    /// Restores the safety backups that a failback takes before it overwrites a database, following the steps in the
+    /// manual. Returns the rows in the restored database. `attempt` is the prefix of the backup file names.
     pub async fn saved_rows(&self, site: PersistentChatSite, attempt: &str) -> Result<BTreeSet<i64>> {
         let [full, tail] =
             ["replaced.bak", "replaced-tail.diverged"].map(|end| self.share().join(format!("{attempt}-{end}")));

@@ -1,4 +1,5 @@
-//! The pool topology stored by the fake PowerShell, and the journal of its cmdlet calls.
+//! Reads the Lync chat pool's topology, which the fake PowerShell stores in a file, and the log of cmdlets that were
+//! called.
 
 use std::{
     collections::BTreeMap,
@@ -13,7 +14,7 @@ use serde_json::{Value, json};
 use super::{POOL, PersistentChatSite};
 use crate::cluster::windows;
 
-/// The directory with the shell, its state and its journal.
+/// A handle to the directory that holds the fake PowerShell, the chat pool's topology file and the log of cmdlet calls.
 #[derive(Debug, Clone)]
 pub struct ChatPoolTopology(PathBuf);
 
@@ -27,7 +28,7 @@ impl ChatPoolTopology {
         fs::create_dir_all(directory)?;
         let topology = Self::of(directory);
         let shell_path = topology.shell();
-        // Remove the shell left by an earlier lab.
+        // Remove any fake PowerShell binary left by an earlier test.
         drop(fs::remove_file(&shell_path));
         // A Windows shell binary cannot be installed as a symlink: Wine would resolve the link, and the agent's policy
         // allows the shell only at this path.
@@ -72,7 +73,7 @@ impl ChatPoolTopology {
         Ok(self.state()?["pools"][0]["state"].as_str().unwrap_or_default().to_owned())
     }
 
-    /// The active servers, by name.
+    /// Returns the sorted names of the chat pool's active servers.
     pub fn active(&self) -> Result<Vec<String>> {
         let state = self.state()?;
         let active = state["pools"][0]["active"].as_array().into_iter().flatten();
@@ -91,14 +92,14 @@ impl ChatPoolTopology {
         Ok(principals)
     }
 
-    /// How often each cmdlet changed something.
+    /// Returns, for each cmdlet, the number of calls that changed the chat pool's topology.
     pub fn change_counts(&self) -> Result<BTreeMap<String, u64>> {
         let state = self.state()?;
         let counts = state["performed"].as_object().into_iter().flatten();
         Ok(counts.map(|(cmdlet, times)| (cmdlet.clone(), times.as_u64().unwrap_or_default())).collect())
     }
 
-    /// The cmdlets that change something, in the order of their calls.
+    /// Returns the names of all cmdlets called so far, in call order, except for the read-only `Get-` cmdlets.
     pub fn changes(&self) -> Vec<String> {
         let text = fs::read_to_string(self.0.join("lync-calls.jsonl")).unwrap_or_default();
         let calls = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());

@@ -1,7 +1,7 @@
-//! Real PostgreSQL servers: the first is the primary and the others are streaming standbys. Each is started by an init
-//! script, as on a real host.
+//! Real PostgreSQL servers for tests: the first is the primary and the others are streaming standbys. Each is started
+//! by an init script, as on a real host.
 //!
-//! They do not depend on Baton, and the action tests use them too. `fsync` is on for benchmarks.
+//! The servers do not depend on Baton, and the tests of the agent's actions use them too. Benchmarks turn `fsync` on.
 
 use std::{
     fs,
@@ -47,7 +47,8 @@ impl PostgresServer {
         self.home.join("data")
     }
 
-    /// The server's location, as given in a runbook step.
+    /// Returns the server's data directory and service name, in the JSON form that runbook steps use to identify a
+    /// server.
     pub fn location(&self) -> Value {
         json!({ "data": self.data(), "service": self.service() })
     }
@@ -241,7 +242,8 @@ impl PostgresServer {
     /// Replaces the data directory with a base backup of `upstream`, and starts as its standby under this server's
     /// name. The server must be stopped.
     pub fn copy_from(&self, upstream: &PostgresServer, fsync: bool) -> Result<()> {
-        // The socket lock file is outside the data directory.
+        // Remove the dead server's lock files first. Deleting the data directory is not enough, because the socket lock
+        // file is outside it.
         registry::clean_up_dead_server(&self.data());
         match fs::remove_dir_all(self.data()) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
@@ -258,8 +260,8 @@ impl PostgresServer {
         self.run_init_script("start")
     }
 
-    /// Configures the server as a standby of this upstream. Avoids `pg_basebackup -R`, which writes connection options
-    /// of its own version that keep an older server from connecting.
+    /// Configures the server as a standby, with `upstream` as its `primary_conninfo`. This avoids `pg_basebackup -R`,
+    /// which can write connection options that an older server does not understand.
     fn follow(&self, upstream: &str) -> Result<()> {
         let upstream = format!("primary_conninfo = '{upstream}'\n");
         if self.version()? < 12 {
@@ -285,7 +287,7 @@ impl PostgresServer {
         let file = self.data().join("postgresql.conf");
         let existing = fs::read_to_string(&file)?;
         let version = self.version()?;
-        // Older versions have other names for these settings, or do not have them.
+        // `wal_keep_size` replaced `wal_keep_segments` in PostgreSQL 13, and `jit` exists only from PostgreSQL 11.
         let log = if version < 13 { "wal_keep_segments = 16" } else { "wal_keep_size = 256MB" };
         let compiler = if version < 11 { "" } else { "jit = off" };
         let overrides = format!(

@@ -19,7 +19,7 @@ use tokio_postgres::types::ToSql;
 
 use super::PostgresServer;
 
-/// The pause between two attempts at one server.
+/// The pause between two write attempts on the same server.
 const WRITE_INTERVAL: Duration = Duration::from_millis(5);
 /// A commit that takes longer is abandoned and counts as unacknowledged.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -122,7 +122,7 @@ impl PostgresWriteClients {
         self.acks().iter().filter(|ack| numbers.contains(&ack.number)).map(|ack| ack.at).min()
     }
 
-    /// Writes that were acknowledged and are missing.
+    /// Returns the numbers of the acknowledged writes that are missing on the server `primary`.
     pub async fn lost(&self, primary: usize) -> Result<Vec<i64>> {
         let rows = self.servers[primary].client().await?.query("SELECT number FROM writes", &[]).await?;
         let present: BTreeSet<i64> = rows.iter().map(|row| row.get(0)).collect();

@@ -1,5 +1,5 @@
-//! A process that the lab starts and stops directly: a coordinator, an agent, or anything else not started by a
-//! machine's init script.
+//! A child process that a test starts and stops directly rather than through an init script, such as a coordinator or
+//! an agent.
 
 use std::{
     fs::OpenOptions,
@@ -11,9 +11,9 @@ use std::{
 
 use rustix::process::Signal;
 
-use super::{APPLIANCE_VARIABLE, PidWithStartTime, ProcessRegistry, TestProcessError, WORLD_VARIABLE, signal};
+use super::{APPLIANCE_VARIABLE, PidWithStartTime, TestProcessError, TestProcessRegistry, WORLD_VARIABLE, signal};
 
-/// A child process of the lab, in its own process group. It is killed on drop.
+/// A child process of a test, in its own process group. It is killed on drop.
 #[derive(Debug)]
 pub struct TestChildProcess {
     name: String,
@@ -23,10 +23,11 @@ pub struct TestChildProcess {
 }
 
 impl TestChildProcess {
-    /// Starts and registers the process, appending its output to `log`. It is marked as part of this lab and of
-    /// `machine`, so that a simulated machine crash also kills it and its descendants.
+    /// Starts and registers the process, appending its output to `log`. Environment variables mark the process as
+    /// belonging to this test environment and to `machine`, so that a simulated crash of that machine also kills the
+    /// process and its descendants.
     pub fn start(
-        registry: &ProcessRegistry,
+        registry: &TestProcessRegistry,
         name: &str,
         machine: Option<&str>,
         mut command: Command,
@@ -122,7 +123,7 @@ mod tests {
     #[tokio::test]
     async fn child_process_is_tracked_until_it_exits() {
         let directory = tempfile::tempdir().unwrap();
-        let (registry, _) = ProcessRegistry::create(directory.path()).unwrap();
+        let (registry, _) = TestProcessRegistry::create(directory.path()).unwrap();
         let log = directory.path().join("log");
         let start = |script: &str| {
             let mut command = Command::new("sh");

@@ -1,9 +1,12 @@
-//! A file that lists a lab's processes, so that the next lab can kill those left behind by a crash.
+//! A file that lists a test environment's processes, so that the next test can kill those left behind by a crash.
 //!
-//! A process belongs to the lab if the registry has its PID and start time, or if the lab's mark is in its
-//! environment, which children inherit. PostgreSQL overwrites its environment, so its processes are recognised by
-//! the lab's data directories. Descendants of all these belong to the lab too. Scripts also append to the file, so
-//! its lines are plain text:
+//! A process belongs to the test environment if one of these is true:
+//! - The registry lists its PID and start time.
+//! - Its environment variables contain the registry's random identifier (the mark), which children inherit.
+//! - It is a PostgreSQL process in a registered data directory. PostgreSQL overwrites its environment variables.
+//! - It descends from one of the processes above.
+//!
+//! The file is plain text, because shell scripts also append to it:
 //!
 //! ```text
 //! boot 4c0e…             the boot ID for which the entries are valid
@@ -26,17 +29,19 @@ use rustix::process::Signal;
 use super::{CleanupProcess, PidWithStartTime, ProcessInfo, TestProcessError, kill_until_gone, signal, table};
 use crate::horizon;
 
-/// The environment variable that marks a lab's processes.
+/// The environment variable that identifies which test environment a process belongs to.
 pub const WORLD_VARIABLE: &str = "BATON_LAB_WORLD";
 /// The environment variable that names the simulated machine of a process.
 pub const APPLIANCE_VARIABLE: &str = "BATON_LAB_APPLIANCE";
 
-/// The process registry of one lab, which holds its lock while running.
+/// The list of processes that belong to one test environment. The registry locks the environment's directory until it
+/// is dropped.
 #[derive(Debug)]
-pub struct ProcessRegistry {
+pub struct TestProcessRegistry {
     path: PathBuf,
     mark: String,
-    // Declared first, so that leftover processes are killed while the lock is still held.
+    // This field is declared before `_lock` so that it is dropped first. Leftover processes are then killed while the
+    // lock is still held.
     _keeper: Option<CleanupProcess>,
     // The open lock file. While it is held, no second test environment can use the same directory.
     _lock: File,
@@ -51,9 +56,9 @@ pub struct ProcessRegistryContents {
     pids: BTreeMap<PidWithStartTime, String>,
 }
 
-impl ProcessRegistry {
-    /// Locks the directory, kills processes left by a crashed earlier lab, and creates a new registry with a new mark.
-    /// Returns the number of processes killed.
+impl TestProcessRegistry {
+    /// Locks the directory, kills processes left by a crashed earlier test, and creates a new registry with a new
+    /// random identifier. Also returns the number of processes killed.
     pub fn create(directory: &Path) -> Result<(Self, usize), TestProcessError> {
         let lock_path = directory.join("world.lock");
         let lock = OpenOptions::new().create(true).truncate(false).write(true).open(&lock_path);
@@ -66,7 +71,8 @@ impl ProcessRegistry {
             }
         }
         let path = directory.join("processes");
-        // Wait for the cleanup process of a crashed earlier lab, which may be running right now.
+        // Take the cleanup lock, because the cleanup process of a crashed earlier test may still be killing processes
+        // in this directory.
         let _sweep_lock = lock_for_sweep(directory)?;
         let swept = sweep(&path)?;
         let mark: String = (0..4).map(|_| format!("{:08x}", rand::rng().random::<u32>())).collect();
@@ -92,7 +98,8 @@ impl ProcessRegistry {
         &self.path
     }
 
-    /// The value of [`WORLD_VARIABLE`] for every process of this lab.
+    /// Returns the registry's random identifier, which every process of this test environment has in
+    /// [`WORLD_VARIABLE`].
     pub fn mark(&self) -> &str {
         &self.mark
     }
@@ -110,12 +117,13 @@ impl ProcessRegistry {
         self.append(&format!("data {}\n", directory.display()))
     }
 
-    /// All running processes of the lab.
+    /// Lists all running processes of the test environment.
     pub fn members(&self) -> Result<Vec<ProcessInfo>, TestProcessError> {
         Ok(ProcessRegistryContents::read(&self.path)?.members(None))
     }
 
-    /// The processes of one simulated machine: those marked with its name, and its database server's.
+    /// Lists the processes of one simulated machine: those whose environment variables name the machine, and those of
+    /// the PostgreSQL server in the directory `data`.
     pub fn members_on(&self, machine: &str, data: &Path) -> Result<Vec<ProcessInfo>, TestProcessError> {
         let mut contents = ProcessRegistryContents::read(&self.path)?;
         contents.data.retain(|directory| directory == data);
@@ -123,7 +131,7 @@ impl ProcessRegistry {
         Ok(contents.members(Some(machine)))
     }
 
-    /// Kills all processes of the lab.
+    /// Kills all processes of the test environment, and returns how many were killed.
     pub fn sweep(&self) -> Result<usize, TestProcessError> {
         sweep(&self.path)
     }
@@ -205,7 +213,7 @@ impl ProcessRegistryContents {
     }
 }
 
-/// All running processes in the registry at `path`, even if their lab has died.
+/// Lists all running processes in the registry file at `path`, even if the test that created it has died.
 pub fn survivors(path: &Path) -> Result<Vec<ProcessInfo>, TestProcessError> {
     Ok(ProcessRegistryContents::read(path)?.members(None))
 }
@@ -217,8 +225,8 @@ pub fn sweep_own(path: &Path, mark: &str) -> Result<usize, TestProcessError> {
     if ProcessRegistryContents::read(path)?.mark == mark { sweep(path) } else { Ok(0) }
 }
 
-/// Takes the lock held while processes are killed or a registry is created, so that a cleanup process and a new lab
-/// never race.
+/// Takes the lock that is held while killing registered processes or creating a registry. It keeps an earlier test's
+/// cleanup process from racing with a new test in the same directory.
 fn lock_for_sweep(directory: &Path) -> Result<File, TestProcessError> {
     let path = directory.join("sweep.lock");
     let file = OpenOptions::new().create(true).truncate(false).write(true).open(&path);
@@ -250,10 +258,10 @@ pub fn sweep(path: &Path) -> Result<usize, TestProcessError> {
     Ok(swept)
 }
 
-/// Removes the shared memory and lock files left by a killed server. The server must be dead.
+/// Removes the shared memory and lock files left by a killed PostgreSQL server. The server must not be running.
 ///
-/// After a real reboot the lock files would be harmless. Here the PID may still belong to a zombie if init is slow to
-/// reap it, and PostgreSQL mistakes a zombie for a running server.
+/// After a real reboot, the lock files would be harmless. In a test, the PID in them may still belong to a zombie
+/// process that init has not reaped yet, and PostgreSQL mistakes a zombie for a running server.
 pub fn clean_up_dead_server(data: &Path) {
     free_shared_memory(data);
     let lock = data.join("postmaster.pid");
@@ -321,9 +329,9 @@ mod tests {
     }
 
     #[test]
-    fn new_process_registry_kills_only_leftovers_of_previous_registry() {
+    fn new_process_registry_kills_only_processes_left_by_previous_test() {
         let directory = tempfile::tempdir().unwrap();
-        let (first, swept) = ProcessRegistry::create(directory.path()).unwrap();
+        let (first, swept) = TestProcessRegistry::create(directory.path()).unwrap();
         assert_eq!(swept, 0);
         let mut named = sleeper(None);
         first.add(pid(&named), "a named sleeper").unwrap();
@@ -334,9 +342,9 @@ mod tests {
         first.append(&format!("pid {} {} somebody else now\n", reused.pid, reused.started - 1)).unwrap();
         assert_eq!(first.members().unwrap().len(), 2);
 
-        assert!(matches!(ProcessRegistry::create(directory.path()), Err(TestProcessError::InUse { .. })));
-        drop(first); // The first lab is gone, but its processes still run.
-        let (second, swept) = ProcessRegistry::create(directory.path()).unwrap();
+        assert!(matches!(TestProcessRegistry::create(directory.path()), Err(TestProcessError::InUse { .. })));
+        drop(first); // Simulate a crashed test: its registry is dropped, but its processes keep running.
+        let (second, swept) = TestProcessRegistry::create(directory.path()).unwrap();
         assert_eq!(swept, 2);
         assert!(!named.wait().unwrap().success() && !marked.wait().unwrap().success());
         assert!(reused.alive());
@@ -348,10 +356,10 @@ mod tests {
     #[test]
     fn delayed_cleanup_does_not_kill_processes_of_newer_registry() {
         let directory = tempfile::tempdir().unwrap();
-        let (first, _) = ProcessRegistry::create(directory.path()).unwrap();
+        let (first, _) = TestProcessRegistry::create(directory.path()).unwrap();
         let earlier = first.mark().to_owned();
         drop(first);
-        let (second, _) = ProcessRegistry::create(directory.path()).unwrap();
+        let (second, _) = TestProcessRegistry::create(directory.path()).unwrap();
         let mut child = sleeper(Some(second.mark()));
         assert_eq!(sweep_own(second.path(), &earlier).unwrap(), 0);
         assert!(child.try_wait().unwrap().is_none());
@@ -360,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn truncated_registry_line_is_ignored() {
+    fn truncated_line_in_process_registry_file_is_ignored() {
         let complete = ProcessRegistryContents::parse("boot b\nmark m\npid 12 34 slon fdb of sp-a\n");
         assert_eq!(complete.pids.len(), 1);
         assert_eq!(ProcessRegistryContents::parse("boot b\nmark m\npid 12 34 slon f").pids.len(), 0);
@@ -368,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn registry_from_earlier_boot_matches_no_processes() {
+    fn process_registry_written_before_reboot_matches_no_processes() {
         let child = sleeper(Some("m"));
         let mut child = child;
         let contents = ProcessRegistryContents {

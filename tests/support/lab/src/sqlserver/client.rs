@@ -1,4 +1,4 @@
-//! The lab's own SQL Server client, used by simulated services, writers and checks.
+//! A SQL Server client that is independent of Baton's, for simulated services, test writers and checks.
 
 use std::net::SocketAddr;
 
@@ -7,7 +7,7 @@ use tiberius::{AuthMethod, Client, Config, EncryptionLevel, Row};
 use tokio::net::TcpStream;
 use tokio_util::compat::{Compat, TokioAsyncWriteCompatExt as _};
 
-/// An instance, a database on it, and a login.
+/// The connection parameters of a SQL Server database: instance address, database name and login.
 #[derive(Debug, Clone)]
 pub struct SqlServerEndpoint {
     pub address: SocketAddr,
@@ -16,7 +16,7 @@ pub struct SqlServerEndpoint {
     pub password: String,
 }
 
-/// A connection to an instance.
+/// An open connection to a SQL Server instance.
 pub struct SqlServerSession(Client<Compat<TcpStream>>);
 
 impl SqlServerEndpoint {

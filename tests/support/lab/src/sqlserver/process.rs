@@ -1,4 +1,4 @@
-//! Runs a simulated instance in this process, like the simulator's own program.
+//! Runs a simulated SQL Server instance inside the current process, as the standalone simulator binary does.
 
 use std::{future::Future, path::Path, sync::Arc};
 

@@ -17,7 +17,7 @@ use crate::machine::availability::outage;
 
 /// The table that the writer inserts into; see [`prepare`].
 pub const TABLE: &str = "ledger_entry";
-/// The writer drops the connection if a write takes longer.
+/// The timeout for one write. After it expires, the writer drops its connection.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -32,7 +32,7 @@ pub struct SqlServerWriteOutcomes {
     pub ack_times: Vec<Instant>,
 }
 
-/// A running writer. It stops shortly after it is dropped.
+/// A running test client that continuously inserts rows into SQL Server. It stops shortly after it is dropped.
 #[derive(Debug)]
 pub struct SqlServerWriter {
     stop: CancellationToken,
@@ -40,7 +40,7 @@ pub struct SqlServerWriter {
     task: JoinHandle<()>,
 }
 
-/// Creates the table on the primary.
+/// Creates the table that the test writer inserts into, on the primary.
 pub async fn prepare(primary: &SqlServerEndpoint) -> Result<()> {
     let mut session = primary.connect().await?;
     session
@@ -100,8 +100,8 @@ impl Drop for SqlServerWriter {
     }
 }
 
-/// Returns the numbers of the rows that an instance's replica has hardened to its log, read from the simulator's own
-/// state.
+/// Returns the numbers of the test rows that are durable in an instance's transaction log. Reads the simulator's state
+/// directly, without SQL.
 pub fn hardened(control: &SqlServerSimulationController, instance: &str, database: &str) -> Result<BTreeSet<i64>> {
     let rows = control.rows(instance, database, TABLE)?;
     Ok(rows

@@ -1,5 +1,5 @@
-//! Runs the `baton` command for scenarios: follows runs, checks refusals and reads the status. It uses only what a user
-//! could.
+//! Runs the `baton` CLI for the demo scenarios: follows runs, checks that unsafe commands are refused, and reads the
+//! status. It uses only commands that are available to users.
 
 use std::{
     cmp::Reverse,
@@ -22,7 +22,7 @@ const SLOW_STEP_MS: u64 = 2_000;
 pub enum RunOutputVerbosity {
     /// Shows the run's plan and its live progress.
     Live,
-    /// Only the run's progress.
+    /// Shows the run's progress without its plan.
     Brief,
     Quiet,
 }
@@ -176,7 +176,7 @@ fn follow(
     }
 }
 
-/// Formats a finished step: its name, hosts, duration, and its result if that says more than "done".
+/// Formats a finished step for display: its name, hosts and duration, plus the task summary of a SQL Server step.
 fn format_step(step: &Value) -> String {
     let sign = if step["state"] == "done" { "✔" } else { "✘" };
     let tasks: Vec<&Value> = step["tasks"].as_array().into_iter().flatten().collect();
@@ -269,7 +269,7 @@ pub fn run_and_print(
     Ok(text)
 }
 
-/// The group's newest run.
+/// Returns the ID of the group's most recent run, if it has any.
 pub fn newest_run(cluster: &TestBatonCluster, group: &str) -> Result<Option<String>> {
     let runs = cluster.json(&["runs", group])?;
     let number = |run: &Value| run["id"].as_str().and_then(|id| id.rsplit_once('-')?.1.parse::<u64>().ok());
@@ -281,7 +281,7 @@ pub fn newest_run(cluster: &TestBatonCluster, group: &str) -> Result<Option<Stri
         .and_then(|run| Some(run["id"].as_str()?.to_owned())))
 }
 
-/// One group from `baton status`.
+/// Runs `baton status` and returns the JSON status of the given group.
 pub fn group(cluster: &TestBatonCluster, group: &str) -> Result<Value> {
     let status = cluster.json(&["status", group])?;
     find_group(&status, group).cloned().context("the group is missing from the status output")

@@ -1,6 +1,10 @@
-//! The Teradata Data Mover scenario. Replication stops and a main component dies, so an operator must accept data loss
-//! to fail over. Next, a component on the old primary is started manually, a second component dies, and the group
-//! switches back. Finally the repository dies, and Baton fails over automatically.
+//! The Teradata Data Mover demo scenario:
+//!
+//! 1. Replication stops and a main component dies, so an operator must accept data loss to fail over.
+//! 2. A service is started manually on the old primary, and Baton stops it.
+//! 3. A component on the new primary dies, which must not cause a second failover.
+//! 4. The group switches back.
+//! 5. The repository database dies, and Baton fails over automatically.
 //!
 //! The checks use the client's job history, the repositories' rows and the services' own logs.
 
@@ -16,7 +20,7 @@ use super::{RunOutputVerbosity, ScenarioReporter, command};
 use crate::{
     cluster::poll_until,
     data_mover::{
-        DataMoverFault, DataMoverInstallation, DataMoverJobClient, DataMoverSite, checker,
+        DataMoverComponentToKill, DataMoverInstallation, DataMoverJobClient, DataMoverSite, checker,
         client::DataMoverJobHistory,
         installation::{ACCEPT_DATA_LOSS, NAME},
         side::{AGENT, BROKER, COPIES, DAEMON, DSA, PROPERTIES, REST, SYNC},
@@ -38,7 +42,7 @@ pub async fn run_scenario(
 
     reporter.chapter("Synchronization fails, then the daemon on dm1 dies");
     write_unreplicated_jobs(lab, reporter, &client).await?;
-    fail_over_accepting_data_loss(lab, reporter, show, DataMoverFault::Daemon)?;
+    fail_over_accepting_data_loss(lab, reporter, show, DataMoverComponentToKill::Daemon)?;
     let lost = check_failed_over(lab, reporter, &client, 2).await?;
     check_limited(lab, reporter)?;
 
@@ -52,7 +56,7 @@ pub async fn run_scenario(
     check_replication(lab, reporter, &client, DataMoverSite::Primary).await?;
 
     reporter.chapter("Automatic failover is enabled again, and the repository on dm1 dies");
-    trigger_automatic_failover(lab, reporter, show, DataMoverFault::Repository)?;
+    trigger_automatic_failover(lab, reporter, show, DataMoverComponentToKill::Repository)?;
     check_failed_over(lab, reporter, &client, 4).await?;
     let limited = command::group(&lab.cluster, NAME)?["automatic"]["limited"].clone();
     let observed = format!("by {}: {}", limited["by"], limited["why"]);
@@ -66,11 +70,11 @@ pub fn trigger_automatic_failover(
     lab: &DataMoverInstallation,
     reporter: &mut ScenarioReporter,
     show: RunOutputVerbosity,
-    fault: DataMoverFault,
+    fault: DataMoverComponentToKill,
 ) -> Result<()> {
     lab.wait_for_standby("ready", "")?;
     let before = command::newest_run(&lab.cluster, NAME)?;
-    lab.world.inject_fault(DataMoverSite::Primary, fault)?;
+    lab.data_mover.inject_fault(DataMoverSite::Primary, fault)?;
     reporter.log(&format!("SIGKILL: {}", fault.description()));
     let run = command::wait_for_automatic_run(&lab.cluster, reporter, show, NAME, before.as_deref(), EVENT_TIMEOUT)?;
     let view = lab.cluster.json(&["show", &run])?;
@@ -84,12 +88,12 @@ fn fail_over_accepting_data_loss(
     lab: &DataMoverInstallation,
     reporter: &mut ScenarioReporter,
     show: RunOutputVerbosity,
-    fault: DataMoverFault,
+    fault: DataMoverComponentToKill,
 ) -> Result<()> {
     let reason = lab.wait_for_standby("not_ready", "while the primary was up")?;
     reporter.log(&format!("baton status: the secondary repository is not ready: {reason}"));
     let before = command::newest_run(&lab.cluster, NAME)?;
-    lab.world.inject_fault(DataMoverSite::Primary, fault)?;
+    lab.data_mover.inject_fault(DataMoverSite::Primary, fault)?;
     reporter.log(&format!("SIGKILL: {}", fault.description()));
     let alert = lab.wait_for_missed_failover("not ready")?;
     reporter.check("no automatic failover, and an alert", command::newest_run(&lab.cluster, NAME)? == before, alert);
@@ -114,13 +118,13 @@ async fn check_manual_start_is_fenced(
     reporter: &mut ScenarioReporter,
     service: &str,
 ) -> Result<()> {
-    let effects_before = lab.world.effects()?.len();
+    let effects_before = lab.data_mover.effects()?.len();
     reporter.log(&format!("# service {service} start, on dm1"));
-    lab.world.start_service("dm1", service).await?;
+    lab.data_mover.start_service("dm1", service).await?;
     let started = Instant::now();
     wait_for_service_stop(lab, "dm1", service)?;
     let took = started.elapsed();
-    let effects = lab.world.effects()?.split_off(effects_before);
+    let effects = lab.data_mover.effects()?.split_off(effects_before);
     let verbs: Vec<&str> = effects
         .iter()
         .filter(|(machine, name, _)| machine == "dm1" && name == service)
@@ -141,16 +145,17 @@ async fn check_manual_start_is_fenced(
     Ok(())
 }
 
-/// Checks that a group that has already failed over ("limited") does not fail over again, however long the outage
-/// lasts. An operator then restarts the failed service.
+/// Checks that a group does not fail over automatically a second time before it is switched back, however long the
+/// outage lasts. Then restarts the failed service, as an operator would.
 async fn no_second_failover(
     lab: &DataMoverInstallation,
     reporter: &mut ScenarioReporter,
     client: &DataMoverJobClient,
 ) -> Result<()> {
     let before = command::newest_run(&lab.cluster, NAME)?;
-    lab.world.inject_fault(DataMoverSite::Secondary, DataMoverFault::Daemon)?;
-    // Wait for 400 refused jobs, which takes several times as long as the first failover took to begin.
+    lab.data_mover.inject_fault(DataMoverSite::Secondary, DataMoverComponentToKill::Daemon)?;
+    // Wait until the client has had 400 jobs refused. That takes several times longer than Baton needed to start the
+    // first failover, so a second failover would have started by now.
     client.wait_for_refusals(400, EVENT_TIMEOUT).await?;
     let after = command::newest_run(&lab.cluster, NAME)?;
     reporter.check(
@@ -161,14 +166,14 @@ async fn no_second_failover(
     check_side_stopped(lab, reporter, DataMoverSite::Primary);
     check_limited(lab, reporter)?;
     reporter.log(&format!("# service {DAEMON} start, on dm2"));
-    lab.world.fleet.service("dm2", DAEMON, "start").await?;
+    lab.data_mover.fleet.service("dm2", DAEMON, "start").await?;
     let served = client.wait_for_accepted_jobs("dm2", 5, EVENT_TIMEOUT).await?;
     reporter.check("clients are served by dm2 again", served.epoch == 2, "5 jobs acknowledged");
     Ok(())
 }
 
-/// Makes the primary Data Mover servers the active ones, starting from a state in which services run on both primary
-/// and secondary.
+/// Starts the services on both Data Mover sites, then runs the `configure` runbook and checks that only the primary
+/// site stays active.
 pub async fn configure_primary(
     lab: &DataMoverInstallation,
     reporter: &mut ScenarioReporter,
@@ -176,12 +181,12 @@ pub async fn configure_primary(
 ) -> Result<()> {
     reporter.chapter("Initial configuration: the primary servers are active and the secondary servers are stopped");
     for side in DataMoverSite::BOTH {
-        lab.world.start(side).await?;
+        lab.data_mover.start(side).await?;
     }
-    reporter.log(&format!("before: {}", lab.world.running().join(", ")));
-    let effects_before = lab.world.effects()?.len();
+    reporter.log(&format!("before: {}", lab.data_mover.running().join(", ")));
+    let effects_before = lab.data_mover.effects()?.len();
     command::run(&lab.cluster, reporter, show, &["run", NAME, "configure", "--reason", "the lab's first day"])?;
-    let effects = lab.world.effects()?.split_off(effects_before);
+    let effects = lab.data_mover.effects()?.split_off(effects_before);
     check_active_side(lab, reporter, DataMoverSite::Primary, 1).await?;
     let restarted = |service: &str| {
         let verbs: Vec<&str> = effects
@@ -192,7 +197,7 @@ pub async fn configure_primary(
         verbs == ["stop", "start"]
     };
     let all = [BROKER, DSA, DAEMON, REST].into_iter().all(restarted);
-    reporter.check("according to the service journals", all, "by their own journals");
+    reporter.check("the services on dm1 were restarted", all, "according to the service journals");
     // The synchronization service was already running on the primary, so the REST service is the only one expected to
     // start last.
     check_start_order(reporter, &effects, &[REST]);
@@ -230,7 +235,7 @@ async fn check_active_side(
     epoch: u64,
 ) -> Result<()> {
     let of = |side| -> Result<(Option<String>, Option<String>)> {
-        let text = lab.world.properties(side)?;
+        let text = lab.data_mover.properties(side)?;
         Ok((properties::value(&text, "cluster.mode"), properties::value(&text, "cluster.epoch")))
     };
     let (mode, written) = of(side)?;
@@ -244,7 +249,7 @@ async fn check_active_side(
             written.as_deref().unwrap_or("none")
         ),
     );
-    let running = lab.world.running_on(side);
+    let running = lab.data_mover.running_on(side);
     let needed = [BROKER, DSA, DAEMON, REST].map(|service| format!("{}/{service}", side.server()));
     let agents = side.agents().map(|machine| format!("{machine}/{AGENT}"));
     let missing: Vec<&String> = needed.iter().chain(&agents).filter(|name| !running.contains(name)).collect();
@@ -261,7 +266,7 @@ async fn check_active_side(
 
 /// Checks that no Data Mover service runs on the given site.
 pub fn check_side_stopped(lab: &DataMoverInstallation, reporter: &mut ScenarioReporter, side: DataMoverSite) {
-    let running = lab.world.running_on(side);
+    let running = lab.data_mover.running_on(side);
     let observed = if running.is_empty() { "no process".to_owned() } else { running.join(", ") };
     reporter.check(&format!("no services run on the {} servers", side.name()), running.is_empty(), observed);
 }
@@ -270,7 +275,7 @@ fn check_sync_service(lab: &DataMoverInstallation, reporter: &mut ScenarioReport
     let on: Vec<&str> = DataMoverSite::BOTH
         .iter()
         .map(|side| side.server())
-        .filter(|server| lab.world.fleet.is_running(server, SYNC))
+        .filter(|server| lab.data_mover.fleet.is_running(server, SYNC))
         .collect();
     let expected: Vec<&str> = from.iter().map(|side| side.server()).collect();
     let observed =
@@ -292,7 +297,7 @@ pub async fn check_replication(
     let fresh = client.wait_for_accepted_jobs(from.server(), 10, EVENT_TIMEOUT).await?;
     let mut arrived = false;
     for _ in 0..200 {
-        arrived = lab.world.repository(from.other()).jobs().await?.contains_key(&fresh.number);
+        arrived = lab.data_mover.repository(from.other()).jobs().await?.contains_key(&fresh.number);
         if arrived {
             break;
         }
@@ -313,9 +318,9 @@ pub async fn write_unreplicated_jobs(
     reporter: &mut ScenarioReporter,
     client: &DataMoverJobClient,
 ) -> Result<()> {
-    lab.world.cut_replication().await?;
+    lab.data_mover.cut_replication().await?;
     client.wait_for_accepted_jobs(DataMoverSite::Primary.server(), 10, EVENT_TIMEOUT).await?;
-    let waiting = lab.world.count_unreplicated_jobs().await?;
+    let waiting = lab.data_mover.count_unreplicated_jobs().await?;
     reporter.check("jobs are pending synchronization", waiting >= 10, format!("{waiting} on dm1"));
     Ok(())
 }
@@ -338,11 +343,11 @@ pub async fn check_failed_over(
         checker::outage(&record.acknowledged, epoch as i64).context("no acknowledged jobs on one of the two sides")?;
     reporter.outage("failover to dm2", outage);
     check_no_split_brain(reporter, &record, epoch);
-    let key = lab.world.repository(side).add_event("failed over").await;
+    let key = lab.data_mover.repository(side).add_event("failed over").await;
     let observed = key.as_ref().map_or_else(|error| format!("{error:#}"), |key| format!("key {key}"));
     reporter.check("the first insert with a serial key succeeds on dm2", key.is_ok(), observed);
     no_synchronization_alert(lab, reporter)?;
-    let retention = checker::check_durability(&record.acknowledged, &lab.world.repository(side).jobs().await?);
+    let retention = checker::check_durability(&record.acknowledged, &lab.data_mover.repository(side).jobs().await?);
     let earlier = record.acknowledged.iter().filter(|entry| entry.epoch == epoch as i64 - 1);
     let lost: BTreeSet<i64> =
         earlier.map(|entry| entry.number).filter(|number| retention.missing.contains(number)).collect();
@@ -360,7 +365,8 @@ pub async fn check_failed_over(
     Ok(lost)
 }
 
-/// The vendor's procedure leaves synchronization off after a failover, so it must not raise an alert.
+/// Checks that Baton raises no alert about stopped repository synchronization. The vendor's procedure deliberately
+/// leaves synchronization off after a failover.
 fn no_synchronization_alert(lab: &DataMoverInstallation, reporter: &mut ScenarioReporter) -> Result<()> {
     poll_until(EVENT_TIMEOUT, "failed probe of sync on dm2", || {
         let group = command::group(&lab.cluster, NAME)?;
@@ -379,7 +385,7 @@ fn no_synchronization_alert(lab: &DataMoverInstallation, reporter: &mut Scenario
 /// Checks from the client's job history that the primary and the secondary were never active at the same time.
 pub fn check_no_split_brain(reporter: &mut ScenarioReporter, record: &DataMoverJobHistory, epochs: u64) {
     let verdict = checker::check_single_active_side(&record.acknowledged);
-    let last = verdict.active_periods.iter().map(|tenure| tenure.epoch).max();
+    let last = verdict.active_periods.iter().map(|period| period.epoch).max();
     reporter.check(
         "only one side was active at a time, according to the client",
         verdict.violations.is_empty() && last == Some(epochs as i64),
@@ -398,12 +404,12 @@ pub async fn switch_back(
     epoch: u64,
 ) -> Result<()> {
     reporter.chapter("Switchback: the repository is copied and compared, then the primary role moves");
-    lab.world.restore_replication().await?;
-    let effects_before = lab.world.effects()?.len();
+    lab.data_mover.restore_replication().await?;
+    let effects_before = lab.data_mover.effects()?.len();
     command::run(&lab.cluster, reporter, show, &["run", NAME, "switchback", "--reason", "dm1 is repaired"])?;
     check_active_side(lab, reporter, DataMoverSite::Primary, epoch).await?;
     check_sync_service(lab, reporter, Some(DataMoverSite::Primary));
-    let effects = lab.world.effects()?.split_off(effects_before);
+    let effects = lab.data_mover.effects()?.split_off(effects_before);
     check_start_order(reporter, &effects, &[REST, SYNC]);
     client.wait_for_accepted_jobs(DataMoverSite::Primary.server(), 10, EVENT_TIMEOUT).await?;
     let record = client.record();
@@ -411,8 +417,8 @@ pub async fn switch_back(
         checker::outage(&record.acknowledged, epoch as i64).context("no acknowledged jobs on one of the two sides")?;
     reporter.outage("switchback to dm1", outage);
     let (primary_jobs, secondary_jobs) = (
-        lab.world.repository(DataMoverSite::Primary).jobs().await?,
-        lab.world.repository(DataMoverSite::Secondary).jobs().await?,
+        lab.data_mover.repository(DataMoverSite::Primary).jobs().await?,
+        lab.data_mover.repository(DataMoverSite::Secondary).jobs().await?,
     );
     // The jobs from earlier epochs must be identical in the primary and secondary repositories.
     let earlier = |jobs: &BTreeMap<i64, _>| -> BTreeMap<i64, _> {
@@ -439,7 +445,7 @@ pub async fn switch_back(
         ),
     );
     let epoch_before = epoch - 1;
-    let copy = lab.world.fleet.machine("dm1").path(COPIES).join(format!("{epoch_before}-kept.dump"));
+    let copy = lab.data_mover.fleet.machine("dm1").path(COPIES).join(format!("{epoch_before}-kept.dump"));
     let printed = Command::new(lab.programs().postgres_binary("pg_restore"))
         .args(["--data-only", "--table=job", "--file=-"])
         .arg(&copy)
@@ -461,7 +467,7 @@ pub async fn switch_back(
 /// Waits until a service has stopped.
 pub fn wait_for_service_stop(lab: &DataMoverInstallation, machine: &str, service: &str) -> Result<()> {
     poll_until(EVENT_TIMEOUT, "stop of the service", || {
-        ensure!(!lab.world.fleet.is_running(machine, service), "{machine}/{service} is still running");
+        ensure!(!lab.data_mover.fleet.is_running(machine, service), "{machine}/{service} is still running");
         Ok(())
     })
 }

@@ -1,6 +1,8 @@
-//! The Genesys Framework scenario: site 1 dies, and site 2 takes over by forced failover with accepted data loss. Site
-//! 1 returns and the system switches back. Then its databases are lost and reseeded, and a database is added. The
-//! checks use the simulator's state, the clients' records and the components' reports.
+//! The Genesys Framework demo scenario. Site 1 dies, and site 2 takes over by a forced failover with accepted data
+//! loss. Site 1 returns and the system switches back. After a second failure, site 1's databases are lost and reseeded.
+//! Finally, a database is added.
+//!
+//! The checks use the SQL Server simulator's state, the clients' records and the components' reports.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,15 +28,15 @@ use crate::{
 };
 
 mod data_loss;
-mod truth;
+mod actual_state;
 
-pub use truth::GenesysSnapshot;
+pub use actual_state::GenesysStateSnapshot;
 
 /// Timeout for any expected event.
 const EVENT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The interval between a client's writes: short enough that a failover loses some, long enough for the simulated
-/// server to keep up.
+/// The interval between a client's writes. It is short enough that a failover loses some writes, and long enough for
+/// the simulated SQL Server to keep up.
 const WRITE_INTERVAL: Duration = Duration::from_millis(200);
 
 type WritersByDatabase = BTreeMap<String, SqlServerWriter>;
@@ -46,11 +48,11 @@ pub async fn run_scenario(
 ) -> Result<()> {
     reporter.chapter("The system starts at site 1, in the vendor's order");
     run(&lab.cluster, reporter, show, &["run", NAME, "start", "--reason", "a new day"])?;
-    check_order(reporter, "started in order", &lab.world.effects()?, &startup(GenesysSite::One, &GenesysSite::BOTH));
+    check_order(reporter, "started in order", &lab.genesys.effects()?, &startup(GenesysSite::One, &GenesysSite::BOTH));
     check_connections(lab, reporter, GenesysSite::One, &GenesysSite::BOTH)?;
     let writers = lab.start_writers(WRITE_INTERVAL).await?;
     wait_for_writes(&writers, 10).await?;
-    let initial = GenesysSnapshot::of(&lab.world)?;
+    let initial = GenesysStateSnapshot::of(&lab.genesys)?;
     initial.check_normal(reporter);
 
     let lost = fail_site_one(lab, reporter, show, &writers, 2).await?;
@@ -66,7 +68,7 @@ pub async fn run_scenario(
     reporter.chapter("A second site failure, in which the databases of Node 1 are lost");
     let again = fail_site_one(lab, reporter, show, &writers, 4).await?;
     boot_site_one(lab, reporter)?;
-    let lost: LostRows = again.into_iter().map(|(name, rows)| (name.clone(), &rows | &lost[&name])).collect();
+    let lost: LostRowsByDatabase = again.into_iter().map(|(name, rows)| (name.clone(), &rows | &lost[&name])).collect();
     reseed(lab, reporter, show).await?;
     switch_back(lab, reporter, show, &writers, &lost, 5, &[]).await?;
     check_initial_state_restored(lab, reporter, &initial).await?;
@@ -79,33 +81,34 @@ pub async fn run_scenario(
     Ok(())
 }
 
-/// Acknowledged rows that no replica has any more, by database.
-type LostRows = BTreeMap<String, BTreeSet<i64>>;
+/// The numbers of the rows that were acknowledged to a client but lost in a failover, by database.
+type LostRowsByDatabase = BTreeMap<String, BTreeSet<i64>>;
 
-/// Site 1 dies. The failover is refused until the data loss is accepted, and then site 2 takes over.
+/// Simulates a power failure of site 1, checks that Baton refuses the failover until the data loss is accepted, and
+/// then fails over to site 2. Returns the lost rows.
 async fn fail_site_one(
     lab: &mut GenesysInstallation,
     reporter: &mut ScenarioReporter,
     show: RunOutputVerbosity,
     writers: &WritersByDatabase,
     epoch: u64,
-) -> Result<LostRows> {
+) -> Result<LostRowsByDatabase> {
     reporter.chapter("Site 1 loses power");
-    let effects_before = lab.world.effects()?.len();
+    let effects_before = lab.genesys.effects()?.len();
     wait_for_writes(writers, 5).await?;
     let started = Instant::now();
     let died = lab.crash(GenesysSite::One)?;
     lab.cluster.wait_for_leader(EVENT_TIMEOUT)?;
     reporter.log(&format!("{died} processes died, including a coordinator"));
-    let control = lab.world.instances.control();
+    let control = lab.genesys.instances.control();
     let mut replicated = BTreeMap::new();
-    let mut lost = LostRows::new();
+    let mut lost = LostRowsByDatabase::new();
     for (name, writer) in writers {
         let hardened = writer::hardened(control, &GenesysSite::Two.instance(), name)?;
         lost.insert(name.clone(), writer.record().acknowledged.difference(&hardened).copied().collect());
         replicated.insert(name.clone(), hardened);
     }
-    let dead = truth::LogPositionsByDatabase::of(&lab.world)?;
+    let dead = actual_state::LogPositionsByDatabase::of(&lab.genesys)?;
     let details: Vec<String> = lost.iter().map(|(name, rows)| format!("{name} {}", rows.len())).collect();
     reporter.check(
         "some acknowledged rows are not replicated",
@@ -122,17 +125,17 @@ async fn fail_site_one(
         run(&lab.cluster, reporter, show, &["failover", NAME, "--reason", "site 1 has no power", ACCEPT_DATA_LOSS])?;
     data_loss::check_acceptance_recorded(lab, reporter, &id)?;
     check_primary(lab, reporter, GenesysSite::Two, epoch)?;
-    let primaries = lab.world.instances.control().primaries(GROUP)?;
+    let primaries = lab.genesys.instances.control().primaries(GROUP)?;
     reporter.check("Node 2 is the only primary", primaries == [GenesysSite::Two.instance()], primaries.join(", "));
     check_order(
         reporter,
         "site 2 started in order",
-        &lab.world.effects()?[effects_before..],
+        &lab.genesys.effects()?[effects_before..],
         &startup(GenesysSite::Two, &[]),
     );
     check_connections(lab, reporter, GenesysSite::Two, &[GenesysSite::Two])?;
     for (name, hardened) in &replicated {
-        let now = writer::hardened(lab.world.instances.control(), &GenesysSite::Two.instance(), name)?;
+        let now = writer::hardened(lab.genesys.instances.control(), &GenesysSite::Two.instance(), name)?;
         let gone: Vec<&i64> = lost[name].intersection(&now).collect();
         reporter.check(
             &format!("{name}: only rows that Node 2 had not hardened are lost"),
@@ -160,14 +163,13 @@ async fn switch_back(
     reporter: &mut ScenarioReporter,
     show: RunOutputVerbosity,
     writers: &WritersByDatabase,
-    lost: &LostRows,
+    lost: &LostRowsByDatabase,
     epoch: u64,
     flags: &[&str],
 ) -> Result<()> {
     reporter.chapter("Switching back to normal operating mode");
-    let (effects_before, since) = (lab.world.effects()?.len(), truth::now_ms());
-    // Start timing the switchback. The test clients keep writing for as long as there is a primary, and so do some
-    // Genesys components.
+    let (effects_before, since) = (lab.genesys.effects()?.len(), actual_state::now_ms());
+    // Record the start time, so that the clients' downtime during the switchback can be measured afterwards.
     let started = Instant::now();
     run(
         &lab.cluster,
@@ -176,8 +178,8 @@ async fn switch_back(
         &[&["run", NAME, "switchback", "--reason", "site 1 is repaired"], flags].concat(),
     )?;
     check_primary(lab, reporter, GenesysSite::One, epoch)?;
-    truth::check_switchback_order(lab, reporter, since);
-    let effects = &lab.world.effects()?[effects_before..];
+    actual_state::check_switchback_order(lab, reporter, since);
+    let effects = &lab.genesys.effects()?[effects_before..];
     let [node, conf, backup] = [GenesysSite::One.node(), GenesysSite::Two.conf(), GenesysSite::Two.backup()];
     // The expected order of service starts and stops. Site 2 keeps serving until site 1's SQL Server has all the data.
     let mut expected: Vec<UnorderedServiceEvents> = vec![
@@ -197,7 +199,7 @@ async fn switch_back(
     record_outage(reporter, "switchback to site 1", writers, started);
     for (name, writer) in writers {
         let before = writer.record().acknowledged;
-        let hardened = writer::hardened(lab.world.instances.control(), &GenesysSite::One.instance(), name)?;
+        let hardened = writer::hardened(lab.genesys.instances.control(), &GenesysSite::One.instance(), name)?;
         let missing: BTreeSet<i64> = before.difference(&hardened).copied().collect();
         reporter.check(
             &format!("{name}: the switchback lost no rows"),
@@ -211,9 +213,9 @@ async fn switch_back(
 async fn check_initial_state_restored(
     lab: &GenesysInstallation,
     reporter: &mut ScenarioReporter,
-    initial: &GenesysSnapshot,
+    initial: &GenesysStateSnapshot,
 ) -> Result<()> {
-    let ended = truth::wait_for_snapshot(lab, initial, EVENT_TIMEOUT).await?;
+    let ended = actual_state::wait_for_snapshot(lab, initial, EVENT_TIMEOUT).await?;
     reporter.check("the initial state is restored", ended == *initial, ended.describe_difference(initial));
     let limits = lab.cluster.json(&["status", NAME])?["limits"].clone();
     reporter.check("the group has no limits", limits == Value::Array(Vec::new()), limits.to_string());
@@ -223,7 +225,7 @@ async fn check_initial_state_restored(
 async fn reseed(lab: &GenesysInstallation, reporter: &mut ScenarioReporter, show: RunOutputVerbosity) -> Result<()> {
     reporter.chapter("The databases of Node 1 are lost and are reseeded from Node 2");
     let name = GenesysSite::One.instance();
-    lab.world.instances.control().change(|world| {
+    lab.genesys.instances.control().change(|world| {
         let server = world.servers.get_mut(&name).expect("Node 1");
         DATABASES.iter().for_each(|database| drop(server.databases.remove(*database)));
     })?;
@@ -233,7 +235,7 @@ async fn reseed(lab: &GenesysInstallation, reporter: &mut ScenarioReporter, show
         show,
         &["run", NAME, "reseed", "--reason", "the disks of Node 1 are new", ACCEPT_DATA_LOSS],
     )?;
-    truth::check_replication(lab, reporter, &DATABASES, GenesysSite::One).await?;
+    actual_state::check_replication(lab, reporter, &DATABASES, GenesysSite::One).await?;
     reporter.log(&format!("{id} has reseeded the databases"));
     Ok(())
 }
@@ -243,11 +245,11 @@ async fn add_database(
     reporter: &mut ScenarioReporter,
     show: RunOutputVerbosity,
 ) -> Result<()> {
-    let mut session = lab.world.database(GenesysSite::One, "master").connect().await?;
+    let mut session = lab.genesys.database(GenesysSite::One, "master").connect().await?;
     session.run(&format!("CREATE DATABASE [{ADDED_DATABASE}]")).await?;
     let databases = format!("databases={ADDED_DATABASE}");
     run(&lab.cluster, reporter, show, &["run", NAME, "add-database", "-i", &databases, "--reason", "a new database"])?;
-    truth::check_replication(lab, reporter, &[ADDED_DATABASE], GenesysSite::Two).await?;
+    actual_state::check_replication(lab, reporter, &[ADDED_DATABASE], GenesysSite::Two).await?;
     let mut all = DATABASES.to_vec();
     all.push(ADDED_DATABASE);
     lab.write_group(&all)?;
@@ -268,7 +270,8 @@ fn check_primary(
     Ok(())
 }
 
-/// Service starts and stops that may happen in any order: (machine, service, verb).
+/// A set of service starts and stops that may happen in any order relative to each other. Each is a tuple of machine,
+/// service and verb (`start` or `stop`).
 pub type UnorderedServiceEvents = BTreeSet<(String, String, String)>;
 
 fn stage(effects: &[(&str, &str, &str)]) -> UnorderedServiceEvents {
@@ -276,7 +279,7 @@ fn stage(effects: &[(&str, &str, &str)]) -> UnorderedServiceEvents {
 }
 
 /// A function that returns the name of one of a site's machines, and the name of a service on that machine.
-type SiteMachineService = (fn(GenesysSite) -> String, &'static str);
+type GenesysServiceLocation = (fn(GenesysSite) -> String, &'static str);
 
 /// Returns the expected stages of service starts, in the order of the vendor's procedure. Components that run at both
 /// sites are included only for the sites in `shared`.
@@ -286,7 +289,7 @@ pub fn startup(site: GenesysSite, shared: &[GenesysSite]) -> Vec<UnorderedServic
         stage(&[(&conf, CONFIG, "start")]),
         stage(&[(&backup, CONFIG_BACKUP, "start"), (&conf, SCS, "start"), (&conf, MESSAGE, "start")]),
     ];
-    let each = |label: &[SiteMachineService]| -> UnorderedServiceEvents {
+    let each = |label: &[GenesysServiceLocation]| -> UnorderedServiceEvents {
         let of = |site: &GenesysSite| -> Vec<(String, String, String)> {
             label.iter().map(|(machine, name)| (machine(*site), (*name).to_owned(), "start".to_owned())).collect()
         };
@@ -333,12 +336,12 @@ fn check_connections(
     primary: GenesysSite,
     alive: &[GenesysSite],
 ) -> Result<()> {
-    let config = lab.world.config(primary);
+    let config = lab.genesys.config(primary);
     for site in alive {
         for machine in [site.apps(), site.backup()] {
             let name = format!("the proxy of {machine} is connected to the live Configuration Server");
             let observed = poll_until(EVENT_TIMEOUT, "connection", || {
-                let peer = lab.world.peer(&machine, PROXY).context("not connected")?;
+                let peer = lab.genesys.peer(&machine, PROXY).context("not connected")?;
                 if peer != config {
                     bail!("connected to {peer}");
                 }
@@ -370,7 +373,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn start_order_check_rejects_incorrect_service_start_sequences() {
+    fn start_order_check_rejects_swapped_repeated_or_missing_service_starts() {
         let stages = startup(GenesysSite::Two, &[GenesysSite::One, GenesysSite::Two]);
         let right: Vec<_> = stages.iter().flatten().cloned().collect();
         let passes = |effects: &[(String, String, String)]| {

@@ -1,6 +1,6 @@
-//! The Horizon DaaS scenario: the primary appliances die, the secondaries take over and are promoted, the old primaries
-//! rejoin, and a planned switchover moves the role back. The checks use the clients' own record of acknowledged
-//! commits.
+//! The Horizon DaaS demo scenario. The primary appliances die, and the secondaries take over and are promoted. The old
+//! primaries then rejoin as standbys, and a planned switchover makes them primary again. The checks use the clients'
+//! own record of acknowledged commits.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -24,7 +24,7 @@ pub use command::RunOutputVerbosity;
 const EVENT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The state of the appliances at the start of one failover and switchback round.
-struct FailoverRoundStartState {
+struct StateBeforeFailover {
     epoch: u64,
     /// The appliance whose `capabilities` column marks it as primary. Only a promotion changes that column; a
     /// switchover does not.
@@ -51,7 +51,7 @@ pub async fn run_rounds(
     wait_for_writes(&writers, 60).await?;
     for round in 0..rounds {
         let promoted = if round == 0 { AppliancePairMember::A } else { AppliancePairMember::B };
-        let start = FailoverRoundStartState { epoch: 1 + 2 * round, promoted };
+        let start = StateBeforeFailover { epoch: 1 + 2 * round, promoted };
         run_round(installation, reporter, show, &writers, &start).await?;
     }
     for (_, writer) in writers {
@@ -66,13 +66,13 @@ async fn run_round(
     reporter: &mut ScenarioReporter,
     show: RunOutputVerbosity,
     writers: &BTreeMap<String, LedgerWriter>,
-    start: &FailoverRoundStartState,
+    start: &StateBeforeFailover,
 ) -> Result<()> {
     let organizations = installation.organizations();
     let before = installation.properties()?;
 
     reporter.chapter("Every database replicates from A to B");
-    let mut lost_earlier = MissingRows::new();
+    let mut lost_earlier = MissingRowsByDatabase::new();
     for organization in &organizations {
         check_capabilities(installation, reporter, *organization, start.promoted).await?;
         expect_ready_standby(installation, reporter, installation.group(*organization), "b");
@@ -142,8 +142,8 @@ async fn run_round(
         reporter.log(&format!("{} has booted with all its previous services", appliance.name));
         expect_split_brain_alert(installation, reporter, group);
         let mut lost = missing(installation, *organization).await?;
-        for (place, keys) in &mut lost {
-            keys.retain(|key| !lost_earlier.get(place).is_some_and(|before| before.contains(key)));
+        for (database_name, keys) in &mut lost {
+            keys.retain(|key| !lost_earlier.get(database_name).is_some_and(|before| before.contains(key)));
         }
         let id = run(
             installation,
@@ -169,7 +169,7 @@ async fn run_round(
         check_services(installation, reporter, *organization, AppliancePairMember::A).await?;
         check_replication(installation, reporter, *organization, AppliancePairMember::A).await?;
         let lost_after = missing_on(installation, *organization, AppliancePairMember::A).await?;
-        let same = lost_before.iter().all(|(place, keys)| lost_after.get(place) == Some(keys));
+        let same = lost_before.iter().all(|(database_name, keys)| lost_after.get(database_name) == Some(keys));
         reporter.check(
             &format!("{group}: the planned switchover lost no rows"),
             same,
@@ -290,8 +290,7 @@ async fn check_capabilities(
     organization: HorizonOrganization,
     side: AppliancePairMember,
 ) -> Result<()> {
-    // The provider's group is needed because only the fabric database (`fdb`) of its current primary lists all
-    // appliances.
+    // Find the service provider's current primary, because only its fabric database (`fdb`) lists all appliances.
     let provider_group = installation.group(HorizonOrganization::Provider);
     let status = installation.cluster.json(&["status", provider_group])?;
     let primary = find_group(&status, provider_group).map(|view| view["primary"].clone()).unwrap_or_default();
@@ -349,14 +348,18 @@ async fn check_replication(
     Ok(())
 }
 
-/// Acknowledged rows missing on the current primary, by database: (table, number).
-type MissingRows = BTreeMap<String, Vec<(String, i64)>>;
+/// The rows that were acknowledged to a client but are missing on a server, by database. Each row is identified by its
+/// table name and row number.
+type MissingRowsByDatabase = BTreeMap<String, Vec<(String, i64)>>;
 
-fn count(missing: &MissingRows) -> usize {
+fn count(missing: &MissingRowsByDatabase) -> usize {
     missing.values().map(Vec::len).sum()
 }
 
-async fn missing(installation: &HorizonInstallation, organization: HorizonOrganization) -> Result<MissingRows> {
+async fn missing(
+    installation: &HorizonInstallation,
+    organization: HorizonOrganization,
+) -> Result<MissingRowsByDatabase> {
     missing_on(installation, organization, AppliancePairMember::B).await
 }
 
@@ -364,18 +367,18 @@ async fn missing_on(
     installation: &HorizonInstallation,
     organization: HorizonOrganization,
     side: AppliancePairMember,
-) -> Result<MissingRows> {
+) -> Result<MissingRowsByDatabase> {
     let appliance = installation.world.appliance(organization, side);
     let entries = installation.ledger.entries()?;
-    let mut missing = MissingRows::new();
+    let mut missing = MissingRowsByDatabase::new();
     for database in appliance.databases() {
-        let place = ledger_database_name(organization, *database);
+        let database_name = ledger_database_name(organization, *database);
         let endpoint = installation.world.superuser(appliance, *database);
-        let compared = ledger::compare(&entries, &place, &endpoint).await?;
+        let compared = ledger::compare(&entries, &database_name, &endpoint).await?;
         let mut keys: Vec<(String, i64)> =
             compared.missing.iter().map(|entry| (table_name(entry.table), entry.number)).collect();
         keys.sort();
-        missing.insert(place, keys);
+        missing.insert(database_name, keys);
     }
     Ok(missing)
 }
@@ -393,27 +396,28 @@ async fn check_lost_rows(
     reporter: &mut ScenarioReporter,
     organization: HorizonOrganization,
     run: &str,
-    lost: &MissingRows,
+    lost: &MissingRowsByDatabase,
 ) -> Result<()> {
     let appliance = installation.world.appliance(organization, AppliancePairMember::B);
     let entries = installation.ledger.entries()?;
     for database in appliance.databases() {
-        let place = ledger_database_name(organization, *database);
+        let database_name = ledger_database_name(organization, *database);
         let output =
             installation.cluster.baton(&["lost-rows", run, "--format", "sql", "--database", database.name()])?;
         if !output.status.success() {
             bail!("baton lost-rows {run}: {}", String::from_utf8_lossy(&output.stderr));
         }
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        let expected = lost.get(&place).map_or(&[][..], Vec::as_slice);
+        let expected = lost.get(&database_name).map_or(&[][..], Vec::as_slice);
         let listed = parse_exported_rows(&text);
-        let unanswered = unknown_commits(&entries, &place);
+        let unanswered = unknown_commits(&entries, &database_name);
         let absent: Vec<_> = expected.iter().filter(|key| !listed.contains(key)).collect();
-        // An unacknowledged commit may have succeeded, so it may be listed.
+        // A commit that was never acknowledged may still have succeeded on the old primary, so `baton lost-rows` is
+        // allowed to list it.
         let surplus: Vec<_> =
             listed.iter().filter(|key| !expected.contains(key) && !unanswered.contains(key)).collect();
         reporter.check(
-            &format!("lost rows of {place}"),
+            &format!("lost rows of {database_name}"),
             absent.is_empty() && surplus.is_empty(),
             format!(
                 "{} acknowledged rows are not on the new primary; {} listed, {} not listed, {} unexpected",
@@ -428,10 +432,10 @@ async fn check_lost_rows(
 }
 
 /// The commits to a database whose outcome is unknown.
-fn unknown_commits(entries: &[ledger::CommitLedgerEntry], place: &str) -> Vec<(String, i64)> {
+fn unknown_commits(entries: &[ledger::CommitLedgerEntry], database_name: &str) -> Vec<(String, i64)> {
     entries
         .iter()
-        .filter(|entry| entry.place == place && entry.outcome == ledger::CommitOutcome::Unknown)
+        .filter(|entry| entry.place == database_name && entry.outcome == ledger::CommitOutcome::Unknown)
         .map(|entry| (table_name(entry.table), entry.number))
         .collect()
 }
@@ -444,7 +448,8 @@ fn parse_exported_rows(sql: &str) -> Vec<(String, i64)> {
         .filter(|line| line.to_ascii_uppercase().starts_with("INSERT INTO"))
         .filter_map(|line| {
             let table = ["ledger_entry", "ledger_session"].into_iter().find(|table| line.contains(table))?;
-            // The payload is "WRITER NUMBER RANDOM" in quotes. No other value has three words like this.
+            // Find the row's payload, a quoted string of the form "WRITER NUMBER RANDOM". No other value in the row has
+            // that form.
             let payload = line.split('\'').find(|part| {
                 let words: Vec<&str> = part.split(' ').collect();
                 words.len() == 3 && words[1].parse::<i64>().is_ok() && words[2].len() == 8
@@ -489,7 +494,8 @@ fn properties_after_failover(
     Ok(())
 }
 
-/// The file contents that the vendor's documentation requires, computed independently of the editor under test.
+/// Returns the expected contents of a properties file after a failover from address `a` to address `b`, as the vendor's
+/// documentation requires. This is computed independently of Baton's file editing code.
 fn expected_contents(text: &str, a: &str, b: &str) -> String {
     text.split_inclusive('\n')
         .map(|line| {
@@ -506,7 +512,7 @@ fn expected_contents(text: &str, a: &str, b: &str) -> String {
 }
 
 fn acknowledged_counts(writers: &BTreeMap<String, LedgerWriter>) -> BTreeMap<String, u64> {
-    writers.iter().map(|(place, writer)| (place.clone(), writer.counts().acknowledged)).collect()
+    writers.iter().map(|(database_name, writer)| (database_name.clone(), writer.counts().acknowledged)).collect()
 }
 
 async fn wait_for_writes(writers: &BTreeMap<String, LedgerWriter>, least: u64) -> Result<()> {
@@ -521,12 +527,12 @@ async fn until_writes(
 ) -> Result<()> {
     let started = std::time::Instant::now();
     loop {
-        let slow = writers.iter().find(|(place, writer)| {
-            writer.counts().acknowledged < since.get(*place).copied().unwrap_or_default() + more
+        let slow = writers.iter().find(|(database_name, writer)| {
+            writer.counts().acknowledged < since.get(*database_name).copied().unwrap_or_default() + more
         });
-        let Some((place, writer)) = slow else { return Ok(()) };
+        let Some((database_name, writer)) = slow else { return Ok(()) };
         if started.elapsed() > EVENT_TIMEOUT {
-            bail!("timed out waiting for commits to {place}: {:?} after {EVENT_TIMEOUT:?}", writer.counts());
+            bail!("timed out waiting for commits to {database_name}: {:?} after {EVENT_TIMEOUT:?}", writer.counts());
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }

@@ -1,6 +1,6 @@
-//! The Persistent Chat scenario: the primary data centre dies with uncopied log backups, the backup data centre takes
-//! over, and the pool fails back. The checks use the simulator's state, the shell's journal and the client's
-//! acknowledged writes.
+//! The Lync Persistent Chat demo scenario. The primary data centre dies before its last log backups have been copied,
+//! the backup data centre takes over, and the chat pool then fails back. The checks use the SQL Server simulator's
+//! state, the fake PowerShell's call log and the client's acknowledged writes.
 
 use std::{
     collections::BTreeSet,
@@ -17,7 +17,7 @@ use crate::{
     persistent_chat::{
         COMPLIANCE, DATABASE, GROUP, PersistentChatLab, PersistentChatSite, log_backups::is_unbroken_chain,
     },
-    sqlserver::{SqlServerWriter, control::LogShippingJobSelector},
+    sqlserver::{SqlServerWriter, control::LogShippingJobType},
 };
 
 const EVENT_TIMEOUT: Duration = Duration::from_secs(90);
@@ -107,7 +107,10 @@ pub async fn run_scenario(
     reporter.check("the run halts before any restore", restored == 0, format!("{restored} restores in Dallas' msdb"));
 
     reporter.chapter("The missing log backup is found, and the run is retried");
-    fs::rename(&moved_path, chat.copy_destination(new).join(lost.file_name().context("a file")?))?;
+    fs::rename(
+        &moved_path,
+        chat.copy_destination(new).join(lost.file_name().context("the log backup path has no file name")?),
+    )?;
     reporter.log(&format!("$ baton retry {run}"));
     chat.cluster.json(&["retry", &run, "--reason", "the file was found"])?;
     follow_to_success(chat, reporter, show, &run, &mut ended)?;
@@ -136,7 +139,8 @@ pub async fn run_scenario(
     check_chat_servers(chat, reporter, new).await?;
 
     reporter.chapter("Users chat in Dallas");
-    // Keep writing during the last log backup, but slowly, so that the backup can run between two writes.
+    // Write slowly, because the client keeps writing during the failback's final log backup, which needs a gap between
+    // two writes.
     let writer = SqlServerWriter::start_after(vec![chat.endpoint(new)], WRITE_INTERVAL * 5, before.last);
     writer.wait_for_writes(20, EVENT_TIMEOUT).await?;
     reporter.check("new writes go to Dallas", true, "20 more were acknowledged");
@@ -144,7 +148,7 @@ pub async fn run_scenario(
     reporter.chapter("Atlanta restarts, and mgc fails back");
     chat.boot(dead).await?;
     reporter.log("Atlanta has booted with all its previous services; its backup job writes one more log backup");
-    chat.run_job(dead, LogShippingJobSelector::Backup)?;
+    chat.run_job(dead, LogShippingJobType::Backup)?;
     let alert = wait_for_alert(chat, "drift")?;
     reporter.check("status reports the split brain", alert.contains("TWO ACTIVE"), alert);
     let run = start_run(chat, reporter, &["run", GROUP, "failback", "--reason", "Atlanta is repaired"])?;
@@ -188,13 +192,14 @@ pub fn wait_for_alert(chat: &PersistentChatLab, key: &str) -> Result<String> {
     })
 }
 
-/// The open alerts. `baton status` exits with an error while there are any.
+/// Returns the active alerts from `baton status`. The exit code is ignored, because it is nonzero whenever there are
+/// alerts.
 pub fn alerts(chat: &PersistentChatLab) -> Result<Vec<Value>> {
     let status: Value = serde_json::from_slice(&chat.cluster.baton(&["status", "-o", "json"])?.stdout)?;
     Ok(status["matters"].as_array().cloned().unwrap_or_default())
 }
 
-/// Starts a run and does not follow it.
+/// Starts a run with `--detach`, and returns its ID without waiting for it to finish.
 pub fn start_run(chat: &PersistentChatLab, reporter: &ScenarioReporter, arguments: &[&str]) -> Result<String> {
     let all = [arguments, &["--yes", "--detach"]].concat();
     reporter.log(&command::format_command(&all));
@@ -250,7 +255,8 @@ pub fn follow(
     continue_following(chat, reporter, show, run, &mut BTreeSet::new())
 }
 
-/// Like `follow`. `ended` holds the finished steps that were already printed.
+/// Like `follow`, but does not print the steps in `ended` again. `ended` holds the IDs of the finished steps that were
+/// already printed.
 fn continue_following(
     chat: &PersistentChatLab,
     reporter: &ScenarioReporter,

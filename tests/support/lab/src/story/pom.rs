@@ -1,6 +1,6 @@
-//! The Avaya POM scenario: POM's database switches over to the other server in its data centre and back, including the
-//! steps that the vendor documents as manual. The checks use the simulator's state, POM's own journals and a client's
-//! acknowledged writes.
+//! The Avaya POM demo scenario. POM's database switches over to the other server in its data centre and back, including
+//! the steps that the vendor documents as manual. The checks use the SQL Server simulator's state, the POM services'
+//! start and stop logs, and a client's acknowledged writes.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ pub async fn run_scenario(
     show: RunOutputVerbosity,
 ) -> Result<()> {
     let writer = pom.start_writer();
-    let visitor = AvailabilityMonitor::start(pom.fleet.machine(POM_SERVERS[0].0).at(PORT));
+    let availability_monitor = AvailabilityMonitor::start(pom.fleet.machine(POM_SERVERS[0].0).at(PORT));
     reporter.chapter("POM is running, with its database on pomdb1");
     writer.wait_for_writes(20, EVENT_TIMEOUT).await?;
     check_health(pom, reporter).await?;
@@ -52,7 +52,7 @@ pub async fn run_scenario(
 
     reporter.chapter("Switchover with the maintenance window overridden");
     let seen = before.len();
-    let started = visitor.wait_for_response(EVENT_TIMEOUT).await?;
+    let started = availability_monitor.wait_for_response(EVENT_TIMEOUT).await?;
     run(
         &pom.cluster,
         reporter,
@@ -62,8 +62,8 @@ pub async fn run_scenario(
     check_primary(pom, reporter, 1, 2)?;
     check_order(pom, reporter, seen, 1)?;
     check_health(pom, reporter).await?;
-    visitor.wait_for_response(EVENT_TIMEOUT).await?;
-    reporter.outage("switchover to db2", visitor.outage(started));
+    availability_monitor.wait_for_response(EVENT_TIMEOUT).await?;
+    reporter.outage("switchover to db2", availability_monitor.outage(started));
     check_no_data_loss(pom, reporter, &writer, 1).await?;
 
     reporter.chapter("As the vendor documents, data movement is paused on the previous primary");
@@ -100,10 +100,10 @@ pub async fn run_scenario(
         "--override",
         WINDOW_OVERRIDE,
     ];
-    let started = visitor.wait_for_response(EVENT_TIMEOUT).await?;
+    let started = availability_monitor.wait_for_response(EVENT_TIMEOUT).await?;
     run(&pom.cluster, reporter, show, &home)?;
-    visitor.wait_for_response(EVENT_TIMEOUT).await?;
-    reporter.outage("switchback, with data movement resumed", visitor.outage(started));
+    availability_monitor.wait_for_response(EVENT_TIMEOUT).await?;
+    reporter.outage("switchback, with data movement resumed", availability_monitor.outage(started));
     check_primary(pom, reporter, 0, 3)?;
     check_no_data_loss(pom, reporter, &writer, 0).await?;
 
@@ -123,7 +123,7 @@ pub async fn run_scenario(
     Ok(())
 }
 
-/// Checks which server is primary, from SQL Server's real state and from Baton.
+/// Checks that both the SQL Server simulator and `baton status` report the expected primary.
 fn check_primary(pom: &AvayaPomLab, reporter: &mut ScenarioReporter, server: usize, epoch: u64) -> Result<()> {
     let primaries = pom.instances.control().primaries(AVAILABILITY_GROUP)?;
     reporter.check("primary according to SQL Server", primaries == [SERVERS[server].1], primaries.join(", "));
@@ -149,7 +149,8 @@ fn check_stopped(pom: &AvayaPomLab, reporter: &mut ScenarioReporter) {
     reporter.check("POM is stopped", running.is_empty(), seen);
 }
 
-/// The starts and stops of POM on all its servers, from their own journals, in order of time.
+/// Returns the starts and stops of the POM service on all POM servers, read from the servers' own logs and sorted by
+/// time.
 pub fn effects(pom: &AvayaPomLab) -> Result<Vec<(String, ServiceEventLogEntry)>> {
     let mut all = Vec::new();
     for (machine, _) in POM_SERVERS {
@@ -159,7 +160,7 @@ pub fn effects(pom: &AvayaPomLab) -> Result<Vec<(String, ServiceEventLogEntry)>>
     Ok(all)
 }
 
-/// The time of an entry in a journal, in Unix milliseconds.
+/// Returns the time of a service log entry, in Unix milliseconds.
 pub fn milliseconds(effect: &ServiceEventLogEntry) -> i64 {
     effect.at.parse::<jiff::Timestamp>().map_or(0, |at| at.as_millisecond())
 }
@@ -202,7 +203,6 @@ async fn check_no_data_loss(
     server: usize,
 ) -> Result<()> {
     writer.wait_for_writes(10, EVENT_TIMEOUT).await?;
-    // Every write acknowledged so far must exist on the primary.
     let acknowledged = writer.record().acknowledged;
     let hardened = sqlserver::writer::hardened(pom.instances.control(), SERVERS[server].1, DATABASE)?;
     let lost = acknowledged.difference(&hardened).count();

@@ -10,12 +10,12 @@ use super::{
     command::{self, RunOutputVerbosity},
 };
 use crate::postgresql::{
-    HOSTS, MEMBERS, NAME, ObservedOutage, PostgresLabInstallation, PostgresTestServers, PostgresWriteClients,
+    HOSTS, MEMBERS, NAME, ObservedOutage, PostgresServersWithBaton, PostgresTestServers, PostgresWriteClients,
 };
 
 /// Timeout for a switchover or failover.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long clients write before anything happens.
+/// How long the clients write before a switchover starts.
 const WARM_UP: Duration = Duration::from_millis(500);
 
 /// Switches over and back without Baton.
@@ -33,7 +33,8 @@ pub async fn run_script_baseline(world: &PostgresTestServers, reporter: &mut Sce
     Ok(())
 }
 
-/// Reports the clients' outage, and whether a write is missing.
+/// Records the downtime that the clients observed, and checks that only one server accepted writes and that no
+/// acknowledged write was lost.
 async fn check_outage(
     reporter: &mut ScenarioReporter,
     writer: &PostgresWriteClients,
@@ -59,8 +60,8 @@ async fn check_outage(
     Ok(outage)
 }
 
-/// Prints the state of the servers, so that a failure can be understood from the first output.
-fn print_server_states(lab: &PostgresLabInstallation, reporter: &ScenarioReporter) {
+/// Prints each server's last log lines and the output of `baton status`, to help diagnose a failed scenario.
+fn print_server_states(lab: &PostgresServersWithBaton, reporter: &ScenarioReporter) {
     for server in &lab.world.servers {
         reporter.log(&format!("{} (process {:?}): {}", server.name, server.postmaster(), server.log_tail()));
     }
@@ -70,7 +71,7 @@ fn print_server_states(lab: &PostgresLabInstallation, reporter: &ScenarioReporte
 }
 
 pub async fn run_scenario(
-    lab: &mut PostgresLabInstallation,
+    lab: &mut PostgresServersWithBaton,
     reporter: &mut ScenarioReporter,
     show: RunOutputVerbosity,
 ) -> Result<()> {
@@ -82,7 +83,7 @@ pub async fn run_scenario(
 }
 
 async fn run_chapters(
-    lab: &mut PostgresLabInstallation,
+    lab: &mut PostgresServersWithBaton,
     reporter: &mut ScenarioReporter,
     show: RunOutputVerbosity,
 ) -> Result<()> {
@@ -113,7 +114,7 @@ async fn run_chapters(
 /// Kills the primary, with or without its host. Baton fails over automatically, and the old primary rejoins as a
 /// standby.
 async fn run_failover(
-    lab: &mut PostgresLabInstallation,
+    lab: &mut PostgresServersWithBaton,
     reporter: &mut ScenarioReporter,
     show: RunOutputVerbosity,
     (old, new): (usize, usize),

@@ -58,16 +58,16 @@ exec /lib/systemd/systemd --system --unit=trial.target
 ' boot "$@"
 "#;
 
-pub(super) struct HostBoot {
+pub(super) struct RunningVirtualHost {
     /// The `unshare` process, which exits after all processes in the host have exited.
     child: Child,
     /// The PID of the host's init, as seen from outside. 0 until it is known.
     init: i32,
-    /// Each cgroup hierarchy, with the host's cgroup in it.
+    /// For each cgroup hierarchy, its mount point and the path of the virtual host's cgroup in it.
     cgroups: Vec<(PathBuf, PathBuf)>,
 }
 
-impl HostBoot {
+impl RunningVirtualHost {
     pub fn begin(
         disk: &VirtualDisk,
         base: &Path,
@@ -141,7 +141,7 @@ fn create_cgroups(name: &str) -> Result<Vec<(PathBuf, PathBuf)>> {
     Ok(candidates.filter(|(_, own)| fs::create_dir(own).is_ok()).collect())
 }
 
-impl Drop for HostBoot {
+impl Drop for RunningVirtualHost {
     fn drop(&mut self) {
         // Killing PID 1 kills every process in its PID namespace. The kernel reports its exit only after all the others
         // have exited.

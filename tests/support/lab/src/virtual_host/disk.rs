@@ -54,7 +54,7 @@ impl VirtualDisk {
         format!("--mount=/proc/{}/ns/mnt", self.holder.id())
     }
 
-    /// The path, outside the host, of a file that the host has written.
+    /// Returns the path on the real machine of a file that the virtual host has written to its disk.
     pub fn path(&self, path: &str) -> PathBuf {
         PathBuf::from(format!("/proc/{}/root{}/upper{path}", self.holder.id(), self.mount_point.display()))
     }

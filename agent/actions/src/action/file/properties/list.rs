@@ -1,5 +1,5 @@
-//! The items of a comma-separated value. Java also reads `\,` and `\u002C` as commas. An item is removed
-//! together with its comma.
+//! Splits a comma-separated property value into items, and removes items together with their commas. The escapes `\,`
+//! and `\u002C` count as commas too, as they do in Java.
 
 use super::{escape_len, whitespace_len};
 use crate::action::file::escapes::is_blank;
@@ -35,7 +35,7 @@ impl<'a> CommaSeparatedValue<'a> {
         self.items.get(1).and_then(|second| second.first()).is_some_and(|first| is_blank(*first))
     }
 
-    /// The value without the items that match; `None` if none does.
+    /// Returns the property value with all matching items removed, or `None` if no item matches.
     pub fn without(mut self, is_match: impl Fn(&[u8]) -> bool) -> Option<Vec<u8>> {
         let count = self.items.len();
         // When the first item is removed, the next item takes its position and loses the white space that followed the
@@ -69,7 +69,7 @@ impl<'a> CommaSeparatedValue<'a> {
     }
 }
 
-/// The length of the comma at this position; 0 if there is none.
+/// Returns the length of the plain or escaped comma at the start of `bytes`, or 0 if there is none.
 fn comma_len(bytes: &[u8]) -> usize {
     match bytes {
         [b',', ..] => 1,

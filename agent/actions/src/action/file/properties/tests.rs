@@ -58,7 +58,7 @@ fn list_edits_preserve_other_items_and_spacing() {
     assert_eq!(remove("p=one,\\\n   two,\\\n   three\n", "two"), "p=one,\\\n   three\n");
     assert_eq!(remove("p=one,\\\n   two\n", "one"), "p=two\n");
     assert_eq!(remove("# one\np=one,x\nq=y\nr=y,one\n", "one"), "# one\np=x\nq=y\nr=y\n");
-    assert_eq!(remove("p a,=b\n", "a"), "p \\=b\n", "a sign after white space alone would be the separator");
+    assert_eq!(remove("p a,=b\n", "a"), "p \\=b\n", "an unescaped = after white space would be read as the separator");
     assert!(!PropertiesDocument::parse(b"p=oneself\n").remove_from_list("*", "one"));
     let add = |line: &str| edited(line, |document| document.add_to_list("p", "new"));
     assert_eq!(add("p=one\n"), "p=one,new\n");
@@ -75,7 +75,7 @@ fn escaped_comma_separates_list_items() {
     assert_eq!(remove(file, "10.0.0.2"), "db.hosts=10.0.0.1\nnext=1\n");
     assert_eq!(remove(file, "10.0.0.1"), "db.hosts=10.0.0.2\nnext=1\n");
     assert_eq!(remove("p=a\\u002Cb,c\n", "b"), "p=a,c\n");
-    assert_eq!(remove("p=a\\\\,b\n", "b"), "p=a\\\\\n", "this backslash is the item's own");
+    assert_eq!(remove("p=a\\\\,b\n", "b"), "p=a\\\\\n", "the escaped backslash belongs to the item");
     assert_eq!(edited(file, |document| document.add_to_list("db.hosts", "x")), file.replace(".2", ".2\\,x"));
 }
 
@@ -137,7 +137,7 @@ fn written_properties_decode_identically_as_latin1_and_utf8() {
     assert_eq!(edited("\u{feff}k=1\nl=2\n", |document| document.unset("k")), "\u{feff}\nl=2\n");
     let mut latin1 = PropertiesDocument::parse(b"name=M\xfcller\n");
     assert_eq!(latin1.get("name").as_deref(), Some("Müller"));
-    assert!(!latin1.set("name", "Müller"), "Java reads this already");
+    assert!(!latin1.set("name", "Müller"), "Java already reads this value");
     assert!(latin1.set("city", "Köln"));
     assert_eq!(latin1.to_bytes(), b"name=M\xfcller\ncity=K\\u00F6ln\n");
 }
@@ -170,12 +170,12 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(500))]
 
     #[test]
-    fn properties_parse_and_serialize_round_trips(bytes in bytes()) {
+    fn parsed_properties_serialize_to_original_bytes(bytes in bytes()) {
         prop_assert_eq!(PropertiesDocument::parse(&bytes).to_bytes(), bytes);
     }
 
     #[test]
-    fn java_parsing_rules_read_back_the_property_value_set(
+    fn property_value_is_read_back_unchanged_under_java_rules(
         bytes in bytes(), key in "k|key|[a-z .:=#!é\\\\]{1,6}", value in "[ -~éü\t\n\r𝄞\\\\]{0,12}",
     ) {
         let before = PropertiesDocument::parse(&bytes);

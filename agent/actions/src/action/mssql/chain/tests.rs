@@ -78,7 +78,8 @@ fn log_chain_gap_lists_unreadable_files() {
     assert_eq!(skip_reasons(&plan), ["half.wrk: still being copied"]);
 }
 
-/// The full backup ends at LSN 20. One log backup finished during it, and the next one after it.
+/// The restored full backup ends at LSN 20. The log backup `within` ends before that LSN, and `beyond` spans it, so the
+/// chain must continue with `beyond`.
 #[test]
 fn log_backup_overlapping_full_backup_continues_chain() {
     let files = sets([log("within", 5, 15), log("beyond", 15, 30), log("after", 30, 40)]);
@@ -87,7 +88,7 @@ fn log_backup_overlapping_full_backup_continues_chain() {
     let LogBackupChainStatus::Gap(_) =
         super::plan_log_restore(&restored_to(20), &sets([log("after", 30, 40)]), None).verdict
     else {
-        panic!("a hole")
+        panic!("expected a gap")
     };
 }
 
@@ -100,7 +101,7 @@ fn log_chain_ending_before_target_lsn_is_reported_as_gap() {
     ));
     let LogBackupChainStatus::Gap(gap) = plan_log_restore(&restored_to(10), &files, Some(SqlServerLsn(21))).verdict
     else {
-        panic!("too short")
+        panic!("expected a gap")
     };
     assert_eq!(gap.to_string(), "after a (to LSN 20) a log backup is missing; the chain must reach LSN 21");
     let reached = plan_log_restore(&restored_to(20), &files, Some(SqlServerLsn(20)));
@@ -160,7 +161,7 @@ fn log_backup_spanning_recovery_forks_applies_after_full_backup() {
     assert_eq!(order(&plan_log_restore(&after, &sets([spanning]), None)), [(10, 30)]);
     // A log backup from the abandoned recovery fork does not continue the chain, so the plan reports a gap.
     let LogBackupChainStatus::Gap(_) = plan_log_restore(&after, &sets([log("left", 10, 40)]), None).verdict else {
-        panic!("a fork")
+        panic!("expected a gap")
     };
 }
 
@@ -178,7 +179,7 @@ fn log_backup_from_other_recovery_fork_is_reported_as_gap() {
     );
     let LogBackupChainStatus::Gap(gap) = plan_log_restore(&restored_to(20), &sets([forked("b", 20, 30)]), None).verdict
     else {
-        panic!("a fork")
+        panic!("expected a gap")
     };
     assert!(gap.to_string().contains("another recovery fork: b (LSN 20 to 30) begins in fork s"), "{gap}");
 }
@@ -188,7 +189,7 @@ fn backup_set_location_includes_its_position_in_file() {
     let second = BackupSetHeader { position: 2, ..log("all.trn", 20, 30) };
     let plan =
         plan_log_restore(&restored_to(10), &[BackupFileContents::Sets(vec![second, log("all.trn", 10, 20)])], None);
-    let LogBackupChainStatus::Apply(headers) = plan.verdict else { panic!("applies") };
+    let LogBackupChainStatus::Apply(headers) = plan.verdict else { panic!("expected backups to apply") };
     assert_eq!(headers.iter().map(BackupSetHeader::location).collect::<Vec<_>>(), ["all.trn", "all.trn(2)"]);
 }
 
@@ -202,7 +203,7 @@ fn restore_starts_from_newest_undamaged_full_backup() {
 }
 
 #[test]
-fn lsn_round_trips_25_digits_and_rejects_other_formats() {
+fn lsn_parser_accepts_only_up_to_25_decimal_digits() {
     let text = "1234567890123456789012345";
     let lsn = SqlServerLsn::parse(text).expect("25 digits");
     assert_eq!(serde_json::to_value(lsn).expect("json"), text);
@@ -271,7 +272,7 @@ proptest! {
     }
 
     #[test]
-    fn restore_plan_is_contiguous_for_arbitrary_headers(
+    fn log_restore_plan_never_contains_lsn_gap(
         ranges in prop::collection::vec((0u128..60, 0u128..60, any::<bool>()), 0..12), from in 0u128..60,
     ) {
         let headers = ranges.iter().enumerate().map(|(n, (first, last, damaged))| BackupSetHeader {

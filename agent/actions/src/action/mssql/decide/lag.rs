@@ -14,7 +14,7 @@ use super::{
 /// replayed the queue.
 const LARGE_REDO_QUEUE_KB: i64 = 1 << 20;
 
-/// Whether a replica has all commits that the primary acknowledged.
+/// Whether a secondary replica has caught up with the primary, is still catching up, or cannot catch up.
 #[derive(Debug, Clone, PartialEq)]
 pub enum ReplicaSynchronizationProgress {
     Reached(String),
@@ -46,7 +46,7 @@ pub fn check_synchronization(
     let suspended: Vec<String> =
         replica.local_databases().filter(|copy| copy.is_suspended()).map(DatabaseReplicaState::describe).collect();
     if !suspended.is_empty() {
-        let text = format!("{} will not catch up: {}", replica.name, suspended.join("; "));
+        let text = format!("replica {} will not catch up: {}", replica.name, suspended.join("; "));
         return blocked(
             text,
             "Data movement is suspended. Check which log resuming would discard, then run mssql.ag.resume.",
@@ -62,7 +62,8 @@ pub fn check_synchronization(
     .flatten()
     .find(|name| catalog.mode(name).and_then(|mode| mode.availability) == Some(ReplicaAvailabilityMode::Asynchronous));
     if let Some(name) = asynchronous.filter(|_| strict) {
-        let text = format!("{} cannot become SYNCHRONIZED: {name} is in ASYNCHRONOUS_COMMIT mode", replica.name);
+        let text =
+            format!("replica {} cannot become SYNCHRONIZED: {name} is in ASYNCHRONOUS_COMMIT mode", replica.name);
         return blocked(
             text,
             "Set the mode to synchronous with mssql.ag.set_mode first, or wait for \"state: synchronizing\" instead.",
@@ -86,7 +87,8 @@ pub fn check_synchronization(
             (None, _) => behind.push(format!("{database} has not joined")),
             (_, Some(copy)) => {
                 behind.push(copy.describe());
-                // Only the primary knows the size of its send queue.
+                // Take the send queue size from the primary's report, because only the primary knows how much log it
+                // has yet to send.
                 if let Some(kb) = reported.and_then(|copy| copy.send_queue_kb)
                     && worst.is_none_or(|(before, _)| kb >= before)
                 {

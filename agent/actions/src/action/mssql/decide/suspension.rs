@@ -11,7 +11,8 @@ use super::{
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DiscardedTransactionLog {
     Nothing,
-    /// The log between these two LSNs, which the replica has hardened but the new primary never received.
+    /// The transaction log between these two LSNs is discarded. The replica has written it to disk, but the new primary
+    /// never received it.
     Log {
         above: u128,
         until: u128,
@@ -39,7 +40,8 @@ pub struct SuspendedDatabase {
     pub discarded: DiscardedTransactionLog,
 }
 
-/// The instance's replicas of the given databases, or all of them if none is given.
+/// Returns the target instance's replicas of the `requested` databases, or all of its database replicas if `requested`
+/// is empty.
 pub fn select_databases<'a>(
     state: &'a AvailabilityGroupState,
     requested: &[String],
@@ -54,7 +56,7 @@ pub fn select_databases<'a>(
     let of = |database: &String| {
         replica.local_database(database).ok_or_else(|| {
             let message = format!(
-                "{} has no replica of database {database} in availability group {} (found: {})",
+                "instance {} has no replica of database {database} in availability group {} (found: {})",
                 replica.name,
                 state.group,
                 format_databases(replica)
@@ -107,8 +109,9 @@ fn discarded_log(copy: &DatabaseReplicaState, recovery: Option<u128>) -> Discard
     if hardened <= recovery {
         return DiscardedTransactionLog::Nothing;
     }
-    // Log beyond the new primary's recovery LSN is lost only if the failover suspended this replica. If an operator
-    // suspended it later, it received that log from the new primary.
+    // Transaction log beyond the new primary's recovery LSN is certainly lost only if the failover itself suspended
+    // this replica. If an operator suspended the replica after the failover, that log came from the new primary and is
+    // kept.
     match copy.reason.as_deref() {
         Some("SUSPEND_FROM_PARTNER" | "SUSPEND_FROM_REVALIDATION" | "SUSPEND_FROM_XRF_UPDATE") => {
             DiscardedTransactionLog::Log { above: recovery, until: hardened }

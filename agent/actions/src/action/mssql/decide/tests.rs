@@ -2,25 +2,25 @@
 
 use super::super::{commits::blocking_requirement, state::*};
 use super::*;
-use crate::host::sqlserver::{SqlServerCell, SqlServerRow};
+use crate::host::sqlserver::{SqlServerColumnValue, SqlServerRow};
 
 const DATABASES: [&str; 2] = ["db1", "db2"];
 
-type ReplicaMutation = Box<dyn Fn(&mut ReplicaState)>;
+type ReplicaStateModifier = Box<dyn Fn(&mut AvailabilityReplicaState)>;
 
 /// Builds a healthy availability group: S1 is primary, S2 synchronous and S3 asynchronous. The action targets S2.
 struct AvailabilityGroupFixture {
-    cluster: AgClusterType,
+    cluster: AvailabilityGroupClusterType,
     unreachable: Vec<&'static str>,
-    change: Vec<ReplicaMutation>,
+    change: Vec<ReplicaStateModifier>,
     target: &'static str,
 }
 
 impl AvailabilityGroupFixture {
     fn new() -> Self {
-        Self { cluster: AgClusterType::Wsfc, unreachable: Vec::new(), change: Vec::new(), target: "S2" }
+        Self { cluster: AvailabilityGroupClusterType::Wsfc, unreachable: Vec::new(), change: Vec::new(), target: "S2" }
     }
-    fn cluster(mut self, cluster: AgClusterType) -> Self {
+    fn cluster(mut self, cluster: AvailabilityGroupClusterType) -> Self {
         self.cluster = cluster;
         self
     }
@@ -32,7 +32,7 @@ impl AvailabilityGroupFixture {
         self.unreachable.push(name);
         self
     }
-    fn with(mut self, name: &'static str, change: impl Fn(&mut ReplicaState) + 'static) -> Self {
+    fn with(mut self, name: &'static str, change: impl Fn(&mut AvailabilityReplicaState) + 'static) -> Self {
         self.change.push(Box::new(move |replica| {
             if replica.name == name {
                 change(replica);
@@ -40,13 +40,13 @@ impl AvailabilityGroupFixture {
         }));
         self
     }
-    /// Applies the same change to every instance.
-    fn with_all(self, change: fn(&mut ReplicaState)) -> Self {
+    /// Applies the same change to the reported state of all three replicas.
+    fn with_all(self, change: fn(&mut AvailabilityReplicaState)) -> Self {
         ["S1", "S2", "S3"].into_iter().fold(self, |fixture, name| fixture.with(name, change))
     }
-    /// The primary is down, and the secondaries have noticed.
+    /// Simulates a failed primary: S1 is unreachable, and both secondaries report that they are disconnected.
     fn without_primary(self) -> Self {
-        let disconnect = |replica: &mut ReplicaState| {
+        let disconnect = |replica: &mut AvailabilityReplicaState| {
             replica.connected = Some(false);
             for copy in replica.copies.iter_mut() {
                 copy.synchronization = Some(DatabaseSynchronizationState::NotSynchronizing);
@@ -102,11 +102,11 @@ fn copy(replica: &str, database: &str, local: bool) -> DatabaseReplicaState {
     }
 }
 
-fn replica(name: &str, cluster: AgClusterType) -> ReplicaState {
+fn replica(name: &str, cluster: AvailabilityGroupClusterType) -> AvailabilityReplicaState {
     let visible: &[&str] = if name == "S1" { &["S1", "S2", "S3"] } else { &[name] };
     let copies = visible.iter().flat_map(|of| DATABASES.map(|database| copy(of, database, *of == name)));
     let memberships = ["S1", "S2", "S3"].iter().flat_map(|of| {
-        DATABASES.map(|database| DatabaseClusterState {
+        DATABASES.map(|database| DatabaseReplicaClusterState {
             database: database.to_owned(),
             replica: (*of).to_owned(),
             ready: Some(*of != "S3"),
@@ -121,7 +121,7 @@ fn replica(name: &str, cluster: AgClusterType) -> ReplicaState {
             AvailabilityReplicaModes { availability: Some(availability), failover: Some(ReplicaFailoverMode::Manual) },
         )
     };
-    ReplicaState {
+    AvailabilityReplicaState {
         name: name.to_owned(),
         cluster,
         role: if name == "S1" { AvailabilityReplicaRole::Primary } else { AvailabilityReplicaRole::Secondary },
@@ -138,7 +138,7 @@ fn replica(name: &str, cluster: AgClusterType) -> ReplicaState {
     }
 }
 
-fn suspend(reason: &'static str) -> impl Fn(&mut ReplicaState) {
+fn suspend(reason: &'static str) -> impl Fn(&mut AvailabilityReplicaState) {
     move |replica| {
         for copy in replica.copies.iter_mut().filter(|copy| copy.database == "db2" && copy.local) {
             copy.suspended = Some(true);
@@ -148,100 +148,109 @@ fn suspend(reason: &'static str) -> impl Fn(&mut ReplicaState) {
     }
 }
 
-fn clear_databases(replica: &mut ReplicaState) {
+fn clear_databases(replica: &mut AvailabilityReplicaState) {
     replica.databases.clear();
     replica.copies.clear();
     replica.memberships.clear();
 }
 
-fn hide_database_names(replica: &mut ReplicaState) {
+fn hide_database_names(replica: &mut AvailabilityReplicaState) {
     clear_databases(replica);
     replica.hidden_name_count = 2;
 }
 
-fn promote(replica: &mut ReplicaState) {
+fn promote(replica: &mut AvailabilityReplicaState) {
     replica.role = AvailabilityReplicaRole::Primary;
 }
 
-fn demote(replica: &mut ReplicaState) {
+fn demote(replica: &mut AvailabilityReplicaState) {
     replica.role = AvailabilityReplicaRole::Secondary;
 }
 
-/// Formats a decision as `ready S1>S2`, `there`, `between`, `behind BTN-0633`, `not BTN-0633` or `refused BTN-0630`.
-fn decision_label(verdict: Result<RoleChangeProgress, Fault>) -> String {
+/// Formats a failover decision as a short label for the test tables, such as `ready S1>S2` or `refused BTN-0630`. The
+/// label `there` means complete, `between` means in progress, and `not` means not ready.
+fn decision_label(verdict: Result<ReplicaRoleChangeProgress, Fault>) -> String {
     match verdict {
-        Ok(RoleChangeProgress::Ready(start)) => {
+        Ok(ReplicaRoleChangeProgress::Ready(start)) => {
             format!("ready {}>{}", start.from.unwrap_or_else(|| "-".to_owned()), start.target)
         }
-        Ok(RoleChangeProgress::Complete(_)) => "there".to_owned(),
-        Ok(RoleChangeProgress::InProgress(_)) => "between".to_owned(),
-        Ok(RoleChangeProgress::Behind(fault)) => format!("behind {}", fault.code),
-        Ok(RoleChangeProgress::NotReady(fault)) => format!("not {}", fault.code),
+        Ok(ReplicaRoleChangeProgress::Complete(_)) => "there".to_owned(),
+        Ok(ReplicaRoleChangeProgress::InProgress(_)) => "between".to_owned(),
+        Ok(ReplicaRoleChangeProgress::Behind(fault)) => format!("behind {}", fault.code),
+        Ok(ReplicaRoleChangeProgress::NotReady(fault)) => format!("not {}", fault.code),
         Err(fault) => format!("refused {}", fault.code),
     }
 }
 
 #[test]
 fn planned_failover_is_allowed_only_without_data_loss() {
-    let pending = |replica: &mut ReplicaState| {
+    let pending = |replica: &mut AvailabilityReplicaState| {
         replica.role = AvailabilityReplicaRole::Resolving;
         replica.operation = Some(ReplicaOperationalState::PendingFailover);
     };
-    let recovering = |replica: &mut ReplicaState| {
+    let recovering = |replica: &mut AvailabilityReplicaState| {
         promote(replica);
         replica.copies[0].state = Some("RECOVERING");
     };
-    let stale = |replica: &mut ReplicaState| {
+    let stale = |replica: &mut AvailabilityReplicaState| {
         replica.memberships.iter_mut().filter(|one| one.replica == "S2").for_each(|one| one.ready = Some(false));
     };
-    let report_behind = |replica: &mut ReplicaState| {
+    let report_behind = |replica: &mut AvailabilityReplicaState| {
         replica
             .copies
             .iter_mut()
             .filter(|copy| copy.replica == "S2")
             .for_each(|copy| copy.synchronization = Some(DatabaseSynchronizationState::Synchronizing));
     };
-    let suspect = |replica: &mut ReplicaState| {
+    let suspect = |replica: &mut AvailabilityReplicaState| {
         replica.copies[0].state = Some("SUSPECT");
         replica.copies[0].synchronization = Some(DatabaseSynchronizationState::NotSynchronizing);
     };
-    let reported_suspended = |replica: &mut ReplicaState| {
+    let reported_suspended = |replica: &mut AvailabilityReplicaState| {
         replica.copies.iter_mut().filter(|copy| copy.replica == "S2").for_each(|copy| copy.suspended = Some(true));
     };
-    let started = |replica: &mut ReplicaState| {
+    let started = |replica: &mut AvailabilityReplicaState| {
         replica.copies[0].state = Some("RECOVERY_PENDING");
         replica.copies[0].synchronization = Some(DatabaseSynchronizationState::NotSynchronizing);
     };
-    let new_session = |replica: &mut ReplicaState| {
+    let new_session = |replica: &mut AvailabilityReplicaState| {
         replica.copies[0].synchronization = Some(DatabaseSynchronizationState::NotSynchronizing)
     };
-    let asynchronous = |replica: &mut ReplicaState| {
+    let asynchronous = |replica: &mut AvailabilityReplicaState| {
         replica.modes.get_mut("S1").expect("S1").availability = Some(ReplicaAvailabilityMode::Asynchronous);
     };
     let table: Vec<(&str, AvailabilityGroupFixture, &str)> = vec![
         ("all is well", AvailabilityGroupFixture::new(), "ready S1>S2"),
-        ("Pacemaker's", AvailabilityGroupFixture::new().cluster(AgClusterType::External), "refused BTN-0641"),
+        (
+            "Pacemaker's",
+            AvailabilityGroupFixture::new().cluster(AvailabilityGroupClusterType::External),
+            "refused BTN-0641",
+        ),
         ("only we cannot reach the primary", AvailabilityGroupFixture::new().unreachable("S1"), "ready ->S2"),
         (
             "Pacemaker's is dead",
-            AvailabilityGroupFixture::new().cluster(AgClusterType::External).without_primary(),
+            AvailabilityGroupFixture::new().cluster(AvailabilityGroupClusterType::External).without_primary(),
             "refused BTN-0641",
         ),
         (
             "Pacemaker has moved it",
-            AvailabilityGroupFixture::new().cluster(AgClusterType::External).target("S1"),
+            AvailabilityGroupFixture::new().cluster(AvailabilityGroupClusterType::External).target("S1"),
             "there",
         ),
-        ("cluster type none", AvailabilityGroupFixture::new().cluster(AgClusterType::None), "refused BTN-0634"),
+        (
+            "cluster type none",
+            AvailabilityGroupFixture::new().cluster(AvailabilityGroupClusterType::None),
+            "refused BTN-0634",
+        ),
         (
             "cluster type none without its primary",
-            AvailabilityGroupFixture::new().cluster(AgClusterType::None).without_primary(),
+            AvailabilityGroupFixture::new().cluster(AvailabilityGroupClusterType::None).without_primary(),
             "refused BTN-0634",
         ),
         ("the primary itself", AvailabilityGroupFixture::new().target("S1"), "there"),
         (
             "cluster type none and primary already",
-            AvailabilityGroupFixture::new().cluster(AgClusterType::None).target("S1"),
+            AvailabilityGroupFixture::new().cluster(AvailabilityGroupClusterType::None).target("S1"),
             "there",
         ),
         ("an asynchronous target", AvailabilityGroupFixture::new().target("S3"), "not BTN-0633"),
@@ -298,19 +307,19 @@ fn planned_failover_is_allowed_only_without_data_loss() {
 #[test]
 fn forced_failover_is_refused_when_unnecessary_or_unsafe() {
     let broken = |movement: DatabaseSynchronizationState| {
-        move |replica: &mut ReplicaState| replica.copies[0].synchronization = Some(movement)
+        move |replica: &mut AvailabilityReplicaState| replica.copies[0].synchronization = Some(movement)
     };
-    let suspect = |replica: &mut ReplicaState| replica.copies[0].state = Some("SUSPECT");
-    let pending = |replica: &mut ReplicaState| replica.copies[0].state = Some("RECOVERY_PENDING");
-    let follow = |replica: &mut ReplicaState| replica.connected = Some(true);
-    let leave = |replica: &mut ReplicaState| replica.copies.retain(|copy| copy.database != "db2");
+    let suspect = |replica: &mut AvailabilityReplicaState| replica.copies[0].state = Some("SUSPECT");
+    let pending = |replica: &mut AvailabilityReplicaState| replica.copies[0].state = Some("RECOVERY_PENDING");
+    let follow = |replica: &mut AvailabilityReplicaState| replica.connected = Some(true);
+    let leave = |replica: &mut AvailabilityReplicaState| replica.copies.retain(|copy| copy.database != "db2");
     let unreachable = AvailabilityGroupFixture::new().unreachable("S1");
     let table: Vec<(&str, AvailabilityGroupFixture, &str)> = vec![
         ("a planned one works", AvailabilityGroupFixture::new(), "refused BTN-0638"),
         ("the primary answers, the target lags", AvailabilityGroupFixture::new().target("S3"), "refused BTN-0639"),
         (
             "the primary answers, cluster type none",
-            AvailabilityGroupFixture::new().cluster(AgClusterType::None),
+            AvailabilityGroupFixture::new().cluster(AvailabilityGroupClusterType::None),
             "refused BTN-0639",
         ),
         ("only we cannot reach the primary, synchronized", unreachable, "not BTN-0638"),
@@ -321,7 +330,7 @@ fn forced_failover_is_refused_when_unnecessary_or_unsafe() {
         ),
         (
             "only we cannot reach it, none",
-            AvailabilityGroupFixture::new().unreachable("S1").cluster(AgClusterType::None),
+            AvailabilityGroupFixture::new().unreachable("S1").cluster(AvailabilityGroupClusterType::None),
             "not BTN-0639",
         ),
         ("a dead primary", AvailabilityGroupFixture::new().without_primary(), "ready ->S2"),
@@ -332,7 +341,7 @@ fn forced_failover_is_refused_when_unnecessary_or_unsafe() {
         ),
         (
             "a dead primary, none",
-            AvailabilityGroupFixture::new().without_primary().cluster(AgClusterType::None),
+            AvailabilityGroupFixture::new().without_primary().cluster(AvailabilityGroupClusterType::None),
             "ready ->S2",
         ),
         (
@@ -379,7 +388,7 @@ fn forced_failover_is_refused_when_unnecessary_or_unsafe() {
         ("two primaries", AvailabilityGroupFixture::new().with("S3", promote), "refused BTN-0630"),
         (
             "a dead primary, Pacemaker's",
-            AvailabilityGroupFixture::new().without_primary().cluster(AgClusterType::External),
+            AvailabilityGroupFixture::new().without_primary().cluster(AvailabilityGroupClusterType::External),
             "refused BTN-0641",
         ),
         ("primary already", AvailabilityGroupFixture::new().unreachable("S1").with("S2", promote), "there"),
@@ -395,11 +404,11 @@ fn forced_failover_is_refused_when_unnecessary_or_unsafe() {
 }
 
 #[test]
-fn clusterless_primary_is_demoted_only_if_target_is_synchronized() {
-    let lagging = |replica: &mut ReplicaState| {
+fn cluster_type_none_demotes_primary_only_if_target_is_synchronized() {
+    let lagging = |replica: &mut AvailabilityReplicaState| {
         replica.copies[0].synchronization = Some(DatabaseSynchronizationState::Synchronizing)
     };
-    let none = || AvailabilityGroupFixture::new().cluster(AgClusterType::None);
+    let none = || AvailabilityGroupFixture::new().cluster(AvailabilityGroupClusterType::None);
     let table: Vec<(&str, AvailabilityGroupFixture, Option<&str>)> = vec![
         ("synchronized", none(), Some("S1")),
         ("behind", none().with("S2", lagging), None),
@@ -410,7 +419,7 @@ fn clusterless_primary_is_demoted_only_if_target_is_synchronized() {
         ("a primary that only we cannot ask", none().unreachable("S1"), None),
         ("two primaries", none().with("S3", promote), None),
         ("a cluster's", AvailabilityGroupFixture::new(), None),
-        ("Pacemaker's", AvailabilityGroupFixture::new().cluster(AgClusterType::External), None),
+        ("Pacemaker's", AvailabilityGroupFixture::new().cluster(AvailabilityGroupClusterType::External), None),
     ];
     for (name, fixture, expected) in table {
         assert_eq!(demotable_primary(&fixture.state()).map(|old| old.name.as_str()), expected, "{name}");
@@ -419,8 +428,9 @@ fn clusterless_primary_is_demoted_only_if_target_is_synchronized() {
 
 #[test]
 fn commits_block_when_too_few_secondaries_are_synchronized() {
-    let wait_for = |number: i64| move |replica: &mut ReplicaState| replica.required_secondaries = Some(number);
-    let alone = |replica: &mut ReplicaState| {
+    let wait_for =
+        |number: i64| move |replica: &mut AvailabilityReplicaState| replica.required_secondaries = Some(number);
+    let alone = |replica: &mut AvailabilityReplicaState| {
         replica.copies.iter_mut().filter(|copy| !copy.local).for_each(|copy| copy.suspended = Some(true));
         replica
             .copies
@@ -450,10 +460,13 @@ fn commits_block_when_too_few_secondaries_are_synchronized() {
 /// The two system views that list database names are read separately, because SQL Server cannot join them by name if
 /// their collations differ.
 #[test]
-fn database_name_comes_from_any_view_visible_to_login() {
+fn database_names_are_read_from_whichever_system_view_is_visible() {
     let row = |cells: &[(&str, &str)]| {
         SqlServerRow(
-            cells.iter().map(|(name, text)| ((*name).to_owned(), SqlServerCell::Text((*text).to_owned()))).collect(),
+            cells
+                .iter()
+                .map(|(name, text)| ((*name).to_owned(), SqlServerColumnValue::Text((*text).to_owned())))
+                .collect(),
         )
     };
     let copy = |column: &str, database: &str| row(&[("replica_server_name", "S1"), (column, database)]);
@@ -470,8 +483,8 @@ fn database_name_comes_from_any_view_visible_to_login() {
 
 #[test]
 fn failover_completes_only_when_reachable_replicas_agree() {
-    let resolving = |replica: &mut ReplicaState| replica.role = AvailabilityReplicaRole::Resolving;
-    let opening = |replica: &mut ReplicaState| {
+    let resolving = |replica: &mut AvailabilityReplicaState| replica.role = AvailabilityReplicaRole::Resolving;
+    let opening = |replica: &mut AvailabilityReplicaState| {
         promote(replica);
         replica.operation = Some(ReplicaOperationalState::Pending);
     };
@@ -499,9 +512,9 @@ fn failover_completes_only_when_reachable_replicas_agree() {
     ];
     for (name, fixture, expected) in table {
         let label = match state_after_statement(&fixture.state(), "S2", Some("S1")) {
-            FailoverStatementEffect::Complete(_) => "there",
-            FailoverStatementEffect::InProgress(_) => "coming",
-            FailoverStatementEffect::Unchanged(_) => "untouched",
+            FailoverStatementOutcome::Complete(_) => "there",
+            FailoverStatementOutcome::InProgress(_) => "coming",
+            FailoverStatementOutcome::Unchanged(_) => "untouched",
         };
         assert_eq!(label, expected, "{name}");
     }
@@ -510,7 +523,7 @@ fn failover_completes_only_when_reachable_replicas_agree() {
 #[test]
 fn split_brain_error_reports_both_primaries() {
     let state = AvailabilityGroupFixture::new().with("S2", promote).state();
-    let fault = split_brain_error(&state).expect("two");
+    let fault = split_brain_error(&state).expect("two primaries");
     assert!(fault.message.contains("S1") && fault.message.contains("S2"), "{fault}");
     for code in [
         decide_planned_failover(&state).expect_err("stopped").code,
@@ -526,14 +539,15 @@ fn split_brain_error_reports_both_primaries() {
 
 #[test]
 fn synchronization_wait_fails_fast_when_replica_cannot_catch_up() {
-    let behind = |replica: &mut ReplicaState| {
+    let behind = |replica: &mut AvailabilityReplicaState| {
         for copy in replica.copies.iter_mut().filter(|copy| copy.replica == "S2") {
             copy.synchronization = Some(DatabaseSynchronizationState::Synchronizing);
             copy.send_queue_kb = Some(if copy.database == "db1" { 10 } else { 4000 });
             copy.send_rate_kb = Some(100);
         }
     };
-    let unready = |replica: &mut ReplicaState| replica.memberships.iter_mut().for_each(|one| one.ready = Some(false));
+    let unready =
+        |replica: &mut AvailabilityReplicaState| replica.memberships.iter_mut().for_each(|one| one.ready = Some(false));
     let table: Vec<(&str, AvailabilityGroupFixture, bool, &str)> = vec![
         ("synchronized", AvailabilityGroupFixture::new(), true, "holds"),
         ("synchronizing is enough", AvailabilityGroupFixture::new().target("S3"), false, "holds"),
@@ -573,11 +587,12 @@ fn synchronization_wait_fails_fast_when_replica_cannot_catch_up() {
     }
 }
 
-/// A reader can block a secondary's redo for hours while the replica stays SYNCHRONIZED.
+/// A read query can block redo on a secondary for hours while the replica still reports SYNCHRONIZED. The resulting
+/// redo queue would delay a failover.
 #[test]
 fn large_redo_queue_is_reported_before_failover() {
     let note = |kb: i64| {
-        let queue = move |replica: &mut ReplicaState| {
+        let queue = move |replica: &mut AvailabilityReplicaState| {
             replica.copies.iter_mut().for_each(|copy| copy.redo_queue_kb = Some(kb));
         };
         match check_synchronization(&AvailabilityGroupFixture::new().with("S2", queue).state(), true) {
@@ -590,8 +605,8 @@ fn large_redo_queue_is_reported_before_failover() {
 }
 
 #[test]
-fn synchronization_check_fails_without_known_databases() {
-    let code = |change: fn(&mut ReplicaState)| {
+fn synchronization_check_fails_when_databases_are_missing_or_hidden() {
+    let code = |change: fn(&mut AvailabilityReplicaState)| {
         check_synchronization(&AvailabilityGroupFixture::new().with_all(change).state(), true)
             .expect_err("not known")
             .code
@@ -600,9 +615,9 @@ fn synchronization_check_fails_without_known_databases() {
 }
 
 #[test]
-fn discarded_transaction_log_is_reported_only_when_known() {
+fn log_discarded_on_resume_is_computed_from_primary_recovery_lsn() {
     let recovered = |lsn: u128| {
-        move |replica: &mut ReplicaState| {
+        move |replica: &mut AvailabilityReplicaState| {
             replica.copies.iter_mut().filter(|copy| copy.local).for_each(|copy| copy.recovery = Some(lsn))
         }
     };
@@ -632,8 +647,8 @@ fn discarded_transaction_log_is_reported_only_when_known() {
 }
 
 #[test]
-fn suspended_databases_from_primary_and_secondary_are_listed_once() {
-    let reported = |replica: &mut ReplicaState| {
+fn suspended_database_list_merges_primary_and_secondary_reports() {
+    let reported = |replica: &mut AvailabilityReplicaState| {
         for copy in replica.copies.iter_mut().filter(|copy| copy.replica == "S3" && copy.database == "db1") {
             copy.suspended = Some(true);
         }

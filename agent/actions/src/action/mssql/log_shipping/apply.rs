@@ -16,7 +16,7 @@ use super::{
             BackupSetHeader, DatabaseRestorePosition, LogBackupChainStatus, LogChainGap, LogRestorePlan, SqlServerLsn,
             plan_log_restore,
         },
-        database_copy::{LocalDatabaseState, require_database, require_restore_state},
+        database_copy::{InstanceDatabaseState, require_database, require_restore_state},
         instance::{SqlServerInstanceSession, StatementSeriesPosition, server_path},
         restoring,
         sessions::{KilledSessions, kill_sessions_once},
@@ -33,7 +33,7 @@ pub fn bind(parameters: &LogShippingApplyParams) -> Result<Box<dyn HostAction>, 
         Some(text) => Some(SqlServerLsn::parse(text).ok_or_else(|| {
             Fault::new(
                 "BTN-0670",
-                format!("until_lsn: {text:?} is not a valid LSN"),
+                format!("invalid parameter until_lsn: {text:?} is not a valid LSN"),
                 "Use digits only, as RESTORE HEADERONLY prints it.",
             )
         })?),
@@ -47,8 +47,8 @@ struct ApplyLogBackupsAction {
     until: Option<SqlServerLsn>,
 }
 
-struct LogBackupApplyState {
-    copy: LocalDatabaseState,
+struct LogRestoreSnapshot {
+    copy: InstanceDatabaseState,
     restored: DatabaseRestorePosition,
     plan: LogRestorePlan,
 }
@@ -62,7 +62,7 @@ impl ApplyLogBackupsAction {
         &self,
         instance: &mut SqlServerInstanceSession<'_>,
         context: &ActionContext,
-    ) -> Result<LogBackupApplyState, Fault> {
+    ) -> Result<LogRestoreSnapshot, Fault> {
         let LogShippingApplyParams { database, directory, .. } = &self.parameters;
         let copy = require_database(instance, database).await?;
         let restored = require_restore_state(instance, database).await?;
@@ -73,17 +73,19 @@ impl ApplyLogBackupsAction {
             Fault::new("BTN-0672", message, "Correct \"directory\", or give the agent's user read access to it.")
         })?;
         let files = directory::read_headers(instance, self.server_directory(), &entries, context).await?;
-        Ok(LogBackupApplyState { copy, plan: plan_log_restore(&restored, &files, self.until), restored })
+        Ok(LogRestoreSnapshot { copy, plan: plan_log_restore(&restored, &files, self.until), restored })
     }
 
-    /// The log backups to apply, or why none may be applied.
-    fn backups_to_apply(&self, snapshot: &LogBackupApplyState, label: &str) -> Result<Vec<BackupSetHeader>, Fault> {
+    /// Returns the log backups to restore, in order. Fails if the chain has a gap or a damaged backup, or if the
+    /// database accepts no more log restores.
+    fn backups_to_apply(&self, snapshot: &LogRestoreSnapshot, label: &str) -> Result<Vec<BackupSetHeader>, Fault> {
         let database = &self.parameters.database;
         match &snapshot.plan.verdict {
             LogBackupChainStatus::UpToDate => Ok(Vec::new()),
             LogBackupChainStatus::Apply(_) if !snapshot.copy.accepts_log_restores() => {
                 let message = format!(
-                    "{label}: {database} is {} and accepts no further log restores; not applied: {}",
+                    "cannot apply log backups on {label}: {database} is {} and accepts no further log \
+                     restores; not applied: {}",
                     snapshot.copy.format_state(),
                     self.describe_plan(snapshot)
                 );
@@ -97,8 +99,12 @@ impl ApplyLogBackupsAction {
             LogBackupChainStatus::Apply(headers) => Ok(headers.clone()),
             LogBackupChainStatus::Gap(gap) => Err(gap_error(database, gap)),
             LogBackupChainStatus::Damaged(header) => {
-                let message =
-                    format!("{database}: {} (LSN {} to {}) is damaged", header.location(), header.first, header.last);
+                let message = format!(
+                    "cannot apply log backups to database {database}: {} (LSN {} to {}) is damaged",
+                    header.location(),
+                    header.first,
+                    header.last
+                );
                 Err(Fault::new(
                     "BTN-0669",
                     format!("{message}; nothing was restored"),
@@ -108,7 +114,7 @@ impl ApplyLogBackupsAction {
         }
     }
 
-    fn describe_plan(&self, snapshot: &LogBackupApplyState) -> String {
+    fn describe_plan(&self, snapshot: &LogRestoreSnapshot) -> String {
         match &snapshot.plan.verdict {
             LogBackupChainStatus::UpToDate => format!("no log backups beyond LSN {}", snapshot.restored.applied),
             LogBackupChainStatus::Apply(headers) => {
@@ -144,8 +150,11 @@ impl ApplyLogBackupsAction {
 
 /// Builds the error for a gap in the log backup chain. It names the files and LSNs before and after the gap.
 pub fn gap_error(database: &str, gap: &LogChainGap) -> Fault {
-    let message =
-        format!("{database}: {gap}. A log backup that includes LSN {} is needed; nothing was restored", gap.needed);
+    let message = format!(
+        "cannot apply log backups to database {database}: {gap}. A log backup that includes LSN {} is \
+         needed; nothing was restored",
+        gap.needed
+    );
     let remedy = match gap.other_fork() {
         Some(_) => {
             "Find the log backup that begins in the restored database's recovery fork. If there is none, \
@@ -200,7 +209,7 @@ impl HostAction for ApplyLogBackupsAction {
         for (done, header) in headers.iter().enumerate() {
             if context.is_cancelled() {
                 let message = format!(
-                    "{database}: the step was interrupted after applying {done} of {} log backups",
+                    "database {database}: the step was interrupted after applying {done} of {} log backups",
                     headers.len()
                 );
                 return Err(ActionFailure::UnknownOutcome(Fault::new(

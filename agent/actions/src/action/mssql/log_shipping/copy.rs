@@ -1,8 +1,9 @@
-//! `mssql.log_shipping.copy`: copies missing backups from the share to the secondary's directory.
+//! The `mssql.log_shipping.copy` action, which copies missing log backups from the network share to the secondary's
+//! directory.
 //!
-//! Backups are compared by header and LSN, because names and dates are unreliable. A copy is named `….baton-copy` until
-//! it is synced to disk, matches the source's bytes, and the server reads the same header from it. If the server cannot
-//! access the share, headers are read from the copy.
+//! Backups are compared by header and LSN, because file names and dates are unreliable. A copy keeps the suffix
+//! `.baton-copy` until it is synced to disk and its content and backup header match the source. If SQL Server cannot
+//! access the share, it reads the headers from the copies instead.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +24,7 @@ use super::{
     },
     directory::{self, BackupDirectoryEntry, PARTIAL_COPY_SUFFIX, skip_reason},
     format_skipped,
-    record::{self, LogShippingRecord},
+    record::{self, LogShippingSecondaryRecord},
     recovery_marker::reject_manual_recovery,
     skipped_json, truncated_list_json,
 };
@@ -41,42 +42,44 @@ fn log_backup_id(header: &BackupSetHeader) -> LogBackupId {
 }
 
 /// The backup files on the network share and in the secondary's local directory.
-struct BackupInventory {
+struct LogBackupInventory {
     restored: DatabaseRestorePosition,
     /// The backup sets in the secondary's directory.
     present: BTreeSet<LogBackupId>,
     destination: Vec<(BackupDirectoryEntry, BackupFileContents)>,
     /// The files on the share, or why it cannot be read.
     source: Result<Vec<BackupDirectoryEntry>, String>,
-    record: Option<LogShippingRecord>,
+    record: Option<LogShippingSecondaryRecord>,
 }
 
 /// Whether the secondary needs a file from the share.
-enum CopyDecision {
+enum LogBackupCopyDecision {
     Needed(Vec<BackupSetHeader>),
     Applied,
     Present,
     Skip(String),
 }
 
-impl BackupInventory {
-    fn decide_copy(&self, contents: &BackupFileContents) -> CopyDecision {
+impl LogBackupInventory {
+    fn decide_copy(&self, contents: &BackupFileContents) -> LogBackupCopyDecision {
         let sets = match contents {
-            BackupFileContents::Unreadable { reason, .. } => return CopyDecision::Skip(reason.clone()),
+            BackupFileContents::Unreadable { reason, .. } => return LogBackupCopyDecision::Skip(reason.clone()),
             BackupFileContents::Sets(sets) => sets,
         };
         let (ours, foreign): (Vec<_>, Vec<_>) =
             sets.iter().partition(|header| check_log_backup(&self.restored, header).is_ok());
         if ours.is_empty() {
             let reason = foreign.first().and_then(|header| check_log_backup(&self.restored, header).err());
-            return CopyDecision::Skip(reason.unwrap_or_else(|| "it contains no backup set".to_owned()));
+            return LogBackupCopyDecision::Skip(reason.unwrap_or_else(|| "it contains no backup set".to_owned()));
         }
         let open: Vec<BackupSetHeader> =
             ours.into_iter().filter(|header| header.last > self.restored.applied).cloned().collect();
         match () {
-            () if open.is_empty() => CopyDecision::Applied,
-            () if open.iter().all(|header| self.present.contains(&log_backup_id(header))) => CopyDecision::Present,
-            () => CopyDecision::Needed(open),
+            () if open.is_empty() => LogBackupCopyDecision::Applied,
+            () if open.iter().all(|header| self.present.contains(&log_backup_id(header))) => {
+                LogBackupCopyDecision::Present
+            }
+            () => LogBackupCopyDecision::Needed(open),
         }
     }
 
@@ -118,7 +121,8 @@ struct LogBackupCopier<'a> {
     paths: BackupTransferPaths,
 }
 
-/// The result of processing all files on the share.
+/// The result of checking every log backup on the network share: which files were copied, already present, already
+/// applied or skipped.
 #[derive(Default)]
 struct BackupCopyOutcome {
     copied: Vec<Value>,
@@ -144,7 +148,7 @@ impl<'a> LogBackupCopier<'a> {
         self.parameters.destination_at_server.as_deref().unwrap_or(&self.parameters.destination)
     }
 
-    async fn read_inventory(&mut self) -> Result<BackupInventory, Fault> {
+    async fn read_inventory(&mut self) -> Result<LogBackupInventory, Fault> {
         let database = &self.parameters.database;
         let copy = require_database(&mut self.instance, database).await?;
         let restored = require_restore_state(&mut self.instance, database).await?;
@@ -170,7 +174,7 @@ impl<'a> LogBackupCopier<'a> {
             Some(record) => Some(record),
             None => record::load_saved(context, &self.instance, database)?,
         };
-        Ok(BackupInventory {
+        Ok(LogBackupInventory {
             restored,
             present: present.collect(),
             destination: entries.into_iter().zip(contents).collect(),
@@ -179,7 +183,7 @@ impl<'a> LogBackupCopier<'a> {
         })
     }
 
-    fn share_unavailable_error(&self, reason: &str, inventory: &BackupInventory) -> Fault {
+    fn share_unavailable_error(&self, reason: &str, inventory: &LogBackupInventory) -> Fault {
         let message = format!(
             "cannot read share {}: {reason}; {}",
             self.parameters.source,
@@ -193,7 +197,7 @@ impl<'a> LogBackupCopier<'a> {
     /// Checks each file on the share and, if `copy` is set, copies those that are needed.
     async fn process_files(
         &mut self,
-        inventory: &mut BackupInventory,
+        inventory: &mut LogBackupInventory,
         entries: &[BackupDirectoryEntry],
         copy: bool,
     ) -> Result<BackupCopyOutcome, ActionFailure> {
@@ -201,7 +205,11 @@ impl<'a> LogBackupCopier<'a> {
         let mut server_sees_share = true;
         for (number, entry) in entries.iter().enumerate() {
             if self.context.is_cancelled() {
-                let message = format!("the step was interrupted after checking {} of {} files", number, entries.len());
+                let message = format!(
+                    "cannot finish copying log backups: the step was interrupted after checking {} of {} files",
+                    number,
+                    entries.len()
+                );
                 return Err(ActionFailure::UnknownOutcome(Fault::new(
                     "BTN-0674",
                     message,
@@ -238,10 +246,12 @@ impl<'a> LogBackupCopier<'a> {
                 }
             };
             match decision {
-                CopyDecision::Applied => outcome.applied += 1,
-                CopyDecision::Present => outcome.already_present += 1,
-                CopyDecision::Skip(reason) => outcome.skipped.push(SkippedBackup { place: file.clone(), why: reason }),
-                CopyDecision::Needed(headers) if copy => {
+                LogBackupCopyDecision::Applied => outcome.applied += 1,
+                LogBackupCopyDecision::Present => outcome.already_present += 1,
+                LogBackupCopyDecision::Skip(reason) => {
+                    outcome.skipped.push(SkippedBackup { place: file.clone(), why: reason })
+                }
+                LogBackupCopyDecision::Needed(headers) if copy => {
                     self.context.progress(
                         format!("{file}: {} of {}", number + 1, entries.len()),
                         Some((number * 100 / entries.len()) as u8),
@@ -249,7 +259,7 @@ impl<'a> LogBackupCopier<'a> {
                     let hash = self.paths.copy(file, self.context).await?;
                     self.finish(inventory, file, headers, &hash, &mut outcome).await?;
                 }
-                CopyDecision::Needed(headers) => outcome.needed.extend(headers),
+                LogBackupCopyDecision::Needed(headers) => outcome.needed.extend(headers),
             }
         }
         Ok(outcome)
@@ -258,7 +268,7 @@ impl<'a> LogBackupCopier<'a> {
     /// Copies a file under a temporary name to read its header.
     async fn copy_and_inspect(
         &mut self,
-        inventory: &mut BackupInventory,
+        inventory: &mut LogBackupInventory,
         file: &str,
         outcome: &mut BackupCopyOutcome,
     ) -> Result<(), ActionFailure> {
@@ -273,7 +283,7 @@ impl<'a> LogBackupCopier<'a> {
             None => {
                 self.paths.discard(file, self.context).await?;
                 let message = format!(
-                    "{} cannot open {file}{PARTIAL_COPY_SUFFIX} in {}",
+                    "SQL Server instance {} cannot open {file}{PARTIAL_COPY_SUFFIX} in {}",
                     self.instance.label(),
                     self.server_destination()
                 );
@@ -283,10 +293,14 @@ impl<'a> LogBackupCopier<'a> {
             }
         };
         match decision {
-            CopyDecision::Needed(headers) => return self.finish(inventory, file, headers, &hash, outcome).await,
-            CopyDecision::Applied => outcome.applied += 1,
-            CopyDecision::Present => outcome.already_present += 1,
-            CopyDecision::Skip(reason) => outcome.skipped.push(SkippedBackup { place: file.to_owned(), why: reason }),
+            LogBackupCopyDecision::Needed(headers) => {
+                return self.finish(inventory, file, headers, &hash, outcome).await;
+            }
+            LogBackupCopyDecision::Applied => outcome.applied += 1,
+            LogBackupCopyDecision::Present => outcome.already_present += 1,
+            LogBackupCopyDecision::Skip(reason) => {
+                outcome.skipped.push(SkippedBackup { place: file.to_owned(), why: reason })
+            }
         }
         self.paths.discard(file, self.context).await?;
         Ok(())
@@ -295,7 +309,7 @@ impl<'a> LogBackupCopier<'a> {
     /// Checks that the server reads the same header from the copy, and gives the copy its final name.
     async fn finish(
         &mut self,
-        inventory: &mut BackupInventory,
+        inventory: &mut LogBackupInventory,
         file: &str,
         headers: Vec<BackupSetHeader>,
         hash: &str,
@@ -314,7 +328,8 @@ impl<'a> LogBackupCopier<'a> {
         if !same {
             self.paths.discard(file, self.context).await?;
             let message = format!(
-                "{}: the copy of {file} matches the source byte for byte, but its backup header differs: {}",
+                "SQL Server instance {}: the copy of {file} matches the source byte for byte, but its \
+                 backup header differs: {}",
                 self.instance.label(),
                 match read {
                     Some(BackupFileContents::Unreadable { reason, .. }) => reason,
@@ -342,7 +357,7 @@ impl<'a> LogBackupCopier<'a> {
         for header in &headers {
             inventory.present.insert(log_backup_id(header));
         }
-        let last = headers.last().expect("one at least");
+        let last = headers.last().expect("at least one backup set is needed");
         self.context.output().line(format!(
             "copied {file} as {name}: {bytes} bytes, sha256 {hash}, LSN {} to {}",
             headers[0].first, last.last
@@ -353,7 +368,7 @@ impl<'a> LogBackupCopier<'a> {
         Ok(())
     }
 
-    fn result_data(&self, inventory: &BackupInventory, outcome: &BackupCopyOutcome) -> Value {
+    fn result_data(&self, inventory: &LogBackupInventory, outcome: &BackupCopyOutcome) -> Value {
         json!({
             "copied": truncated_list_json(outcome.copied.clone()), "already": outcome.already_present, "applied": outcome.applied,
             "left_out": skipped_json(&outcome.skipped), "source_down": Value::Null, "missing": [],
@@ -361,14 +376,14 @@ impl<'a> LogBackupCopier<'a> {
         })
     }
 
-    fn share_unavailable_data(&self, inventory: &BackupInventory, reason: &str) -> Value {
+    fn share_unavailable_data(&self, inventory: &LogBackupInventory, reason: &str) -> Value {
         json!({
             "copied": truncated_list_json(Vec::new()), "already": 0, "applied": 0, "left_out": skipped_json(&[]),
             "source_down": reason, "missing": inventory.describe_missing(), "applied_lsn": inventory.restored.applied,
         })
     }
 
-    fn share_unavailable_summary(&self, inventory: &BackupInventory, reason: &str) -> String {
+    fn share_unavailable_summary(&self, inventory: &LogBackupInventory, reason: &str) -> String {
         format!(
             "cannot read share {} ({reason}), so nothing was copied; {}",
             self.parameters.source,

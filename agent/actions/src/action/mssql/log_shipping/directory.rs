@@ -1,5 +1,8 @@
-//! A directory of backup files: this host lists it, and the server reads the headers, possibly under a different path.
-//! A file that is still being copied or that the server cannot read is listed with the reason, never omitted.
+//! Lists a directory of backup files and reads their backup headers. The agent lists the directory, but SQL Server
+//! reads the headers and may see the directory under a different path.
+//!
+//! A file that is still being copied, or that SQL Server cannot read, is listed with the reason instead of being
+//! omitted.
 
 use std::{io, path::PathBuf};
 
@@ -92,7 +95,8 @@ pub async fn read_headers(
         });
     }
     if attempted > 0 && attempted == unopenable {
-        let message = format!("{} cannot open any of the {attempted} files in {directory}", instance.label());
+        let message =
+            format!("SQL Server instance {} cannot open any of the {attempted} files in {directory}", instance.label());
         let remedy = "Set the …_at_server parameter to the directory's path on the server, and give the SQL Server \
          service account read access.";
         return Err(Fault::new("BTN-0671", message, remedy));

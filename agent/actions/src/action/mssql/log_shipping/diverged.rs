@@ -1,8 +1,10 @@
-//! Renames log backups of an abandoned recovery fork, so that a new secondary does not try to restore them.
+//! Renames log backups from an abandoned recovery fork, so that a new secondary does not try to restore them.
 //!
-//! A former primary that returns after a failover keeps writing log backups to the share. They can extend beyond the
-//! LSN from which the new secondary starts: its restore job then fails (4330), and the next failover sees a gap. They
-//! may hold the only copy of lost writes, so they are never deleted.
+//! A former primary that comes back after a failover keeps writing log backups to the share. Those backups can extend
+//! beyond the LSN at which the new secondary starts. The secondary's restore job then fails with error 4330, and the
+//! next failover sees a gap in the log chain.
+//!
+//! The files are never deleted, because they may hold the only copy of lost writes.
 
 use std::{fs, io, path::Path};
 
@@ -75,17 +77,17 @@ async fn find(
     Ok(diverged.collect())
 }
 
-/// Whether a log backup belongs to an abandoned history: it was taken before the restored backup, but ends at a later
-/// LSN.
+/// Whether a log backup belongs to an abandoned recovery fork. Such a backup was taken before the backup that was last
+/// restored, but ends at a later LSN.
 ///
-/// The time must be compared too, because a primary that was itself restored writes valid newer log backups in another
+/// The fork id alone is not enough: a primary that was itself restored writes valid, newer log backups in another
 /// recovery fork.
 fn is_diverged(header: &BackupSetHeader, restored: &DatabaseRestorePosition, restored_finished: &str) -> bool {
     check_log_backup(restored, header).is_ok()
         && header.last > restored.applied
         && header.fork != restored.fork
         && header.first_fork != restored.fork
-        // Both are ISO 8601 times, which sort as text.
+        // Compare the finish times as strings. Both are in ISO 8601 format, which sorts chronologically.
         && header.finished.as_str() < restored_finished
 }
 

@@ -7,9 +7,9 @@ use baton_model::{
 };
 
 use super::{
-    super::{database_copy::LocalDatabaseState, instance::SqlServerInstanceSession},
+    super::{database_copy::InstanceDatabaseState, instance::SqlServerInstanceSession},
     job::{self, SqlAgentJob},
-    record::LogShippingRecord,
+    record::LogShippingSecondaryRecord,
 };
 
 const RESEED_HINT: &str = "Restore it from a full backup WITH NORECOVERY";
@@ -24,14 +24,14 @@ enum LogShippingJobType {
     Restore = 2,
 }
 
-/// The most recent run of a job, if it failed.
-struct JobFailure {
+/// The time and error message of a log shipping job's most recent run, which failed.
+struct LogShippingJobFailure {
     /// When the job failed, according to this server's clock, in ISO 8601 format.
     time: String,
     message: String,
 }
 
-/// The database's most recent restore, by a job or manual. Times use this server's clock.
+/// The most recent restore of a database, whether run by the restore job or manually. Times are on this server's clock.
 struct LastDatabaseRestore {
     time: String,
     age_seconds: i64,
@@ -40,12 +40,13 @@ struct LastDatabaseRestore {
     backup_age_seconds: i64,
 }
 
-/// Reads the status. `record` is the database's configuration as a secondary, if it has one.
+/// Reads the replication status of a log-shipped database. `record` is the database's log shipping configuration if it
+/// is a secondary.
 pub async fn read(
     instance: &mut SqlServerInstanceSession<'_>,
     database: &str,
-    copy: Option<&LocalDatabaseState>,
-    record: Option<&LogShippingRecord>,
+    copy: Option<&InstanceDatabaseState>,
+    record: Option<&LogShippingSecondaryRecord>,
 ) -> Result<ReplicationStatus, Fault> {
     let broken = |role, reason| ReplicationStatus {
         role,
@@ -82,8 +83,8 @@ pub async fn read(
     })
 }
 
-/// Returns the log shipping status of a primary. A stopped backup job is reported here, because the secondary cannot
-/// detect it until its lag exceeds the threshold.
+/// Returns the log shipping status of a primary database. The status includes a stopped or failed backup job, because
+/// the secondary cannot detect that until its lag exceeds the threshold.
 async fn primary_status(
     instance: &mut SqlServerInstanceSession<'_>,
     database: &str,
@@ -110,7 +111,7 @@ async fn primary_status(
 async fn secondary_status(
     instance: &mut SqlServerInstanceSession<'_>,
     database: &str,
-    record: &LogShippingRecord,
+    record: &LogShippingSecondaryRecord,
 ) -> Result<ReplicationStatus, Fault> {
     const MONITOR: &str = "SELECT restore_threshold, last_restored_latency, \
                            DATEDIFF(second, last_restored_date_utc, GETUTCDATE()) AS age_seconds \
@@ -137,7 +138,7 @@ async fn secondary_status(
 
 async fn secondary_state(
     instance: &mut SqlServerInstanceSession<'_>,
-    record: &LogShippingRecord,
+    record: &LogShippingSecondaryRecord,
     last_restore: Option<&LastDatabaseRestore>,
 ) -> Result<(ReplicationState, String), Fault> {
     const JOBS: &str = "SELECT copy_job_id AS job_id FROM msdb.dbo.log_shipping_secondary WHERE secondary_id = @P1 \
@@ -149,7 +150,7 @@ async fn secondary_state(
         return Ok((ReplicationState::Paused, reason));
     }
     // Ignore a job failure if a later restore, such as a manual one, has succeeded.
-    let is_current = |failure: &JobFailure| last_restore.is_none_or(|restore| restore.time <= failure.time);
+    let is_current = |failure: &LogShippingJobFailure| last_restore.is_none_or(|restore| restore.time <= failure.time);
     if let Some(failure) = last_failure(instance, id, LogShippingJobType::Restore).await?.filter(is_current) {
         return Ok((ReplicationState::Broken, format!("the restore job failed: {}", failure.message)));
     }
@@ -184,7 +185,7 @@ async fn last_failure(
     instance: &mut SqlServerInstanceSession<'_>,
     id: &str,
     job: LogShippingJobType,
-) -> Result<Option<JobFailure>, Fault> {
+) -> Result<Option<LogShippingJobFailure>, Fault> {
     // Query only finished job runs, which have status 2 (success) or 3 (error).
     let sql = format!(
         "SELECT TOP (1) session_status, log_time, message FROM msdb.dbo.log_shipping_monitor_history_detail \
@@ -193,7 +194,7 @@ async fn last_failure(
         job as u8
     );
     let rows = instance.rows(&sql, &[id.into()]).await?;
-    Ok(rows.first().filter(|row| row.int("session_status") == Some(3)).map(|row| JobFailure {
+    Ok(rows.first().filter(|row| row.int("session_status") == Some(3)).map(|row| LogShippingJobFailure {
         time: row.text("log_time").unwrap_or_default(),
         message: row.text("message").unwrap_or_default().trim_end_matches('.').chars().take(MESSAGE_MAX).collect(),
     }))
@@ -219,9 +220,9 @@ async fn last_restore(
 
 /// Returns the replication lag, which is the age of the newest restored backup.
 ///
-/// `by_job` comes from the restore job: the seconds since its last restore, and that backup's age in minutes at the
-/// time. It is preferred because it does not depend on time zones. `last_restore` is used before the job's first
-/// restore and after a manual restore.
+/// `by_job` holds two values from the restore job: the seconds since its last restore, and the age in minutes that the
+/// backup had at that time. These values are preferred because they do not depend on time zones. `last_restore` is used
+/// instead before the job's first restore and after a manual restore.
 fn lag(by_job: Option<(i64, i64)>, last_restore: Option<&LastDatabaseRestore>) -> Option<TimeSpan> {
     const SAME_RESTORE_WITHIN_SECONDS: i64 = 60;
     let is_newest = |age: i64| last_restore.is_none_or(|last| age <= last.age_seconds + SAME_RESTORE_WITHIN_SECONDS);
@@ -229,8 +230,9 @@ fn lag(by_job: Option<(i64, i64)>, last_restore: Option<&LastDatabaseRestore>) -
         Some((age, latency_minutes)) if is_newest(age) => age + latency_minutes * 60,
         _ => last_restore.map(|last| last.backup_age_seconds.max(last.age_seconds))?,
     };
-    // Round the lag down to whole minutes, as SQL Server's own alert does. Three jobs at 15-minute intervals can reach
-    // the default threshold of 45 minutes exactly, and must not exceed it by seconds.
+    // Round the lag down to whole minutes, as SQL Server's own alert does. With backup, copy and restore jobs that each
+    // run every 15 minutes, a healthy lag can reach the default threshold of 45 minutes. A few extra seconds must not
+    // count as exceeding it.
     Some(seconds(if lag < 60 { lag } else { lag - lag % 60 }))
 }
 

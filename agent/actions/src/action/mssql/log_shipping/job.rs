@@ -1,4 +1,5 @@
-//! The SQL Server Agent jobs for log shipping. SQL Server's procedures create them disabled and without a schedule.
+//! Reads, enables and schedules the SQL Server Agent jobs for log shipping. SQL Server's stored procedures create these
+//! jobs disabled and without a schedule.
 
 use baton_model::{outcome::Fault, time::TimeSpan};
 
@@ -74,7 +75,7 @@ pub async fn create_alert_job(instance: &mut SqlServerInstanceSession<'_>) -> Re
     instance.batch("EXEC master.dbo.sp_add_log_shipping_alert_job").await.map_err(|error| to_failure(&error))
 }
 
-/// Converts to whole minutes, the unit of log shipping settings; at least one.
+/// Converts a time span to whole minutes, which log shipping settings use. The result is at least 1.
 pub fn whole_minutes(span: TimeSpan) -> i64 {
     i64::try_from(span.as_millis() / 60_000).unwrap_or(i64::MAX).max(1)
 }
@@ -83,10 +84,12 @@ pub fn to_failure(error: &SqlServerError) -> ActionFailure {
     if error.is_uncertain() { ActionFailure::UnknownOutcome(fault(error)) } else { ActionFailure::Failed(fault(error)) }
 }
 
-/// The error for log shipping that exists with different settings. An operator must decide which are right.
+/// Builds the error for a database whose log shipping is already configured differently from what the step requests. An
+/// operator must decide which settings are right.
 pub fn settings_conflict_error(label: &str, database: &str, changes: &[String]) -> Fault {
     let message = format!(
-        "{label}: log shipping of {database} already exists with different settings; the step requests {}",
+        "SQL Server instance {label}: log shipping of {database} already exists with different settings; \
+         the step requests {}",
         changes.join(", ")
     );
     Fault::new(

@@ -1,6 +1,8 @@
-//! `mssql.log_shipping.primary`: configures a database as a log shipping primary. Each part (msdb entry, backup job,
-//! secondary) is checked before it is added, so that the action can resume after a crash. An existing entry with
-//! different settings is never overwritten.
+//! The `mssql.log_shipping.primary` action, which configures a database as a log shipping primary.
+//!
+//! The configuration has three parts: the msdb entry, the backup job and the registered secondary. Each part is added
+//! only if it is missing, so the action can resume after a crash. An existing entry with different settings is never
+//! overwritten.
 
 use async_trait::async_trait;
 use baton_model::{
@@ -110,7 +112,7 @@ impl HostAction for LogShippingPrimaryParams {
         let copy = require_database(&mut instance, database).await?;
         if !copy.is_writable() {
             let message = format!(
-                "{}: {database} is {}, but log shipping requires an online database",
+                "SQL Server instance {}: database {database} is {}, but log shipping requires an online database",
                 instance.label(),
                 copy.format_state()
             );

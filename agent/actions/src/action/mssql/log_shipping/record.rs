@@ -1,5 +1,6 @@
-//! Saves a secondary's log shipping settings and progress to a file. SQL Server's removal procedure deletes all of it,
-//! so the file is synced to disk first and is never overwritten with less information.
+//! Saves a secondary's log shipping settings and progress to a file. SQL Server deletes this information when log
+//! shipping is removed, so the file is synced to disk before the removal. The file is never overwritten with less
+//! information.
 
 use std::{
     fs,
@@ -16,13 +17,13 @@ use crate::{action::ActionContext, host::sqlserver::SqlServerRow};
 
 /// A snapshot of `log_shipping_secondary`, `log_shipping_secondary_databases` and the monitor tables for one database.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LogShippingRecord {
+pub struct LogShippingSecondaryRecord {
     pub secondary_id: String,
     pub primary_server: String,
     pub primary_database: String,
-    /// The share from which files are copied.
+    /// The network share from which the secondary copies log backups.
     pub source: String,
-    /// The secondary's own directory.
+    /// The directory on the secondary to which log backups are copied.
     pub destination: String,
     pub retention_minutes: Option<i64>,
     pub restore_delay_minutes: Option<i64>,
@@ -32,7 +33,8 @@ pub struct LogShippingRecord {
     pub last_copied: Option<String>,
     pub last_restored_file: Option<String>,
     pub last_restored: Option<String>,
-    /// The last backup that the primary reported, if this instance is its monitor.
+    /// The last backup file that the primary reported. It is known only if this instance is the log shipping monitor
+    /// server.
     pub last_backup_file: Option<String>,
     pub last_backup: Option<String>,
     pub copy_job: Option<String>,
@@ -43,7 +45,7 @@ pub struct LogShippingRecord {
 pub async fn read(
     instance: &mut SqlServerInstanceSession<'_>,
     database: &str,
-) -> Result<Option<LogShippingRecord>, Fault> {
+) -> Result<Option<LogShippingSecondaryRecord>, Fault> {
     const SECONDARY: &str = "SELECT s.secondary_id, s.primary_server, s.primary_database, s.backup_source_directory, s.backup_destination_directory, \
          s.file_retention_period, s.copy_job_id, s.restore_job_id, s.last_copied_file, s.last_copied_date, d.restore_delay, \
          d.restore_mode, d.disconnect_users, d.last_restored_file, d.last_restored_date \
@@ -53,7 +55,7 @@ pub async fn read(
                            WHERE primary_server = @P1 AND primary_database = @P2";
     let rows = instance.rows(SECONDARY, &[database.into()]).await?;
     let Some(row) = rows.first() else { return Ok(None) };
-    let mut record = LogShippingRecord {
+    let mut record = LogShippingSecondaryRecord {
         secondary_id: row.text("secondary_id").unwrap_or_default(),
         primary_server: row.text("primary_server").unwrap_or_default(),
         primary_database: row.text("primary_database").unwrap_or_default(),
@@ -84,12 +86,13 @@ fn non_empty_text(row: &SqlServerRow, column: &str) -> Option<String> {
     row.text(column).filter(|text| !text.is_empty())
 }
 
-/// Loads the record that this group's runs have saved on this host.
+/// Loads the log shipping record that an earlier run of the failover group saved on this host. Returns `None` if there
+/// is none, or in a dry run.
 pub fn load_saved(
     context: &ActionContext,
     instance: &SqlServerInstanceSession<'_>,
     database: &str,
-) -> Result<Option<LogShippingRecord>, Fault> {
+) -> Result<Option<LogShippingSecondaryRecord>, Fault> {
     let Some(path) = path(context, instance, database) else { return Ok(None) };
     match fs::read(&path) {
         Ok(bytes) => {
@@ -105,7 +108,7 @@ pub fn save(
     context: &ActionContext,
     instance: &SqlServerInstanceSession<'_>,
     database: &str,
-    record: &LogShippingRecord,
+    record: &LogShippingSecondaryRecord,
 ) -> Result<PathBuf, Fault> {
     let path = path(context, instance, database)
         .ok_or_else(|| record_file_error(&PathBuf::from("?"), "files are not available in a dry run"))?;
@@ -113,7 +116,8 @@ pub fn save(
     Ok(path)
 }
 
-/// Replaces a file in the group's directory atomically, and syncs it.
+/// Writes `value` as JSON to a file in the failover group's directory. The file is replaced atomically and synced to
+/// disk.
 pub(super) fn write_json(path: &Path, value: &impl Serialize) -> std::io::Result<()> {
     let parent = path.parent().expect("it is in the group's directory");
     fs::create_dir_all(parent)?;

@@ -1,7 +1,8 @@
-//! `mssql.log_shipping.recover`: brings the database online. No further log can be applied after that.
+//! The `mssql.log_shipping.recover` action, which brings a restoring database online. No further log backup can be
+//! applied after that.
 //!
-//! This also undoes a tail-log backup, which leaves the database RESTORING only once it finishes. An interrupted backup
-//! may still be running on the server, so the action waits for it.
+//! The action also undoes a tail-log backup, which puts the database into the RESTORING state when it finishes. An
+//! interrupted backup may still be running on the server, so the action waits for it first.
 
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use serde_json::json;
 
 use super::{
     super::{
-        database_copy::{LocalDatabaseState, require_database, restore_state},
+        database_copy::{InstanceDatabaseState, require_database, restore_state},
         instance::SqlServerInstanceSession,
         restoring::recover,
         sessions::KilledSessions,
@@ -31,7 +32,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 async fn read_backup_and_state(
     instance: &mut SqlServerInstanceSession<'_>,
     database: &str,
-) -> Result<(bool, LocalDatabaseState), Fault> {
+) -> Result<(bool, InstanceDatabaseState), Fault> {
     // Find Baton's backups by the program name of their session. Filtering by database does not work, because a request
     // reports the session's database, not the one being backed up.
     const BACKUPS: &str = "SELECT r.session_id FROM sys.dm_exec_requests r \
@@ -45,7 +46,7 @@ async fn read_backup_and_state(
 async fn wait_for_backup(
     instance: &mut SqlServerInstanceSession<'_>,
     database: &str,
-) -> Result<LocalDatabaseState, ActionFailure> {
+) -> Result<InstanceDatabaseState, ActionFailure> {
     loop {
         let (is_backup_running, copy) = read_backup_and_state(instance, database).await?;
         if !is_backup_running || !copy.is_writable() {
@@ -55,8 +56,10 @@ async fn wait_for_backup(
         context.progress(format!("{database} is online, but a log backup is still running"), None);
         if !context.sleep(POLL_INTERVAL).await {
             let label = instance.label();
-            let message =
-                format!("{label}: a log backup is still running and may leave {database} in the RESTORING state");
+            let message = format!(
+                "SQL Server instance {label}: a log backup is still running and may leave database \
+                 {database} in the RESTORING state"
+            );
             return Err(ActionFailure::UnknownOutcome(Fault::new(
                 "BTN-0666",
                 message,

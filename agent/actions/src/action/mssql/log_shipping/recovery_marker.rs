@@ -1,14 +1,15 @@
-//! Distinguishes a secondary recovered by a run of this group from one recovered manually.
+//! Tells whether a log shipping secondary was brought online by Baton or manually.
 //!
-//! Both are online with no log backups left to apply, but the latter has missed every change since its recovery and may
-//! contain test data. `mssql.log_shipping.recover` therefore records the restore position in the group's directory.
+//! In both cases the database is online and has no log backups left to apply. A manually recovered database, however,
+//! has missed every change since its recovery and may contain test data. To tell the two apart,
+//! `mssql.log_shipping.recover` writes a marker file with the restore position to the failover group's directory.
 
 use std::{fs, path::PathBuf};
 
 use baton_model::outcome::Fault;
 
 use super::{
-    super::{chain::DatabaseRestorePosition, database_copy::LocalDatabaseState, instance::SqlServerInstanceSession},
+    super::{chain::DatabaseRestorePosition, database_copy::InstanceDatabaseState, instance::SqlServerInstanceSession},
     record,
 };
 
@@ -31,7 +32,7 @@ pub fn write(instance: &SqlServerInstanceSession<'_>, restored: &DatabaseRestore
 /// A dry run cannot read the marker, so it fails for every writable database.
 pub fn reject_manual_recovery(
     instance: &SqlServerInstanceSession<'_>,
-    copy: &LocalDatabaseState,
+    copy: &InstanceDatabaseState,
     restored: &DatabaseRestorePosition,
 ) -> Result<(), Fault> {
     let marker =
@@ -42,7 +43,7 @@ pub fn reject_manual_recovery(
     Err(Fault::new(
         "BTN-0689",
         format!(
-            "{}: {} is open for writing: it was recovered at LSN {} outside this run. It lacks the primary's later \
+            "SQL Server instance {}: database {} is open for writing: it was recovered at LSN {} outside this run. It lacks the primary's later \
              changes and may hold test data",
             instance.label(),
             restored.database,

@@ -1,6 +1,7 @@
-//! `mssql.log_shipping.remove`: removes log shipping from a secondary and saves its record. SQL Server's procedure
-//! deletes the directory settings, last file names and history, so they are first written to the host's disk, where a
-//! repeated run finds them.
+//! The `mssql.log_shipping.remove` action, which removes log shipping from a secondary.
+//!
+//! SQL Server's removal procedure deletes the directory settings, the last file names and the history. The action
+//! therefore saves them to the host's disk first, so that a repeated run can still read them.
 
 use async_trait::async_trait;
 use baton_model::{
@@ -9,7 +10,7 @@ use baton_model::{
 };
 use serde_json::{Value, json};
 
-use super::{super::instance::SqlServerInstanceSession, record, record::LogShippingRecord};
+use super::{super::instance::SqlServerInstanceSession, record, record::LogShippingSecondaryRecord};
 use crate::{
     action::{ActionContext, ActionEffect, ActionFailure, HostAction, sql::sqlserver::fault},
     host::sqlserver::text::literal,
@@ -83,6 +84,6 @@ impl HostAction for LogShippingRemoveParams {
 
 /// Builds the result data from the current or the saved log shipping record, so that a repeated run gets the same data.
 /// Returns null if this host never had a record.
-fn result_data(record: Option<&LogShippingRecord>, saved: Option<LogShippingRecord>) -> Value {
+fn result_data(record: Option<&LogShippingSecondaryRecord>, saved: Option<LogShippingSecondaryRecord>) -> Value {
     json!(record.or(saved.as_ref()))
 }

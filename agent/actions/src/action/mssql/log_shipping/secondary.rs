@@ -1,6 +1,8 @@
-//! `mssql.log_shipping.secondary`: configures a restoring database as a log shipping secondary. Each part (source,
-//! database, both jobs) is checked before it is added. Existing parts with different settings are never overwritten.
-//! When this undoes a removal, the previous restore mode is reinstated, including STANDBY.
+//! The `mssql.log_shipping.secondary` action, which configures a restoring database as a log shipping secondary.
+//!
+//! The configuration consists of the backup source, the database entry, and the copy and restore jobs. Each part is
+//! added only if it is missing, and a part with different settings is never overwritten. When the action undoes a
+//! removal, it reinstates the previous restore mode, including STANDBY.
 
 use async_trait::async_trait;
 use baton_model::{
@@ -13,7 +15,7 @@ use super::{
     super::{database_copy::require_database, instance::SqlServerInstanceSession},
     diverged::{self, DivergedBackupReport},
     job::{self, SqlAgentJob},
-    record::{self, LogShippingRecord},
+    record::{self, LogShippingSecondaryRecord},
     truncated_list_json,
 };
 use crate::{
@@ -26,7 +28,7 @@ struct LogShippingSecondaryConfig {
     /// The msdb row that describes the primary from which backups are copied. It can exist without the row for the
     /// secondary database.
     source: Option<SqlServerRow>,
-    record: Option<LogShippingRecord>,
+    record: Option<LogShippingSecondaryRecord>,
     jobs: Vec<SqlAgentJob>,
 }
 
@@ -56,12 +58,12 @@ async fn read_config(
     Ok(LogShippingSecondaryConfig { source, record, jobs })
 }
 
-/// The configuration removed by the run being undone; `None` if this is not an undo or the record is for another
-/// primary.
+/// Returns the log shipping configuration that was saved when the run removed it. Returns `None` if this task is not an
+/// undo, or if the saved record is for another primary.
 fn removed_config(
     params: &LogShippingSecondaryParams,
     instance: &SqlServerInstanceSession<'_>,
-) -> Result<Option<LogShippingRecord>, Fault> {
+) -> Result<Option<LogShippingSecondaryRecord>, Fault> {
     let context = instance.context();
     if !context.is_undo() {
         return Ok(None);
@@ -135,14 +137,17 @@ impl HostAction for LogShippingSecondaryParams {
         }
         let copy = require_database(&mut instance, database).await?;
         if !copy.accepts_log_restores() {
-            let message =
-                format!("{}: {database} is {} and does not accept log restores", instance.label(), copy.format_state());
+            let message = format!(
+                "SQL Server instance {}: database {database} is {} and does not accept log restores",
+                instance.label(),
+                copy.format_state()
+            );
             return Err(
                 Fault::new("BTN-0678", message, "Restore the database WITH NORECOVERY first (mssql.restore).").into()
             );
         }
-        // Do not search for diverged backups during an undo, which only restores the previous configuration and whose
-        // share may be down.
+        // Skip the search for diverged log backups during an undo. An undo only restores the previous configuration,
+        // and the network share may be down.
         let diverged_backups = if context.is_undo() || before.is_complete() {
             DivergedBackupReport::default()
         } else {

@@ -7,7 +7,7 @@ use std::{
 
 use baton_model::outcome::Fault;
 
-use super::{PgFollowTarget, file_error, path_text};
+use super::{PgStandbySetup, file_error, path_text};
 use crate::{
     action::{
         ActionFailure,
@@ -16,14 +16,14 @@ use crate::{
     host::ownership,
 };
 
-impl PgFollowTarget<'_> {
+impl PgStandbySetup<'_> {
     /// Takes a base backup next to the data directory and swaps the two. The old data is kept until an operator removes
     /// it.
     pub(super) async fn replace_with_base_backup(&self) -> Result<(), ActionFailure> {
         let (server, context) = (self.server, self.context);
         if is_mount_point(&server.data) {
             let message = format!(
-                "{} is a mount point: a base backup next to it would be on another file system and could \
+                "data directory {} is a mount point: a base backup next to it would be on another file system and could \
                  not replace it",
                 server.data.display()
             );
@@ -36,8 +36,8 @@ impl PgFollowTarget<'_> {
         let new = server.sibling_path("new");
         let metadata = fs::metadata(&server.data).map_err(|error| file_error(&server.data, &error))?;
         if was_ever_started(&new) {
-            // A server has run on this directory, so it holds the original data from an attempt that was interrupted
-            // after the swap. Keep it under a new name.
+            // A server has run on the `new` directory. That means an earlier attempt was interrupted after swapping the
+            // directories, and `new` holds the original data. Keep it under another name.
             let found = server.sibling_path(&format!("found-{run_id}"));
             fs::rename(&new, &found).map_err(|error| file_error(&new, &error))?;
             context.output().line(format!("the server's earlier data is in {}", found.display()));
@@ -62,7 +62,7 @@ impl PgFollowTarget<'_> {
         run_pg_program(server, arguments, self.login.environment(), context).await.map_err(with_tablespace_remedy)?;
         server.copy_host_specific_files(&server.data, &new)?;
         stop_standby(server, context).await?;
-        // The exchange is atomic, so the data directory always exists.
+        // Swap the new base backup and the data directory atomically, so that the data directory exists at all times.
         ownership::exchange(&new, &server.data).map_err(|error| file_error(&new, &error))?;
         match fs::remove_file(server.rewind_marker_path()) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -86,8 +86,9 @@ impl PgFollowTarget<'_> {
     }
 }
 
-/// Replaces the remedy of a tablespace conflict with one that tells the operator to keep the data. A base backup writes
-/// tablespaces to the same paths as on its source, and those paths hold this server's data.
+/// If `pg_basebackup` failed because a tablespace directory is not empty, changes the error's advice to tell the
+/// operator to keep that directory. A base backup writes tablespaces to the same paths as on the upstream, and those
+/// paths hold this server's data.
 fn with_tablespace_remedy(fault: Fault) -> Fault {
     if !fault.message.contains("exists but is not empty") {
         return fault;
@@ -97,7 +98,6 @@ fn with_tablespace_remedy(fault: Fault) -> Fault {
     Fault { remedy: remedy.to_owned(), ..fault }
 }
 
-/// Whether the path is a mount point.
 fn is_mount_point(path: &Path) -> bool {
     let device = |path: &Path| path.metadata().map(|found| ownership::device(&found)).ok();
     path.parent().is_some_and(|parent| device(path) != device(parent))
@@ -122,8 +122,8 @@ fn unused_wal_directory(wal_directory: &Path, uid: u32, run: &str) -> Option<Pat
     names.map(|name| parent.join(name)).find(|path| !path.exists())
 }
 
-/// Whether a server has ever run on this data directory. A base backup has a `backup_label` from the start until its
-/// first startup.
+/// Whether a PostgreSQL server has ever run on this data directory. A base backup that was never started still has its
+/// `backup_label` file.
 fn was_ever_started(data: &Path) -> bool {
     data.join("global/pg_control").exists() && !data.join("backup_label").exists()
 }
@@ -149,7 +149,8 @@ mod tests {
         assert!(is_mount_point(Path::new("/proc")) && !is_mount_point(directory.path()));
     }
 
-    /// Regression: the WAL was copied into the data directory, and filled that disk.
+    /// Regression test: a base backup put the WAL inside the data directory instead of on its separate disk, which
+    /// filled the data disk.
     #[test]
     fn base_backup_keeps_wal_on_separate_disk() {
         let home = tempfile::tempdir().expect("a directory");
@@ -160,8 +161,8 @@ mod tests {
         fs::create_dir(&wal_directory).expect("made");
         std::os::unix::fs::symlink(&wal_directory, data.join("pg_wal")).expect("linked");
         assert_eq!(external_wal_directory(&data), Some(wal_directory.clone()));
-        let uid = ownership::of(&home.path().metadata().expect("it is there")).0;
-        let first = unused_wal_directory(&wal_directory, uid, "orders-7").expect("a place");
+        let uid = ownership::of(&home.path().metadata().expect("the directory exists")).0;
+        let first = unused_wal_directory(&wal_directory, uid, "orders-7").expect("an unused WAL directory");
         assert_eq!(first, wal_directory.with_file_name("pg_wal-orders-7-1"));
         fs::create_dir(first).expect("made");
         let second = unused_wal_directory(&wal_directory, uid, "orders-7");
@@ -170,7 +171,11 @@ mod tests {
             Some(wal_directory.with_file_name("pg_wal-orders-7-2")),
             "the first directory is left over from an interrupted attempt"
         );
-        assert_eq!(unused_wal_directory(&wal_directory, uid + 1, "orders-7"), None, "its user could not make it");
+        assert_eq!(
+            unused_wal_directory(&wal_directory, uid + 1, "orders-7"),
+            None,
+            "the server's OS user cannot create the directory"
+        );
     }
 
     #[test]

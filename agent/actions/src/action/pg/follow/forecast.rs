@@ -1,13 +1,13 @@
-//! Warnings for the plan about conditions that would prevent `pg_rewind` or a new base backup.
+//! Builds warnings, shown in the run's plan, about conditions that would prevent `pg_rewind` or a new base backup.
 
 use std::fs;
 
 use baton_model::action::pg::PgRejoinMethod;
 
-use super::{PgFollowTarget, path_text};
+use super::{PgStandbySetup, path_text};
 use crate::{action::pg::upstream::run_pg_program, secrets::Secret};
 
-impl PgFollowTarget<'_> {
+impl PgStandbySetup<'_> {
     /// Returns warnings about conditions that would prevent `pg_rewind` or a new base backup. Each warning starts with
     /// a semicolon, so that it can be appended to a message.
     pub(super) async fn rebuild_warnings(&self) -> String {

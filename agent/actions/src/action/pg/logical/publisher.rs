@@ -1,4 +1,5 @@
-//! The status of a publisher: its WAL position, the tables that it publishes, and the data that it does not.
+//! Reads the status of a logical replication publisher: its WAL position, the tables that it publishes, and the data
+//! that is not replicated.
 
 use baton_model::{
     action::pg::PgLogicalStateParams,
@@ -17,8 +18,8 @@ SELECT CASE WHEN NOT pg_is_in_recovery() THEN (pg_current_wal_flush_lsn() - '0/0
           FROM pg_publication WHERE pubname = $1::text),
        (SELECT to_jsonb(s) ->> 'wal_status' IS DISTINCT FROM 'lost' FROM pg_replication_slots s WHERE slot_name = $2::text)";
 
-/// Every user table: its name, whether the publication lists it, whether its rows are published (perhaps through a
-/// partitioned table), whether a row filter or column list applies, and whether it is unlogged.
+/// Lists every user table. The columns are the table's name and four flags: the publication lists it, its rows are
+/// published (possibly through a partitioned table), a row filter or column list applies, and it is unlogged.
 const TABLES: &str = "
 WITH RECURSIVE listed AS (
     SELECT c.oid FROM pg_publication_tables t JOIN pg_namespace n ON n.nspname = t.schemaname
@@ -42,7 +43,8 @@ SELECT format('%I.%I', nspname, relname), c.oid IN (SELECT oid FROM listed),
         OR NOT EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_class'::regclass AND objid = c.oid AND deptype = 'e'))
  ORDER BY nspname, relname";
 
-/// Sequences that no numeric column owns or uses as its default. A subscriber cannot derive their values from its rows.
+/// Finds sequences that no numeric column owns or uses as its default. A subscriber cannot work out their current
+/// values from the replicated rows.
 const UNLINKED_SEQUENCES: &str = "
 SELECT format('%I.%I', nspname, relname) FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
  WHERE relkind = 'S' AND relpersistence <> 't' AND c.oid NOT IN (

@@ -1,8 +1,9 @@
-//! The status of a subscriber: whether its apply worker runs, how far it is, and which tables it has.
+//! Reads the status of a logical replication subscriber: whether its apply worker is running, how far it has applied,
+//! and which tables it has.
 //!
-//! PostgreSQL restarts a failed apply worker every few seconds, so "no worker" looks the same for a conflict and for an
-//! unreachable publisher. Only a conflict keeps raising `apply_error_count` (PostgreSQL 15 and later), and only a
-//! comparison with an earlier reading shows that. Without one, the state is `disconnected`.
+//! PostgreSQL restarts a failed apply worker every few seconds, so a missing worker can mean either a conflict or an
+//! unreachable publisher. Only a conflict keeps raising `apply_error_count` (PostgreSQL 15 and later). Detecting that
+//! requires an earlier reading of the counter. Without one, the state is reported as `disconnected`.
 
 use std::{
     collections::BTreeMap,
@@ -21,19 +22,20 @@ use crate::{
     host::postgres::{PgError, PgSession},
 };
 
-/// Minimum age at which an apply worker counts as healthy. A worker that is about to fail also looks healthy for a
-/// moment.
+/// How long an apply worker must have been running to count as healthy. A worker that is about to fail also looks
+/// healthy for a moment.
 const WORKER_AGE_MIN: Duration = Duration::from_secs(1);
-/// The minimum worker age after repeated errors, when another failure is likely.
+/// How long an apply worker must have been running to count as healthy after repeated errors, when another failure is
+/// likely.
 const WORKER_AGE_MIN_AFTER_ERRORS: Duration = Duration::from_secs(5);
-/// Number of apply errors, with no healthy worker in between, that shows that applying changes keeps failing. Losing
-/// the connection to the publisher causes only one error.
+/// A subscription counts as broken after this many apply errors with no healthy worker in between. Losing the
+/// connection to the publisher causes only one error.
 const REPEATED_ERRORS: i64 = 3;
 const HISTORIES_MAX: usize = 1024;
 
-/// Error history by database and subscription. It is a process-wide static because each status check is a new action,
-/// which does not live long enough to see the apply worker retry.
-static SUBSCRIPTION_HISTORIES: Mutex<BTreeMap<(String, String), SubscriptionHistory>> = Mutex::new(BTreeMap::new());
+/// The apply error history of each subscription, keyed by database and subscription name. It is a process-wide static
+/// because each status check is a separate action, which ends before the apply worker retries.
+static SUBSCRIPTION_HISTORIES: Mutex<BTreeMap<(String, String), PgSubscriptionHistory>> = Mutex::new(BTreeMap::new());
 
 /// Queries a subscription and its apply worker. `{errors}` is a placeholder for the error count. Workers without
 /// `received_lsn` are excluded: they are still connecting, or are parallel workers.
@@ -51,7 +53,7 @@ SELECT format('%I.%I', nspname, relname), srsubstate = 'r'
   JOIN pg_class c ON c.oid = srrelid JOIN pg_namespace n ON n.oid = relnamespace
  WHERE subname = $1::text AND relkind IN ('r', 'p') ORDER BY nspname, relname";
 
-struct SubscriptionStatus {
+struct PgSubscriptionStatus {
     is_enabled: bool,
     apply_errors: i64,
     worker: Option<SubscriptionApplyWorker>,
@@ -65,8 +67,8 @@ struct SubscriptionApplyWorker {
     age: Option<Duration>,
 }
 
-/// Results of earlier readings of a subscription, which the server does not retain.
-struct SubscriptionHistory {
+/// What earlier status checks saw of a logical replication subscription. PostgreSQL does not keep this information.
+struct PgSubscriptionHistory {
     /// `apply_error_count` when the worker was last healthy, or at the first reading.
     baseline_errors: i64,
     /// The LSN last reported by a healthy apply worker. Without it, a subscriber that was far behind would look up to
@@ -74,7 +76,7 @@ struct SubscriptionHistory {
     position: Option<u64>,
 }
 
-impl SubscriptionStatus {
+impl PgSubscriptionStatus {
     fn has_worker_older_than(&self, age: Duration) -> bool {
         self.worker.as_ref().is_some_and(|worker| worker.age.is_none_or(|own| own >= age))
     }
@@ -122,11 +124,11 @@ pub(super) async fn read_status(
     Ok(Some(status))
 }
 
-async fn read_subscription(session: &PgSession, name: &str) -> Result<Option<SubscriptionStatus>, PgError> {
+async fn read_subscription(session: &PgSession, name: &str) -> Result<Option<PgSubscriptionStatus>, PgError> {
     let sql =
         SUBSCRIPTION.replace("{errors}", if session.is_version_at_least(150_000) { ERROR_COUNT } else { "NULL::int8" });
     let rows = session.rows(&sql, &[&name]).await?;
-    Ok(rows.first().map(|row| SubscriptionStatus {
+    Ok(rows.first().map(|row| PgSubscriptionStatus {
         is_enabled: row.get(0),
         apply_errors: row.get::<_, Option<i64>>(1).unwrap_or_default(),
         worker: row.get::<_, Option<i64>>(2).map(|position| SubscriptionApplyWorker {
@@ -138,24 +140,24 @@ async fn read_subscription(session: &PgSession, name: &str) -> Result<Option<Sub
 
 /// Updates the subscription's history, and returns its state and last known LSN. A `Broken` state persists even if the
 /// publisher goes down, until a worker is healthy or the subscription is disabled.
-fn update_history(key: (String, String), subscription: &SubscriptionStatus) -> (ReplicationState, Option<u64>) {
+fn update_history(key: (String, String), subscription: &PgSubscriptionStatus) -> (ReplicationState, Option<u64>) {
     let mut histories = SUBSCRIPTION_HISTORIES.lock().unwrap_or_else(PoisonError::into_inner);
     if histories.len() >= HISTORIES_MAX && !histories.contains_key(&key) {
         histories.pop_first();
     }
     let errors = subscription.apply_errors;
-    let history = histories.entry(key).or_insert(SubscriptionHistory { baseline_errors: errors, position: None });
+    let history = histories.entry(key).or_insert(PgSubscriptionHistory { baseline_errors: errors, position: None });
     let state = classify_subscription(subscription, errors - history.baseline_errors);
     if matches!(state, ReplicationState::Replicating | ReplicationState::Paused) {
         let position = subscription.worker.as_ref().map(|worker| worker.position);
-        *history = SubscriptionHistory { baseline_errors: errors, position };
+        *history = PgSubscriptionHistory { baseline_errors: errors, position };
     }
     // Lower the baseline if the error count has dropped, which happens after a crash or a statistics reset.
     history.baseline_errors = history.baseline_errors.min(errors);
     (state, history.position)
 }
 
-fn classify_subscription(subscription: &SubscriptionStatus, new_errors: i64) -> ReplicationState {
+fn classify_subscription(subscription: &PgSubscriptionStatus, new_errors: i64) -> ReplicationState {
     let (age_min, otherwise) = match new_errors >= REPEATED_ERRORS {
         true => (WORKER_AGE_MIN_AFTER_ERRORS, ReplicationState::Broken),
         false => (WORKER_AGE_MIN, ReplicationState::Disconnected),

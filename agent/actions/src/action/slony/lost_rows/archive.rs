@@ -1,5 +1,6 @@
-//! Archives lists of lost rows on this host beyond the run, because their source is dropped soon afterwards. A retried
-//! rejoin finds no Slony log and needs the earlier list. The list is durable before its task finishes.
+//! Keeps the lists of lost Slony rows on this host after the run ends, because the Slony log that they come from is
+//! dropped soon afterwards. A retried rejoin finds no Slony log and uses the archived list. Each list is synced to disk
+//! before its task finishes.
 
 use std::{
     fs::{self, File},
@@ -18,7 +19,7 @@ use crate::action::{ActionContext, slony::node::SlonyNode};
 /// The archived summary of one database's lost rows.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct ArchivedLostRows {
-    /// The oid of the schema that was read.
+    /// The OID of the Slony schema from which the lost rows were read.
     pub schema_oid: i64,
     pub entry: Value,
     /// The id of the oldest transaction whose changes may be missing from the list. It is `None` in lists written by
@@ -51,13 +52,14 @@ impl LostRowsArchive {
         }
     }
 
-    /// Archives a task's completed lists.
+    /// Copies the finished SQL and CSV lists of lost rows from the task's directory into the archive.
     pub async fn store(self, record: ArchivedLostRows, task_directory: &Path, database: &str) -> io::Result<()> {
         let (directory, database) = (task_directory.to_owned(), database.to_owned());
         run_blocking(move || self.write_files(&record, &directory, &database)).await
     }
 
-    /// Writes the lists first, then the JSON file that commits them.
+    /// Writes the SQL and CSV files first and the JSON summary last. The archive counts as complete only once the
+    /// summary exists.
     fn write_files(&self, record: &ArchivedLostRows, task_directory: &Path, database: &str) -> io::Result<()> {
         fs::create_dir_all(&self.directory)?;
         for kind in ["sql", "csv"] {

@@ -21,13 +21,13 @@ pub(super) struct SlonyLogEntry {
     /// For an update, the number of column/value pairs that hold new values.
     pub updated: i32,
     pub arguments: Vec<Option<String>>,
-    /// Slony 2.0 and 2.1 log the tail of an SQL statement instead of pairs.
+    /// The end of the SQL statement, which Slony 2.0 and 2.1 log instead of column/value pairs.
     pub statement_tail: Option<String>,
 }
 
 /// The number of lost changes by table.
 #[derive(Debug, Default)]
-pub(super) struct LostChangeSummary {
+pub(super) struct LostChangeCounts {
     pub tables: BTreeMap<String, TableChangeCounts>,
     /// The number of DDL scripts executed through Slony.
     pub scripts: u64,
@@ -41,7 +41,7 @@ pub(super) struct TableChangeCounts {
     pub truncated: u64,
 }
 
-impl LostChangeSummary {
+impl LostChangeCounts {
     pub fn add(&mut self, change: &SlonyLogEntry) {
         let counts = self.tables.entry(format!("{}.{}", change.schema, change.table)).or_default();
         match change.kind.as_str() {
@@ -175,7 +175,7 @@ impl SlonyLogEntry {
     }
 }
 
-/// The fields of [`CSV_HEADER`], with a line end.
+/// Formats one CSV line with the columns of [`CSV_HEADER`] and a trailing newline.
 pub(super) fn csv_line(fields: [&str; 7]) -> String {
     fields.map(quote_csv_field).join(",") + "\n"
 }
@@ -190,7 +190,7 @@ fn quote_identifier(text: &str) -> String {
     format!("\"{}\"", text.replace('"', "\"\""))
 }
 
-/// Quotes a value for `standard_conforming_strings = on`, which the file sets.
+/// Quotes a value as an SQL literal. It assumes `standard_conforming_strings = on`, which the generated SQL file sets.
 fn quote_literal(value: Option<&str>) -> String {
     value.map_or("NULL".to_owned(), |value| format!("'{}'", value.replace('\'', "''")))
 }
@@ -220,7 +220,7 @@ mod tests {
         }
     }
 
-    /// The examples are from the comments of the trigger in Slony 2.0 and 2.1.
+    /// The sample log entries come from the comments in the source of the Slony 2.0 and 2.1 log trigger.
     #[test]
     fn legacy_slony_log_entries_become_complete_statements() {
         let legacy_entry =

@@ -38,7 +38,7 @@ impl LostRowsWriter {
         if self.buffers.iter().all(|buffer| buffer.len() < BUFFER_BYTES) { Ok(()) } else { self.write().await }
     }
 
-    /// Appends the SQL and the CSV file of an earlier list.
+    /// Appends the contents of the SQL and CSV files of an earlier list of lost rows.
     pub async fn add_files(&mut self, paths: [PathBuf; 2]) -> io::Result<()> {
         self.write().await?;
         let mut files = self.files.take().ok_or_else(|| io::Error::other("an earlier write to the list failed"))?;
@@ -90,7 +90,7 @@ mod tests {
 
     #[tokio::test]
     async fn large_lost_row_lists_are_written_intact_on_blocking_thread() {
-        let worker = run_blocking(|| Ok(thread::current().id())).await.expect("a thread");
+        let worker = run_blocking(|| Ok(thread::current().id())).await.expect("the blocking call succeeds");
         assert_ne!(worker, thread::current().id());
         let fixture = ActionTestFixture::new();
         let context = fixture.context("1", Duration::from_secs(20));
@@ -100,7 +100,7 @@ mod tests {
             writer.add(&line(number), "x").await.expect("written");
         }
         writer.finish().await.expect("on the disk");
-        let directory = context.directory().expect("a task has one");
+        let directory = context.directory().expect("a task has a directory");
         let written = fs::read_to_string(directory.join("lost-rows-fdb.sql")).expect("read");
         assert!(written.lines().enumerate().all(|(number, written)| line(number).trim_end() == written));
         assert_eq!(written.lines().count(), 25_000);

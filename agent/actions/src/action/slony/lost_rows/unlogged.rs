@@ -1,4 +1,4 @@
-//! Adds rows that the Slony log does not cover to the lists of lost rows.
+//! Adds rows that the Slony log does not cover, such as rows of unreplicated tables, to the lists of lost rows.
 //!
 //! Nothing records whether the new origin also has these rows, so all of them are listed.
 
@@ -29,7 +29,7 @@ SET standard_conforming_strings = on;
 BEGIN;
 ";
 
-/// Rows that were found outside the Slony log.
+/// Counts of possibly lost rows that were read directly from their tables, because the Slony log does not cover them.
 #[derive(Debug, Default)]
 pub(super) struct RowsOutsideSlonyLog {
     /// The number of rows by table.
@@ -44,7 +44,8 @@ impl RowsOutsideSlonyLog {
         self.tables.values().sum()
     }
 
-    /// Lists the rows of the tables among `relations`: all rows, or those written from transaction `since` on.
+    /// Writes the rows of the tables in `relations` to the lists of lost rows. If `since` is set, only rows written by
+    /// that transaction or a later one are included.
     pub async fn list(
         node: &SlonyNode,
         session: &PgSession,
@@ -129,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sql_comment_keeps_line_breaks_commented_out() {
+    fn sql_comment_prefixes_every_line_of_multiline_text() {
         assert_eq!(comment("VALUES ('a\nb\rc');\n"), "-- VALUES ('a\n-- b\r-- c');\n");
     }
 }

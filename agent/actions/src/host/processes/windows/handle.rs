@@ -21,7 +21,8 @@ const TERMINATE_ACCESS: u32 = PROCESS_QUERY_LIMITED_INFORMATION | PROCESS_SYNCHR
 /// The exit code of a process that the agent terminates.
 const EXIT_CODE: u32 = 1;
 
-/// A Unix signal name. Windows can only terminate a process: one in another session cannot be asked to exit.
+/// A Unix signal name. On Windows, TERM and KILL both terminate the process immediately, because a process in another
+/// session cannot be asked to exit. Other signals are unsupported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Signal(&'static str);
 

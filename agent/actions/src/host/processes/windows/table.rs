@@ -47,11 +47,11 @@ use crate::host::{real_path::PathAccessHook, services, users};
 
 /// Access rights needed to query a process and wait for its exit.
 const QUERY_ACCESS: u32 = PROCESS_QUERY_LIMITED_INFORMATION | PROCESS_SYNCHRONIZE;
-/// The idle process and the kernel.
+/// The pids of the Windows idle process and the kernel (System) process.
 const SYSTEM_PIDS: [i32; 2] = [0, 4];
 /// The longest path, in UTF-16 units.
 const PATH_MAX: usize = 32_768;
-/// The unit of `FILETIME`.
+/// The number of `FILETIME` ticks per second. One tick is 100 ns.
 const TICKS_PER_SECOND: u64 = 10_000_000;
 
 /// The start time and state of a process.
@@ -66,8 +66,8 @@ impl ProcessStat {
     }
 }
 
-/// Enables SeDebugPrivilege, to query and terminate the processes of all users. Administrators (disabled by default)
-/// and SYSTEM hold it. For other users this has no effect.
+/// Enables SeDebugPrivilege, which lets the agent query and terminate the processes of all users. SYSTEM holds this
+/// privilege, and administrators hold it but must enable it. For other users, this call has no effect.
 pub fn enable_debug_privilege() -> io::Result<()> {
     let (mut privilege, mut token) = (LUID::default(), ptr::null_mut());
     // SAFETY: null means the local machine, the name is NUL-terminated, and the output pointer is valid.
@@ -155,8 +155,8 @@ pub fn pids() -> io::Result<Vec<i32>> {
     if is_os_error(&error, ERROR_NO_MORE_FILES) { Ok(pids) } else { Err(error) }
 }
 
-/// This process, its ancestors and the system's own processes. A pid can be used again, so a process counts as the
-/// parent only if it is older.
+/// Returns the pids that must never be terminated: the agent's own process, its ancestors and the Windows system
+/// processes. Because pids are reused, a process counts as a parent only if it is older than the child.
 pub fn protected_pids() -> BTreeSet<i32> {
     let mut protected = BTreeSet::from(SYSTEM_PIDS);
     let (mut pid, mut child_started) = (std::process::id().cast_signed(), u64::MAX);
@@ -242,7 +242,8 @@ fn command_line(process: &OwnedHandle) -> Option<Vec<u16>> {
 
 /// Splits a command line as most programs do.
 fn arguments(line: &[u16]) -> Vec<String> {
-    // For an empty line, the call would return this process's own program.
+    // Return early for an empty command line, for which `CommandLineToArgvW` would return the path of the agent's own
+    // executable.
     if line.len() < 2 {
         return Vec::new();
     }
@@ -266,7 +267,7 @@ fn arguments(line: &[u16]) -> Vec<String> {
     arguments
 }
 
-/// Whether a process is the host's own. Containers have process tables of their own on Windows.
+/// Always returns true. Windows containers have their own process tables, so every listed process belongs to the host.
 pub fn is_host_process(_: i32) -> bool {
     true
 }
@@ -283,12 +284,13 @@ pub fn ticks_per_second() -> u64 {
     TICKS_PER_SECOND
 }
 
-/// The service that runs in a process, or the first of several.
+/// Returns the name of the Windows service that runs in a process. If the process hosts several services, returns the
+/// first.
 pub fn unit_of(pid: i32) -> Option<String> {
     services::scm::service_of(pid)
 }
 
-/// The working directory of a process. Other processes cannot read it on Windows.
+/// Always fails, because Windows does not expose the working directory of another process.
 pub fn working_directory(_: i32) -> io::Result<PathBuf> {
     Err(io::Error::from(io::ErrorKind::Unsupported))
 }

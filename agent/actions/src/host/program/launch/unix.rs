@@ -1,4 +1,5 @@
-//! Child setup between fork and exec: a new session, the user switch, and the parent-death signal.
+//! Sets up a child process between fork and exec: starts a new session, switches user, and makes the child die with the
+//! agent.
 
 use std::{
     borrow::Cow,
@@ -29,16 +30,17 @@ pub fn set_base_environment(command: &mut Command, account: Option<&OsUser>) -> 
 pub fn configure_child(command: &mut Command, account: Option<OsUser>, context: &ActionContext) -> io::Result<()> {
     let own = rustix::process::geteuid().as_raw();
     let switch = account.filter(|account| account.uid != own);
-    let note = orphans::ProcessSessionRecorder::open(context)?;
+    let recorder = orphans::ProcessSessionRecorder::open(context)?;
     // SAFETY: between fork and exec there are only system calls, on memory that was prepared before.
     unsafe {
         command.pre_exec(move || {
-            // A new session gives one group to kill and has no controlling terminal.
+            // Start a new session, so that the program and its children can be killed as a group and have no
+            // controlling terminal.
             if libc::setsid() < 0 {
                 return Err(io::Error::last_os_error());
             }
-            if let Some(note) = &note {
-                note.record_current_process()?;
+            if let Some(recorder) = &recorder {
+                recorder.record_current_process()?;
             }
             if let Some(account) = &switch
                 && (libc::setgroups(account.groups.len(), account.groups.as_ptr()) < 0
@@ -57,8 +59,9 @@ pub fn configure_child(command: &mut Command, account: Option<OsUser>, context: 
     Ok(())
 }
 
-/// Starts a program in its own session, makes it die with the agent, and tags it with the task id. For callers that
-/// spawn a program themselves; they record it with [`Session::noted`](super::Session::noted).
+/// Configures a command to start in its own session, to die with the agent, and to carry the task id in its
+/// environment. Use it when spawning a program directly, and then record the child with
+/// [`ProgramSession::recorded`](super::ProgramSession::recorded).
 pub fn bind_to_agent(command: &mut Command, context: &ActionContext) {
     if let Some(task) = context.task() {
         command.env(orphans::TASK_ENV_VAR, task.to_string());
@@ -98,7 +101,7 @@ pub fn status_of(code: i32) -> ExitStatus {
     ExitStatus::from_raw(code << 8)
 }
 
-/// Passes output on unchanged.
+/// Passes a program's output through unchanged. Only the Windows version of this type converts character encodings.
 pub struct ProgramOutputDecoder;
 
 impl ProgramOutputDecoder {

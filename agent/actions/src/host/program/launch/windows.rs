@@ -33,11 +33,12 @@ use crate::{
     host::users::{self, OsUser},
 };
 
-/// The default `PATH` of a program. It is empty, because the machine's own variables have one.
+/// The default `PATH` of a program. It is empty on Windows, because programs get `PATH` from the machine's environment
+/// variables.
 pub const DEFAULT_PATH: &str = "";
 
-/// Sets the base environment: the current variables of the machine and of the agent's user. The agent's own environment
-/// dates from its start.
+/// Gives the program the current environment variables of the machine and of the agent's user. The agent's own
+/// environment is not passed on, because it may have become outdated since the agent started.
 pub fn set_base_environment(command: &mut Command, _: Option<&OsUser>) -> io::Result<()> {
     let (mut token, mut block) = (ptr::null_mut(), ptr::null_mut());
     // SAFETY: the output pointer is valid.
@@ -62,7 +63,8 @@ pub fn set_base_environment(command: &mut Command, _: Option<&OsUser>) -> io::Re
         if entry.is_empty() {
             break;
         }
-        // Some variable names begin with "=": the per-drive current directories.
+        // Skip the first character when searching for "=", because Windows stores each drive's current directory in a
+        // variable whose name begins with "=".
         if let Some(sign) = entry.iter().skip(1).position(|unit| *unit == u16::from(b'=')) {
             command.env(OsString::from_wide(&entry[..=sign]), OsString::from_wide(&entry[sign + 2..]));
         }
@@ -72,8 +74,8 @@ pub fn set_base_environment(command: &mut Command, _: Option<&OsUser>) -> io::Re
     Ok(())
 }
 
-/// Starts the program suspended, without a window and as the agent's user. Another user's password would be needed to
-/// run it as that user.
+/// Configures the program to start suspended and without a window. Fails if another user is requested, because running
+/// a program as that user would require their password.
 pub fn configure_child(command: &mut Command, account: Option<OsUser>, _: &ActionContext) -> io::Result<()> {
     if let Some(account) = account.filter(|account| account.uid != users::agent_uid()) {
         let message = format!("cannot run a program as {}: on Windows programs run as the agent's user", account.name);
@@ -113,8 +115,8 @@ pub fn status_of(code: i32) -> ExitStatus {
     std::os::windows::process::ExitStatusExt::from_raw(code.cast_unsigned())
 }
 
-/// Turns a program's output into UTF-8. It is read as UTF-16 if it begins with the byte order mark, as UTF-8 if it is
-/// valid, and otherwise in the console's code page. Secrets are searched for afterwards.
+/// Converts a program's output to UTF-8, before secrets are redacted from it. Output that begins with a byte order mark
+/// is read as UTF-16. Other output is read as UTF-8 if valid, and otherwise in the console's code page.
 pub struct ProgramOutputDecoder {
     /// The first bytes of an incomplete character.
     rest: Vec<u8>,
@@ -153,7 +155,7 @@ impl ProgramOutputDecoder {
 }
 
 fn decode_oem_code_page(bytes: &[u8]) -> Vec<u8> {
-    // No byte becomes more than one character.
+    // One UTF-16 unit per input byte is enough, because no byte decodes to more than one character.
     let (mut units, length) = (vec![0_u16; bytes.len()], i32::try_from(bytes.len()).unwrap_or(i32::MAX));
     // SAFETY: both buffers are as long as stated.
     let converted = unsafe { MultiByteToWideChar(CP_OEMCP, 0, bytes.as_ptr(), length, units.as_mut_ptr(), length) };

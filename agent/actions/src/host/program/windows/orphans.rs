@@ -1,5 +1,5 @@
-//! Orphaned programs of a killed agent. There are none on Windows, because the job object terminates them
-//! (`session.rs`).
+//! Windows stub for killing programs that outlive the agent. No program does on Windows, because its job object
+//! terminates it when the agent dies (see `session.rs`).
 
 use std::{io, path::Path, time::Duration};
 

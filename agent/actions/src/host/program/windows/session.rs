@@ -43,20 +43,21 @@ pub struct ProgramSession {
 }
 
 impl ProgramSession {
-    /// Takes over a program that was just started suspended, and lets it run.
+    /// Puts a program that was just started suspended into a new job object, and resumes it.
     pub fn of(program: &Child, thread: Option<mpsc::Sender<()>>) -> io::Result<Self> {
         // SAFETY: null means default rights and no name.
         let job = owned_handle(unsafe { CreateJobObjectW(ptr::null(), ptr::null()) })?;
         let session = Self { job, reaped: false, _thread: thread };
         session.set_kill_on_close(true)?;
-        let (process, pid) = program.raw_handle().zip(program.id()).expect("it was not waited for yet");
+        let (process, pid) = program.raw_handle().zip(program.id()).expect("the child has not been reaped yet");
         // SAFETY: both handles are open.
         check_win32(unsafe { AssignProcessToJobObject(session.job.as_raw_handle(), process) })?;
         resume_main_thread(pid)?;
         Ok(session)
     }
 
-    /// Takes over a program. No record is needed, because Windows terminates the job itself.
+    /// Starts tracking a program. Unlike on Linux, nothing is recorded on disk, because Windows terminates the job's
+    /// processes when the agent dies.
     pub fn recorded(program: &Child, _: &ActionContext) -> io::Result<Self> {
         Self::of(program, None)
     }
@@ -89,7 +90,8 @@ impl ProgramSession {
     }
 
     fn live_pids(&self) -> Vec<i32> {
-        // The first element holds two 32-bit counts, and the pids follow.
+        // The buffer holds a `JOBOBJECT_BASIC_PROCESS_ID_LIST`: two 32-bit counts in the first element, followed by the
+        // pids.
         let mut result = [0_usize; JOB_PIDS_MAX + 1];
         // SAFETY: the job is open, and the buffer is as long as stated.
         unsafe {

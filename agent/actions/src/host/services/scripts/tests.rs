@@ -4,7 +4,7 @@ use super::*;
 use crate::action::test_support::ActionTestFixture;
 
 #[tokio::test]
-async fn init_script_output_determines_state_of_service_outside_systemd() {
+async fn init_script_output_determines_service_state_when_systemd_is_bypassed() {
     let fixture = ActionTestFixture::new();
     let sysv = SysvServiceManager::bypassing_systemd(&fixture.path(""));
     let context = fixture.context("1", Duration::from_secs(20));
@@ -29,7 +29,7 @@ async fn init_script_output_determines_state_of_service_outside_systemd() {
         ("echo 'cat: /run/pomd.pid: Permission denied' >&2; exit 2", "unknown"),
     ] {
         fixture.script("pomd", script);
-        let actual = match sysv.state_outside_systemd("pomd", &context).await.expect("it is asked") {
+        let actual = match sysv.state_outside_systemd("pomd", &context).await.expect("state query succeeds") {
             ManagedServiceState::Running(_) => "running",
             ManagedServiceState::Stopped(_) => "stopped",
             ManagedServiceState::Unknown(_) => "unknown",
@@ -39,7 +39,8 @@ async fn init_script_output_determines_state_of_service_outside_systemd() {
     }
 }
 
-/// This matters on hosts without systemd, where nothing else could show that the service is running.
+/// A broken status command must not count as "stopped". On a host without systemd, it is the only way to find out
+/// whether the service is running.
 #[tokio::test]
 async fn failed_status_command_is_not_reported_as_stopped() {
     let fixture = ActionTestFixture::new();
@@ -51,7 +52,7 @@ async fn failed_status_command_is_not_reported_as_stopped() {
         ("echo 'pomd is dead, but its pid file exists'; exit 1", true),
     ] {
         fixture.script("pomd", script);
-        let state = sysv.state("pomd", &context).await.expect("it is asked");
+        let state = sysv.state("pomd", &context).await.expect("state query succeeds");
         assert_eq!(matches!(state, ManagedServiceState::Stopped(_)), is_stopped, "{script}: {state:?}");
     }
 }
@@ -73,7 +74,7 @@ async fn upstart_job_state_is_parsed_from_status_output() {
     {
         fixture.file("state", format!("{actual}\n"));
         for name in ["mover", "pomd"] {
-            let state = match sysv.state(name, &context).await.expect("it is asked") {
+            let state = match sysv.state(name, &context).await.expect("state query succeeds") {
                 ManagedServiceState::Running(_) => "running",
                 ManagedServiceState::Stopped(_) => "stopped",
                 ManagedServiceState::Transitioning(_) => "changing",
@@ -83,9 +84,9 @@ async fn upstart_job_state_is_parsed_from_status_output() {
         }
     }
     fixture.file("state", "of something else\n");
-    let state = sysv.state("mover", &context).await.expect("it is asked");
+    let state = sysv.state("mover", &context).await.expect("state query succeeds");
     assert!(matches!(state, ManagedServiceState::Unknown(_)), "{state:?}");
-    let state = sysv.state("absent", &context).await.expect("it is asked");
+    let state = sysv.state("absent", &context).await.expect("state query succeeds");
     assert!(matches!(state, ManagedServiceState::Missing(_)), "{state:?}");
 }
 
@@ -96,7 +97,7 @@ async fn init_script_without_status_falls_back_to_pid_file() {
     let context = fixture.context("1", Duration::from_secs(20));
     let file = fixture.file("pomd.pid", std::process::id().to_string());
     fixture.script("pomd", &format!("# pidfile: {file}\necho 'Usage: pomd start'; exit 1"));
-    let state = sysv.state("pomd", &context).await.expect("it is asked");
+    let state = sysv.state("pomd", &context).await.expect("state query succeeds");
     assert!(
         matches!(&state, ManagedServiceState::Running(detail) if detail.contains("pomd.pid is alive")),
         "{state:?}"
@@ -127,23 +128,23 @@ async fn daemon_outside_cgroup_is_found_by_pid_file() {
     let file = fixture.path("pomd.pid");
     for status in ["exit 1", "echo pomd is stopped; exit 3"] {
         fixture.script("pomd", &format!("# chkconfig: 345 90 10\n# pidfile: {}\n{status}", file.display()));
-        let state = async || sysv.state_outside_systemd("pomd", &context).await.expect("it is asked");
+        let state = async || sysv.state_outside_systemd("pomd", &context).await.expect("state query succeeds");
         fixture.file("pomd.pid", format!("{}\n", std::process::id()));
         let observed = state().await;
         assert!(
             matches!(&observed, ManagedServiceState::Running(detail) if detail.contains("pomd.pid is alive")),
             "{status}: {observed:?}"
         );
-        // The pid file is older than its process, as happens if the clock was changed or the pid was reused.
+        // Make the pid file older than the process it names, as happens if the clock was changed or the pid was reused.
         let written = fs::File::options().write(true).open(&file).expect("opened");
-        let begun = fs::metadata("/proc").and_then(|processes| processes.modified()).expect("the machine's begin");
-        written.set_modified(begun).expect("set");
+        let boot_time = fs::metadata("/proc").and_then(|processes| processes.modified()).expect("the boot time");
+        written.set_modified(boot_time).expect("set");
         let observed = state().await;
         assert!(
             matches!(&observed, ManagedServiceState::Unknown(detail) if detail.contains("the clock was changed")),
             "{status}: {observed:?}"
         );
-        // The file is older than this boot.
+        // A pid file written before the last boot is stale, so the service counts as stopped.
         written.set_modified(SystemTime::UNIX_EPOCH).expect("set");
         assert!(matches!(state().await, ManagedServiceState::Stopped(_)), "{status}");
         fixture.file("pomd.pid", i32::MAX.to_string());

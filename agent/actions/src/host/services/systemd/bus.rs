@@ -1,5 +1,5 @@
-//! The systemd D-Bus interfaces that the agent uses. Every call has a timeout, and a rejection becomes an error with a
-//! remedy.
+//! The systemd D-Bus interfaces that the agent uses. Every call has a timeout. If systemd rejects a call, the error
+//! tells the operator how to fix the cause.
 
 use std::time::Duration;
 
@@ -151,7 +151,8 @@ fn dbus_fault(operation: &str, error: &zbus::Error) -> Fault {
     Fault::new("BTN-0509", format!("systemd refused to {operation}: {}.", description.trim_end_matches('.')), remedy)
 }
 
-/// The last part of the error's name, if the error came from systemd.
+/// Returns the D-Bus error name without the `org.freedesktop.systemd1.` prefix, or `None` if the error did not come
+/// from systemd.
 pub(super) fn systemd_error_name(error: &zbus::Error) -> Option<&str> {
     match error {
         zbus::Error::MethodError(name, _, _) => name.as_str().strip_prefix("org.freedesktop.systemd1."),

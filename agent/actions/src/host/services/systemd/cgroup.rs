@@ -21,7 +21,7 @@ pub(super) fn processes(group: &str) -> io::Result<Vec<u32>> {
 fn read_pids_recursively(group: &Path) -> io::Result<Vec<u32>> {
     let listed = match fs::read_to_string(group.join("cgroup.procs")) {
         Ok(listed) => listed,
-        // The group disappeared with its last process.
+        // The control group is removed when its last process exits.
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         Err(error) => return Err(error),
     };

@@ -1,5 +1,5 @@
-//! Signals from systemd about the state of a unit and of its parts. They must be read often, because the bus waits for
-//! a slow listener.
+//! Streams systemd's state-change signals for a unit and its `PartOf` units. The stream must be read often, because
+//! D-Bus waits for a slow listener.
 
 use futures::{FutureExt, StreamExt, stream::SelectAll};
 use zbus::fdo::PropertiesChangedStream;

@@ -1,6 +1,7 @@
-//! systemd's jobs: a start, stop or restart is requested and awaited, and its result is reported. A finished job does
-//! not prove that the service runs, so the state is checked too: a service that ended at once, or was never started, is
-//! reported with its reason.
+//! Submits systemd start, stop and restart jobs and waits for their results.
+//!
+//! A finished job does not prove that the service is running, so the unit's state is checked too. If the service exited
+//! immediately or was never started, the error gives the reason.
 
 use std::time::Duration;
 
@@ -18,23 +19,23 @@ use crate::{
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum SystemdJob {
+pub(super) enum SystemdJobKind {
     Start,
     Stop,
     Restart,
 }
 
-impl SystemdJob {
+impl SystemdJobKind {
     fn verb(self) -> &'static str {
         match self {
-            SystemdJob::Start => "start",
-            SystemdJob::Stop => "stop",
-            SystemdJob::Restart => "restart",
+            SystemdJobKind::Start => "start",
+            SystemdJobKind::Stop => "stop",
+            SystemdJobKind::Restart => "restart",
         }
     }
 
     fn code(self) -> &'static str {
-        if self == SystemdJob::Stop { "BTN-0504" } else { "BTN-0503" }
+        if self == SystemdJobKind::Stop { "BTN-0504" } else { "BTN-0503" }
     }
 }
 
@@ -44,17 +45,17 @@ impl SystemdManager {
     pub(super) async fn run_job(
         &self,
         name: &str,
-        job: SystemdJob,
+        job: SystemdJobKind,
         context: &ActionContext,
     ) -> Result<(), ActionFailure> {
         let operation = format!("{} {name}", job.verb());
         let unit = self.unit(name).await?;
-        if job != SystemdJob::Stop {
+        if job != SystemdJobKind::Stop {
             self.wait_for_permit(&unit, name, context).await?;
         }
         self.subscribe().await?;
         let mut removed = call_systemd("subscribe", self.manager.receive_job_removed()).await?;
-        if job != SystemdJob::Stop {
+        if job != SystemdJobKind::Stop {
             // Keep the unit loaded. Otherwise systemd would unload a unit that failed to start, and the reason would be
             // lost.
             let _ = call_systemd("keep the unit loaded", unit.hold()).await;
@@ -62,9 +63,9 @@ impl SystemdManager {
         let full = unit_name(name);
         let tried_before = call_systemd(&operation, unit.inactive_exit_timestamp_monotonic()).await?;
         let job_path = match job {
-            SystemdJob::Start => call_systemd(&operation, self.manager.start_unit(&full, "replace")).await?,
-            SystemdJob::Stop => call_systemd(&operation, self.manager.stop_unit(&full, "replace")).await?,
-            SystemdJob::Restart => call_systemd(&operation, self.manager.restart_unit(&full, "replace")).await?,
+            SystemdJobKind::Start => call_systemd(&operation, self.manager.start_unit(&full, "replace")).await?,
+            SystemdJobKind::Stop => call_systemd(&operation, self.manager.stop_unit(&full, "replace")).await?,
+            SystemdJobKind::Restart => call_systemd(&operation, self.manager.restart_unit(&full, "replace")).await?,
         };
         let mut poll = tokio::time::interval(Duration::from_secs(1));
         poll.tick().await;
@@ -103,11 +104,11 @@ impl SystemdManager {
         }
         let (state, _) = self.evaluate_state(name, context, 0).await?;
         let last_result = self.last_result(&unit, name).await?;
-        // Detect whether systemd attempted the start at all. Once the unit's start limit is hit it does not, and the
-        // reported result still describes the earlier start.
+        // Detect whether systemd attempted the start at all. After a unit hits its start rate limit, systemd skips the
+        // start, and the reported result still describes the previous attempt.
         let is_untried = call_systemd(&operation, unit.inactive_exit_timestamp_monotonic()).await? == tried_before;
         let limit = last_result.as_deref() == Some("start-limit-hit")
-            || (job == SystemdJob::Start && result == "failed" && is_untried);
+            || (job == SystemdJobKind::Start && result == "failed" && is_untried);
         let last_result = last_result.map(|last_result| format!(", {last_result}")).unwrap_or_default();
         let remedy = if limit {
             format!(
@@ -132,7 +133,8 @@ impl SystemdManager {
         Ok(Some(result).filter(|result| result != "success"))
     }
 
-    /// Checks a unit after systemd reports its start job done. If it is down now, waiting will not bring it up.
+    /// Verifies that a unit is running after systemd has finished its start job. A unit that is down at this point will
+    /// not come up later, so there is no need to wait.
     pub(super) async fn verify_start(
         &self,
         name: &str,
@@ -158,7 +160,7 @@ impl SystemdManager {
                 )));
             }
         }
-        let message = format!("{name} exited immediately after starting: {observed}.");
+        let message = format!("service {name} exited immediately after starting: {observed}.");
         let remedy = format!("Run \"journalctl -u {full}\" on the host, fix the cause, then retry the step.");
         Err(ActionFailure::Failed(Fault::new("BTN-0503", message, remedy)))
     }

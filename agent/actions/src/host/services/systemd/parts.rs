@@ -6,13 +6,13 @@
 
 use crate::host::services::ManagedServiceState;
 
-/// A unit that is `PartOf` another one.
+/// A systemd unit that declares itself `PartOf` a wrapper unit.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct SystemdPartOfUnit {
+pub(super) struct SystemdChildUnit {
     pub unit: String,
     pub state: ManagedServiceState,
-    /// Whether the wrapper unit itself starts this unit. A unit that is started separately must be down for the wrapper
-    /// to count as stopped, but need not be up for it to count as running.
+    /// Whether the wrapper unit itself starts this unit. If not, this unit need not be running for the wrapper to count
+    /// as running. It must still be down for the wrapper to count as stopped.
     pub wanted: bool,
 }
 
@@ -31,7 +31,7 @@ pub(super) enum SystemdWrapperUnitState {
 pub(super) fn combine_states(
     own_text: &str,
     own: SystemdWrapperUnitState,
-    parts: &[SystemdPartOfUnit],
+    parts: &[SystemdChildUnit],
 ) -> ManagedServiceState {
     let has_processes = own == SystemdWrapperUnitState::HasProcesses;
     let details = has_processes.then(|| "its own processes are running".to_owned()).into_iter();
@@ -49,8 +49,8 @@ pub(super) fn combine_states(
     let has_nothing_of_its_own = !is_wanted && !has_processes;
     let mut needed = parts.iter().filter(|part| part.wanted || has_nothing_of_its_own);
     if all(is_down) && !has_processes {
-        // If an active wrapper starts no `PartOf` units, their state does not show whether the programs started by its
-        // own command still run.
+        // The wrapper is active, but starts no `PartOf` units. Programs launched by its own command may still be
+        // running, so report it as exited rather than stopped.
         if own == SystemdWrapperUnitState::Empty && !is_wanted {
             ManagedServiceState::Exited(text)
         } else {
@@ -70,8 +70,8 @@ pub(super) fn combine_states(
 mod tests {
     use super::*;
 
-    fn part(unit: &str, state: fn(String) -> ManagedServiceState, wanted: bool) -> SystemdPartOfUnit {
-        SystemdPartOfUnit { unit: unit.to_owned(), state: state(String::new()), wanted }
+    fn part(unit: &str, state: fn(String) -> ManagedServiceState, wanted: bool) -> SystemdChildUnit {
+        SystemdChildUnit { unit: unit.to_owned(), state: state(String::new()), wanted }
     }
 
     #[test]
@@ -118,7 +118,7 @@ mod tests {
 
     #[test]
     fn systemd_wrapper_status_text_lists_each_member_unit() {
-        let part = SystemdPartOfUnit {
+        let part = SystemdChildUnit {
             unit: "db@1.service".into(),
             state: ManagedServiceState::Stopped("failed (signal)".into()),
             wanted: true,

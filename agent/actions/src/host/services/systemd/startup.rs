@@ -1,5 +1,6 @@
-//! Finds what can start a unit without an order, and which start permits the unit checks. Most of this is read in
-//! advance, because an enabled unit starts before the agent does.
+//! Finds out what can start a systemd unit without Baton, such as a boot target or socket, and which start permits
+//! (files granted by the agent) the unit requires. Most of this is read in advance, because an enabled unit starts at
+//! boot before the agent does.
 
 use std::collections::BTreeSet;
 
@@ -28,10 +29,10 @@ pub struct SystemdUnitStartupInfo {
     pub unit: String,
     /// The units that start it, such as a boot target or a listening socket. Empty if it is only started by hand.
     pub started_by: Vec<String>,
-    /// The components whose start permit the unit checks before it starts.
+    /// The components whose start permit (a file granted by the agent) the unit checks before it starts.
     pub required_permits: Vec<StartPermitKey>,
-    /// The file system target that a boot would fail to reach if this unit were denied. Such a unit must not require a
-    /// start permit.
+    /// The file system target that the boot would fail to reach if this unit could not start. Such a unit must not
+    /// require a start permit from the agent.
     pub blocked_boot_target: Option<String>,
     /// Whether the unit's files have changed since systemd read them.
     pub is_outdated: bool,
@@ -47,8 +48,8 @@ impl SystemdManager {
             SystemdUnitKind::Wrapper { parts, is_shared } => (parts, is_shared),
             SystemdUnitKind::Plain | SystemdUnitKind::Script(..) => (Vec::new(), false),
         };
-        // Leave out a wrapper unit that also starts other groups' servers, because it must not depend on this
-        // component's start permit. The component's own units check the permit themselves.
+        // Skip a wrapper unit that is shared with other failover groups, because it must not depend on this component's
+        // start permit. The component's own `PartOf` units check the permit themselves.
         let own = Some(own).filter(|_| !is_shared);
         let units: Vec<String> = own.into_iter().chain(parts.into_iter().map(|part| part.unit)).collect();
         let mut startups = Vec::new();
@@ -64,14 +65,14 @@ impl SystemdManager {
             started_by.extend(call_systemd(&operation, empty_if_unsupported(unit.upheld_by())).await?);
             started_by.extend(self.active_triggers(&unit, &operation).await?);
             started_by.retain(|by| !units.contains(by));
-            let asks_for = referenced_permits(&self.checks(&unit, &operation).await?);
-            let holds_up = self.find_blocked_boot_target(name, &operation).await?;
+            let required_permits = referenced_permits(&self.checks(&unit, &operation).await?);
+            let blocked_boot_target = self.find_blocked_boot_target(name, &operation).await?;
             let is_outdated = call_systemd(&operation, unit.need_daemon_reload()).await?;
             startups.push(SystemdUnitStartupInfo {
                 unit: name.clone(),
                 started_by,
-                required_permits: asks_for,
-                blocked_boot_target: holds_up,
+                required_permits,
+                blocked_boot_target,
                 is_outdated,
             });
         }
@@ -105,7 +106,7 @@ impl SystemdManager {
         call_systemd("reload its unit files", self.manager.reload()).await
     }
 
-    /// Returns why this agent denies a start now, if the unit checks for a start permit.
+    /// If the systemd unit requires a start permit that this agent currently denies, returns the reason for the denial.
     pub(super) async fn permit_denial_reason(
         &self,
         name: &str,
@@ -116,7 +117,7 @@ impl SystemdManager {
         Ok(needed_permits(&checks, permits.as_ref()).iter().find_map(|key| permits.denial_reason(key)))
     }
 
-    /// Waits until this agent has granted the start permit, if the unit checks for one.
+    /// If the systemd unit requires a start permit (a file granted by the agent), waits until the agent grants it.
     pub(super) async fn wait_for_permit(
         &self,
         unit: &UnitProxy<'static>,
@@ -124,7 +125,7 @@ impl SystemdManager {
         context: &ActionContext,
     ) -> Result<(), ActionFailure> {
         let Some(permits) = &context.host().permits else { return Ok(()) };
-        // If the checks cannot be read, systemd still evaluates them itself.
+        // Ignore a failure to read the unit's start conditions, because systemd still enforces them.
         let checks = self.checks(unit, &format!("list the start conditions of {name}")).await.unwrap_or_default();
         for key in needed_permits(&checks, permits.as_ref()) {
             tokio::select! {
@@ -194,8 +195,8 @@ fn referenced_permits(checks: &[SystemdUnitStartCheck]) -> Vec<StartPermitKey> {
     positive.filter_map(|(_, _, _, path, _)| start_condition::key(path)).collect()
 }
 
-/// Returns the start permits that the unit's start checks currently require. None are required if the checks accept
-/// another file as an alternative and that file exists.
+/// Returns the start permits that the systemd unit currently needs. The list is empty if the unit's start conditions
+/// accept another file instead of a permit, and that file exists.
 fn needed_permits(checks: &[SystemdUnitStartCheck], permits: &dyn StartPermitProvider) -> Vec<StartPermitKey> {
     let is_enough = |(_, is_one_of, is_negated, path, _): &SystemdUnitStartCheck| {
         *is_one_of && !is_negated && start_condition::key(path).is_none() && permits.local_path(path).exists()
@@ -207,7 +208,7 @@ fn start_denied_error(name: &str, (group, component): &StartPermitKey, reason: &
     Fault::new(
         "BTN-0515",
         format!(
-            "cannot start {name}: component {component} of {group} is not permitted to run on this host: {reason}."
+            "cannot start service {name}: component {component} of {group} is not permitted to run on this host: {reason}."
         ),
         "Start it on the host that has the role, or move the role first. If this host has the role, check \
          that it can reach the coordinators.",

@@ -10,10 +10,10 @@ use windows_sys::Win32::{
 };
 
 const RESOURCES: &str = r"Cluster\Resources";
-/// The longest name of a key, in UTF-16 units.
+/// Maximum length of a registry key name, in UTF-16 code units.
 const NAME_MAX: usize = 256;
 
-/// The name of the cluster's resource for a service, if there is one.
+/// Returns the name of the Windows failover cluster resource that manages a service, if any.
 pub fn resource_of(service: &str) -> Option<String> {
     let resources = RegistryKey::open(RESOURCES)?;
     (0..).map_while(|index| resources.subkey_name(index)).find_map(|id| {
@@ -25,7 +25,7 @@ pub fn resource_of(service: &str) -> Option<String> {
     })
 }
 
-/// The resources of SQL Server name an instance and not its service.
+/// Derives the Windows service name from a SQL Server cluster resource, which records only the instance name.
 fn service_of_instance(kind: &str, instance: Option<&str>) -> Option<String> {
     let instance = instance?;
     let is_default = instance.is_empty() || instance.eq_ignore_ascii_case("MSSQLSERVER");
@@ -41,7 +41,8 @@ fn service_of_instance(kind: &str, instance: Option<&str>) -> Option<String> {
 struct RegistryKey(HKEY);
 
 impl RegistryKey {
-    /// `None` if the key does not exist, because no cluster service runs here.
+    /// Opens a key under `HKEY_LOCAL_MACHINE`. Returns `None` if the key does not exist, as on a host that runs no
+    /// cluster service.
     fn open(path: &str) -> Option<Self> {
         let (path, mut key) = (wide(path), ptr::null_mut());
         // SAFETY: the path is NUL-terminated and the output pointer is valid.

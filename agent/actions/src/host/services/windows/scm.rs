@@ -50,11 +50,11 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Scm {
     /// The processes of the services that were stopped.
     stopped_processes: Mutex<Vec<ProcessInfo>>,
-    /// The services that were stopped because they depend on another one, in this order.
+    /// The dependent services that were stopped along with the requested service, in the order they were stopped.
     stopped_dependents: Mutex<Vec<String>>,
 }
 
-/// The error of a call to the manager.
+/// An error returned by the Windows Service Control Manager.
 struct ScmError {
     code: u32,
     text: String,
@@ -66,7 +66,7 @@ impl From<std::io::Error> for ScmError {
     }
 }
 
-/// Makes a call on a thread of its own, because a service that hangs can block the manager.
+/// Calls the Service Control Manager on a separate thread, because a hung service can block the call.
 async fn call_scm<T: Send + 'static>(
     name: &str,
     context: &ActionContext,
@@ -115,7 +115,7 @@ fn scm_fault(name: &str, error: &ScmError) -> Fault {
 fn exit_suffix(status: &SERVICE_STATUS_PROCESS) -> String {
     match (status.dwWin32ExitCode, status.dwServiceSpecificExitCode) {
         (0, _) => String::new(),
-        // The service has not been started since the host's start.
+        // Code 1077 means that the service has not been started since the last boot.
         (1077, _) => String::new(),
         (ERROR_SERVICE_SPECIFIC_ERROR, code) => format!(", service-specific exit code {code}"),
         (code, _) => format!(", {}", std::io::Error::from_raw_os_error(code.cast_signed())),
@@ -155,18 +155,18 @@ impl Scm {
         }
     }
 
-    /// Fails if a cluster manages the service.
+    /// Fails if a Windows failover cluster manages the service.
     async fn ensure_not_clustered(&self, name: &str, context: &ActionContext) -> Result<(), Fault> {
         let clustered = call_scm(name, context, |name| Ok(cluster::resource_of(name))).await?;
         let Ok(Some(resource)) = clustered else { return Ok(()) };
         let message = format!(
-            "{name} is managed by a failover cluster as resource {resource:?}; the cluster would undo the change."
+            "service {name} is managed by a failover cluster as resource {resource:?}; the cluster would undo the change."
         );
         let remedy = "Use exec.powershell with Stop-ClusterResource or Start-ClusterResource.";
         Err(Fault::new("BTN-0565", message, remedy))
     }
 
-    /// Repeats the request until the service accepts it. A stopped service needs none.
+    /// Repeats the stop request until the service accepts it. Succeeds at once if the service is already stopped.
     async fn stop_one(&self, name: &str, context: &ActionContext) -> Result<(), ActionFailure> {
         if let Ok(status) = self.status(name, context).await? {
             let pid = status.dwProcessId.cast_signed();
@@ -202,7 +202,7 @@ impl Scm {
                 break;
             }
             if !context.sleep(POLL_INTERVAL).await {
-                let message = format!("{name} did not stop in time; last seen: {}.", state.text());
+                let message = format!("service {name} did not stop in time; last seen: {}.", state.text());
                 let remedy = "Check the service's log on the host, then retry the step.";
                 return Err(ActionFailure::Failed(Fault::new("BTN-0504", message, remedy)));
             }
@@ -215,7 +215,7 @@ impl Scm {
             match request_control(name, context, scm_api::start).await? {
                 Ok(()) => break,
                 Err(ScmError { code: ERROR_SERVICE_ALREADY_RUNNING, .. }) => {
-                    // The manager says this also of a service that is still stopping.
+                    // The Service Control Manager also returns "already running" for a service that is still stopping.
                     let state = self.status(name, context).await?.map(|status| status.dwCurrentState);
                     if !matches!(state, Ok(SERVICE_STOP_PENDING | SERVICE_STOPPED)) {
                         break;
@@ -231,7 +231,7 @@ impl Scm {
             match state_of(&status) {
                 ManagedServiceState::Transitioning(_) => {}
                 ManagedServiceState::Stopped(state) => {
-                    let message = format!("{name} stopped again after starting: {state}.");
+                    let message = format!("service {name} stopped again after starting: {state}.");
                     let remedy = "Check the service's log on the host, then retry the step.";
                     return Err(ActionFailure::Failed(Fault::new("BTN-0503", message, remedy)));
                 }
@@ -274,7 +274,7 @@ impl ServiceManager for Scm {
     async fn stop(&self, name: &str, context: &ActionContext) -> Result<Option<String>, ActionFailure> {
         self.ensure_not_clustered(name, context).await?;
         let dependents = call_scm(name, context, scm_api::dependents).await?.unwrap_or_default();
-        // All of them are checked before the first one is stopped.
+        // Check that every dependent service may be stopped before stopping any of them.
         for dependent in &dependents {
             context.policy().check_service(dependent).map_err(|mut fault| {
                 fault.message = format!("{dependent} depends on {name} and would stop with it: {}", fault.message);

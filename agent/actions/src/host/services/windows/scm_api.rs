@@ -58,14 +58,14 @@ pub fn status(name: &str) -> io::Result<SERVICE_STATUS_PROCESS> {
     Ok(status)
 }
 
-/// Returns when the manager has begun to start the service.
+/// Requests a start of the service. Returns as soon as the start has begun.
 pub fn start(name: &str) -> io::Result<()> {
     let service = service(name, SERVICE_START)?;
     // SAFETY: the service is open, and null means no arguments.
     check_win32(unsafe { StartServiceW(service.0, 0, ptr::null()) })
 }
 
-/// Returns when the service has received the request to stop.
+/// Requests a stop of the service. Returns as soon as the service has received the request.
 pub fn stop(name: &str) -> io::Result<()> {
     let (service, mut status) = (service(name, SERVICE_STOP)?, SERVICE_STATUS::default());
     // SAFETY: the service is open and the output pointer is valid.
@@ -91,7 +91,8 @@ pub fn dependents(name: &str) -> io::Result<Vec<String>> {
     list(enumerate, |entry: &ENUM_SERVICE_STATUSW| Some(unsafe { text(entry.lpServiceName) }))
 }
 
-/// The service that runs in a process, or the first of several.
+/// Returns the name of the service that runs in process `pid`. If several services share the process, returns the
+/// first.
 pub fn service_of(pid: i32) -> Option<String> {
     let manager = manager(SC_MANAGER_CONNECT | SC_MANAGER_ENUMERATE_SERVICE).ok()?;
     let enumerate = |buffer: *mut u8, capacity: u32, needed: &mut u32, count: &mut u32| {
@@ -120,7 +121,7 @@ pub fn service_of(pid: i32) -> Option<String> {
     list(enumerate, name_of).ok()?.into_iter().next()
 }
 
-/// Calls a function that fills a buffer, with a larger one until everything fits.
+/// Lists service names with a Win32 enumeration function, growing the buffer until all entries fit.
 fn list<T>(
     call: impl Fn(*mut u8, u32, &mut u32, &mut u32) -> i32,
     name_of: impl Fn(&T) -> Option<String>,

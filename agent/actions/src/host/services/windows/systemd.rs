@@ -12,7 +12,7 @@ use crate::{
 /// A connection to systemd.
 pub enum SystemdManager {}
 
-/// What starts a unit at a boot.
+/// Describes what starts a systemd unit at boot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SystemdUnitStartupInfo {
     pub unit: String,

@@ -26,13 +26,14 @@ fn supervisor_with_scripts(
 async fn rejected_stop_command_does_not_count_as_fenced() {
     const PROOF: Option<&str> = Some("stderr.contains('Connection refused')");
     // Without -e, redis-cli exits with 0 even if the server returns an error.
-    const REFUSED_AND_WELL: &str = "echo NOAUTH Authentication required.";
-    const PUT_OFF: &str = "echo BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.";
+    const REFUSED_WITH_EXIT_ZERO: &str = "echo NOAUTH Authentication required.";
+    const SERVER_BUSY: &str =
+        "echo BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.";
     let shell = |script: &str| json!(["/bin/sh", "-c", script]);
     for (probe, stopped, stop, codes, is_stopped) in [
         (REFUSED, None, REFUSED, vec![0, 1], false),
-        (REFUSED, None, REFUSED_AND_WELL, vec![0], false),
-        ("exit 1", None, PUT_OFF, vec![0], false),
+        (REFUSED, None, REFUSED_WITH_EXIT_ZERO, vec![0], false),
+        ("exit 1", None, SERVER_BUSY, vec![0], false),
         ("exit 1", None, REFUSED, vec![0, 1], false),
         // Both the probe and the stop command fail without any output, so the component does not count as stopped.
         ("exit 1", None, "exit 1", vec![0, 1], false),
@@ -41,13 +42,16 @@ async fn rejected_stop_command_does_not_count_as_fenced() {
         ("exit 1", None, "exit 3", vec![0, 3], true),
         (NOT_LISTENING, None, NOT_LISTENING, vec![0, 1], true),
         (REFUSED, PROOF, REFUSED, vec![0, 1], false),
-        // If the probe proves that the server is down, the resulting stop failure does not delay the failover.
+        // The stop command fails because the server is already down. The probe confirms this, so the component counts
+        // as stopped.
         (NOT_LISTENING, PROOF, NOT_LISTENING, vec![0], true),
     ] {
         let probe_config = json!({ "command": { "argv": shell(probe), "stopped": stopped } });
         let stop_params = json!({ "argv": shell(stop), "exit_codes": codes, "repeatable": true });
         let (mut supervisor, host_state, duty) = supervisor_with_scripts(HostRole::Yielding, probe_config, stop_params);
-        let SupervisorAction::Stop(stopping) = duty else { panic!("it must yield") };
+        let SupervisorAction::Stop(stopping) = duty else {
+            panic!("a primary that is being demoted must stop the component")
+        };
         let (_sender, duties) = watch::channel(ComponentSupervisorInput::new(duty));
         supervisor.enforce_stop(&stopping, &duties).await;
         let (lease_report, seen) = (host_state.lease_reports().remove(0), host_state.health_since(0).0.remove(0));
@@ -65,7 +69,9 @@ async fn probe_timeout_does_not_prove_that_stop_command_worked() {
     supervisor.watched.stop = Some(StopAction { action: "exec.run".to_owned(), params: stop_params });
     supervisor.watched.timeout = TimeSpan(50);
     supervisor.performer.bind = Arc::new(crate::action::bind);
-    let SupervisorAction::Stop(stopping) = duty else { panic!("it must yield") };
+    let SupervisorAction::Stop(stopping) = duty else {
+        panic!("a primary that is being demoted must stop the component")
+    };
     let (_sender, duties) = watch::channel(ComponentSupervisorInput::new(duty));
     supervisor.enforce_stop(&stopping, &duties).await;
     assert!(!host_state.lease_reports()[0].quiet, "{}", host_state.health_since(0).0[0].what);

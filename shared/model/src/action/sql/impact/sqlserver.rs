@@ -35,8 +35,9 @@ const SIDE_EFFECT_PROCEDURES: &[&str] = &[
     "xp_regwrite",
 ];
 
-/// Finds the side effects in a T-SQL batch. Every word is checked, because T-SQL needs no statement separator. The
-/// keywords are reserved, so they cannot be unquoted column names.
+/// Finds the side effects in a T-SQL batch. Every word is checked, because T-SQL needs no statement separator, so a
+/// statement can begin anywhere. The keywords are reserved words, so they cannot be confused with unquoted column
+/// names.
 pub(super) fn impacts(tokens: &[SqlToken]) -> Vec<SqlQuerySideEffect> {
     let mut found = Vec::new();
     let begins =

@@ -1,8 +1,8 @@
 //! Result sets of RESTORE HEADERONLY, FILELISTONLY and LABELONLY, which show a backup file's metadata.
 
-use super::media::{BackupMedia, StoredBackupSet};
+use super::media::{SqlBackupFile, StoredBackupSet};
 use crate::interface::{SqlType, SqlValue};
-use crate::sql::rows::{ResultSet, nullable, text};
+use crate::sql::rows::{SqlResultSet, nullable, text};
 
 const GUID: SqlType = SqlType::UniqueIdentifier;
 const LSN: SqlType = SqlType::Numeric { precision: 25 };
@@ -10,8 +10,8 @@ const fn nvarchar(length: u16) -> SqlType {
     SqlType::NVarChar { length }
 }
 
-pub fn header_rows(media: &BackupMedia) -> ResultSet {
-    let mut rows = ResultSet::of(&[
+pub fn header_rows(media: &SqlBackupFile) -> SqlResultSet {
+    let mut rows = SqlResultSet::of(&[
         ("BackupName", nvarchar(128)),
         ("BackupDescription", nvarchar(255)),
         ("BackupType", SqlType::SmallInt),
@@ -75,9 +75,10 @@ pub fn header_rows(media: &BackupMedia) -> ResultSet {
     rows
 }
 
-/// The header of a half-written backup: a placeholder name, the position and the device type, and NULL elsewhere.
-pub fn incomplete_header_rows() -> ResultSet {
-    let mut rows = header_rows(&BackupMedia::default());
+/// Returns the RESTORE HEADERONLY result for a partly written backup file. All columns are NULL except a placeholder
+/// name, the position and the device type.
+pub fn incomplete_header_rows() -> SqlResultSet {
+    let mut rows = header_rows(&SqlBackupFile::default());
     let row = rows.columns.iter().map(|column| match column.name.as_str() {
         "BackupName" => text("*** INCOMPLETE ***"),
         "Position" => SqlValue::SmallInt(1),
@@ -153,8 +154,8 @@ fn header(set: &StoredBackupSet) -> Vec<SqlValue> {
     ]
 }
 
-pub fn file_rows(set: &StoredBackupSet) -> ResultSet {
-    let mut rows = ResultSet::of(&[
+pub fn file_rows(set: &StoredBackupSet) -> SqlResultSet {
+    let mut rows = SqlResultSet::of(&[
         ("LogicalName", nvarchar(128)),
         ("PhysicalName", nvarchar(260)),
         ("Type", SqlType::Char { length: 1 }),
@@ -177,8 +178,8 @@ pub fn file_rows(set: &StoredBackupSet) -> ResultSet {
     rows
 }
 
-pub fn label_rows(set: &StoredBackupSet) -> ResultSet {
-    let mut rows = ResultSet::of(&[
+pub fn label_rows(set: &StoredBackupSet) -> SqlResultSet {
+    let mut rows = SqlResultSet::of(&[
         ("MediaName", nvarchar(128)),
         ("MediaSetId", GUID),
         ("FamilyCount", SqlType::Int),

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 const MAGIC: &str = "BATON SQL SERVER SIMULATOR BACKUP 4";
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct BackupMedia {
+pub struct SqlBackupFile {
     pub sets: Vec<StoredBackupSet>,
 }
 
@@ -25,12 +25,13 @@ pub struct StoredBackupSet {
     pub user: String,
     /// The data directory of the server that took the backup.
     pub directory: String,
-    /// The database's files beyond the first two.
+    /// The logical names of data files that were added to the database, besides its initial data file and log file.
     pub added: Vec<String>,
     /// The contents of the tables at the log position `base_at`.
     pub base: UserTables,
     pub base_at: Lsn,
-    /// The recovery path, oldest fork first. For a log backup, only the records that the backup contains.
+    /// The branches of transaction log history (recovery forks) that lead to this backup, oldest first. For a log
+    /// backup, they hold only the records that the backup covers.
     pub forks: Vec<RecoveryFork>,
 }
 
@@ -61,8 +62,8 @@ impl StoredBackupSet {
     }
 }
 
-impl BackupMedia {
-    pub fn read(device: &str) -> Result<BackupMedia, SqlError> {
+impl SqlBackupFile {
+    pub fn read(device: &str) -> Result<SqlBackupFile, SqlError> {
         let text = match std::fs::read(disk::local_path(device)) {
             Ok(bytes) => bytes,
             Err(error) => return Err(SqlError::new(3201, &[device, &system_error(&error)])),
@@ -80,7 +81,7 @@ impl BackupMedia {
     /// Whether the file has a backup header but is truncated or corrupt.
     pub fn is_incomplete(device: &str) -> bool {
         std::fs::read(disk::local_path(device)).is_ok_and(|bytes| bytes.starts_with(MAGIC.as_bytes()))
-            && BackupMedia::read(device).is_err()
+            && SqlBackupFile::read(device).is_err()
     }
 
     pub fn write(&self, device: &str) -> Result<(), SqlError> {

@@ -1,29 +1,29 @@
 //! RESTORE: checks that a backup set applies to a database, and applies it.
 
 use super::headers::{file_rows, header_rows, incomplete_header_rows, label_rows};
-use super::media::{BackupMedia, StoredBackupSet};
+use super::media::{SqlBackupFile, StoredBackupSet};
 use super::{
     RECORDS_PER_MS, check_not_in_transaction, resolve_device, resolve_name, restore_command_name, standby_file,
 };
 use crate::interface::SqlResponsePart;
-use crate::sql::batch::{PendingSqlOperation, SqlBatchExecutor, SqlExecutionContext, StatementResult, done};
+use crate::sql::batch::{PendingSqlOperation, SqlBatchExecutor, SqlExecutionContext, SqlStatementResult, done};
 use crate::sql::run::{info_message, result_set};
-use crate::sql::session::SessionTable;
-use crate::sql::syntax::{RestoreKind, RestoreRecoveryOption, RestoreStatement};
-use crate::world::database::{DatabaseState, RecoveryModel, SimulatedDatabase, UserAccessMode};
+use crate::sql::session::SqlSessionTable;
+use crate::sql::syntax::{RestoreRecoveryOption, RestoreStatement, RestoreStatementKind};
+use crate::world::database::{DatabaseRecoveryModel, DatabaseState, DatabaseUserAccessMode, SimulatedDatabase};
 use crate::world::log::{RecoveryForkRecords, TransactionLog};
 use crate::world::lsn::Lsn;
 use crate::world::msdb;
 use crate::world::server::ServerPermission;
 use crate::world::{SimulationState, SqlError};
 
-pub struct RestoreJob {
+pub struct RunningSqlRestore {
     pub until: i64,
     database: String,
     device: String,
     user: String,
-    what: RestoreKind,
-    end: RestoreFinalState,
+    what: RestoreStatementKind,
+    end: DatabaseStateAfterRestore,
     replace: bool,
     stats: bool,
     file: Option<i64>,
@@ -32,7 +32,7 @@ pub struct RestoreJob {
 
 /// The state in which a restore leaves the database.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum RestoreFinalState {
+pub enum DatabaseStateAfterRestore {
     Recovery,
     NoRecovery,
     Standby(String),
@@ -42,7 +42,7 @@ pub fn begin_restore(
     batch: &SqlBatchExecutor,
     host: &mut SqlExecutionContext<'_>,
     restore: &RestoreStatement,
-) -> Result<StatementResult, SqlError> {
+) -> Result<SqlStatementResult, SqlError> {
     let command = restore_command_name(restore.kind);
     let fail = |error: SqlError| error.terminating(command);
     check_not_in_transaction(host, command)?;
@@ -51,31 +51,33 @@ pub fn begin_restore(
     }
     let device = restore.device.as_ref().map(|device| resolve_device(batch, host, device)).transpose()?;
     let Some(name) = &restore.database else {
-        return describe_backup_file(restore, &device.unwrap_or_default()).map(StatementResult::Answers).map_err(fail);
+        return describe_backup_file(restore, &device.unwrap_or_default())
+            .map(SqlStatementResult::Answers)
+            .map_err(fail);
     };
     let name = resolve_name(batch, host, name)?;
     let Some(device) = device else {
         check_restore_allowed(host, &name).map_err(fail)?;
-        return recover_only(host, &name).map(StatementResult::Answers).map_err(fail);
+        return recover_only(host, &name).map(SqlStatementResult::Answers).map_err(fail);
     };
-    let media = BackupMedia::read(&device).map_err(fail)?;
+    let media = SqlBackupFile::read(&device).map_err(fail)?;
     let set = media.set(restore.file, &device).map_err(fail)?;
     check_restore_allowed(host, &name).map_err(fail)?;
     check_backup_applies(host.world, host.instance, &name, restore.kind, restore.replace, set).map_err(fail)?;
     check_file_locations(batch, host, restore, &name, set).map_err(fail)?;
     let end = match standby_file(batch, host, restore)? {
-        Some(file) => RestoreFinalState::Standby(file),
-        None if matches!(restore.recovery, RestoreRecoveryOption::NoRecovery) => RestoreFinalState::NoRecovery,
-        None => RestoreFinalState::Recovery,
+        Some(file) => DatabaseStateAfterRestore::Standby(file),
+        None if matches!(restore.recovery, RestoreRecoveryOption::NoRecovery) => DatabaseStateAfterRestore::NoRecovery,
+        None => DatabaseStateAfterRestore::Recovery,
     };
     let records: usize = set.forks.iter().map(|fork| fork.records.iter().count()).sum();
     let started = host.world.clock;
     let until = started + host.world.options.restore_ms + i64::try_from(records / RECORDS_PER_MS).unwrap_or(0);
-    if restore.kind == RestoreKind::Database {
+    if restore.kind == RestoreStatementKind::Database {
         begin_full_restore(host.world, host.instance, &name, set);
     }
     let user = host.sessions.all[&host.spid].user.clone();
-    Ok(StatementResult::Pending(PendingSqlOperation::Restore(Box::new(RestoreJob {
+    Ok(SqlStatementResult::Pending(PendingSqlOperation::Restore(Box::new(RunningSqlRestore {
         until,
         database: name,
         device,
@@ -99,7 +101,7 @@ fn check_file_locations(
     set: &StoredBackupSet,
 ) -> Result<(), SqlError> {
     let own = &host.world.servers[host.instance].data_directory;
-    let existing = host.world.database(host.instance, name).filter(|_| restore.kind == RestoreKind::Log);
+    let existing = host.world.database(host.instance, name).filter(|_| restore.kind == RestoreStatementKind::Log);
     for (logical, original_path, _) in set.files() {
         if existing.is_some_and(|database| database.has_file(&logical)) {
             continue;
@@ -118,15 +120,15 @@ fn check_file_locations(
 }
 
 fn describe_backup_file(restore: &RestoreStatement, device: &str) -> Result<Vec<SqlResponsePart>, SqlError> {
-    if restore.kind == RestoreKind::HeaderOnly && BackupMedia::is_incomplete(device) {
+    if restore.kind == RestoreStatementKind::HeaderOnly && SqlBackupFile::is_incomplete(device) {
         return Ok(result_set(incomplete_header_rows()));
     }
-    let media = BackupMedia::read(device)?;
+    let media = SqlBackupFile::read(device)?;
     let set = media.set(restore.file, device)?;
     Ok(match restore.kind {
-        RestoreKind::HeaderOnly => result_set(header_rows(&media)),
-        RestoreKind::FileListOnly => result_set(file_rows(set)),
-        RestoreKind::LabelOnly => result_set(label_rows(set)),
+        RestoreStatementKind::HeaderOnly => result_set(header_rows(&media)),
+        RestoreStatementKind::FileListOnly => result_set(file_rows(set)),
+        RestoreStatementKind::LabelOnly => result_set(label_rows(set)),
         _ => {
             vec![
                 SqlResponsePart::Message(info_message(3262, "The backup set on file 1 is valid.".into(), 1)),
@@ -144,9 +146,9 @@ fn check_restore_allowed(host: &SqlExecutionContext<'_>, name: &str) -> Result<(
 fn check_exclusive_access(
     world: &SimulationState,
     instance: &str,
-    sessions: &SessionTable,
+    sessions: &SqlSessionTable,
     name: &str,
-    own: Option<crate::interface::Spid>,
+    own: Option<crate::interface::SqlSessionId>,
 ) -> Result<(), SqlError> {
     let Some(database) = world.database(instance, name) else { return Ok(()) };
     if database.hadr.is_some() {
@@ -162,7 +164,7 @@ fn check_exclusive_access(
     Ok(())
 }
 
-/// RESTORE DATABASE … WITH RECOVERY, without a file.
+/// Executes `RESTORE DATABASE … WITH RECOVERY` without a backup file, which only brings a restoring database online.
 fn recover_only(host: &mut SqlExecutionContext<'_>, name: &str) -> Result<Vec<SqlResponsePart>, SqlError> {
     let database = host.world.database(host.instance, name).ok_or_else(|| SqlError::new(911, &[name]))?;
     if !database.can_roll_forward() {
@@ -196,13 +198,13 @@ fn check_backup_applies(
     world: &SimulationState,
     instance: &str,
     name: &str,
-    what: RestoreKind,
+    what: RestoreStatementKind,
     replace: bool,
     set: &StoredBackupSet,
 ) -> Result<(), SqlError> {
     let header = &set.header;
     let found = world.database(instance, name);
-    if what == RestoreKind::Database {
+    if what == RestoreStatementKind::Database {
         if header.kind != 'D' {
             return Err(SqlError::new(3118, &[name]));
         }
@@ -214,7 +216,11 @@ fn check_backup_applies(
             return Err(SqlError::new(3154, &[name]));
         }
         let tail = database.log_backed_up_to.is_none_or(|backed_up| backed_up < database.end);
-        if database.is_online() && database.standby.is_none() && database.recovery != RecoveryModel::Simple && tail {
+        if database.is_online()
+            && database.standby.is_none()
+            && database.recovery != DatabaseRecoveryModel::Simple
+            && tail
+        {
             return Err(SqlError::new(3159, &[name]));
         }
         return Ok(());
@@ -281,11 +287,11 @@ pub fn begin_full_restore(world: &mut SimulationState, instance: &str, name: &st
             standby: None,
             ready_to_roll_forward: false,
             read_only: false,
-            access: UserAccessMode::Multi,
+            access: DatabaseUserAccessMode::Multi,
             recovery: match set.header.recovery_model.as_str() {
-                "SIMPLE" => RecoveryModel::Simple,
-                "BULK_LOGGED" => RecoveryModel::BulkLogged,
-                _ => RecoveryModel::Full,
+                "SIMPLE" => DatabaseRecoveryModel::Simple,
+                "BULK_LOGGED" => DatabaseRecoveryModel::BulkLogged,
+                _ => DatabaseRecoveryModel::Full,
             },
             log_backed_up_to: Some(end),
             last_full_backup: Some(end),
@@ -297,22 +303,22 @@ pub fn begin_full_restore(world: &mut SimulationState, instance: &str, name: &st
     );
 }
 
-/// The parameters for completing a restore.
-pub struct RestoreRequest<'a> {
+/// The parameters for applying a backup set to a database.
+pub struct SqlRestoreRequest<'a> {
     pub database: &'a str,
     pub user: &'a str,
-    pub what: RestoreKind,
-    pub end: &'a RestoreFinalState,
+    pub what: RestoreStatementKind,
+    pub end: &'a DatabaseStateAfterRestore,
     pub replace: bool,
     pub set: &'a StoredBackupSet,
 }
 
 /// Applies a matching backup set and records the restore in msdb.
-pub fn apply(world: &mut SimulationState, instance: &str, request: &RestoreRequest<'_>) -> Result<(), SqlError> {
+pub fn apply(world: &mut SimulationState, instance: &str, request: &SqlRestoreRequest<'_>) -> Result<(), SqlError> {
     let (name, set) = (request.database, request.set);
     let header = &set.header;
     match request.what {
-        RestoreKind::Database => {
+        RestoreStatementKind::Database => {
             if let Some(database) = world.database_mut(instance, name) {
                 database.ready_to_roll_forward = true;
             }
@@ -331,18 +337,18 @@ pub fn apply(world: &mut SimulationState, instance: &str, request: &RestoreReque
     }
     if let Some(database) = world.database_mut(instance, name) {
         match request.end {
-            RestoreFinalState::NoRecovery | RestoreFinalState::Recovery => {
+            DatabaseStateAfterRestore::NoRecovery | DatabaseStateAfterRestore::Recovery => {
                 database.state = DatabaseState::Restoring;
                 database.standby = None;
             }
-            RestoreFinalState::Standby(file) => {
+            DatabaseStateAfterRestore::Standby(file) => {
                 database.state = DatabaseState::Online;
                 database.standby = Some(file.clone());
             }
         }
         database.epoch += 1;
     }
-    if *request.end == RestoreFinalState::Recovery {
+    if *request.end == DatabaseStateAfterRestore::Recovery {
         recover(world, instance, name);
     }
     let now = world.clock;
@@ -360,22 +366,22 @@ pub fn apply(world: &mut SimulationState, instance: &str, request: &RestoreReque
             database: name.to_owned(),
             user: request.user.to_owned(),
             backup: Some(id),
-            kind: if request.what == RestoreKind::Log { 'L' } else { 'D' },
+            kind: if request.what == RestoreStatementKind::Log { 'L' } else { 'D' },
             replace: request.replace,
-            recovery: *request.end == RestoreFinalState::Recovery,
+            recovery: *request.end == DatabaseStateAfterRestore::Recovery,
         });
     }
     Ok(())
 }
 
-impl RestoreJob {
+impl RunningSqlRestore {
     pub fn finish(self, host: &mut SqlExecutionContext<'_>) -> Result<Vec<SqlResponsePart>, SqlError> {
         let command = restore_command_name(self.what);
         let fail = |error: SqlError| error.terminating(command);
-        let media = BackupMedia::read(&self.device).map_err(fail)?;
+        let media = SqlBackupFile::read(&self.device).map_err(fail)?;
         let set = media.set(self.file, &self.device).map_err(fail)?;
         check_restore_allowed(host, &self.database).map_err(fail)?;
-        let request = RestoreRequest {
+        let request = SqlRestoreRequest {
             database: &self.database,
             user: &self.user,
             what: self.what,
@@ -400,7 +406,7 @@ impl RestoreJob {
     /// Cancels a running restore. A full restore leaves the database unusable; a log restore leaves it unchanged.
     pub fn cancel(self, host: &mut SqlExecutionContext<'_>) {
         if let Some(database) = host.world.database_mut(host.instance, &self.database)
-            && self.what == RestoreKind::Database
+            && self.what == RestoreStatementKind::Database
         {
             database.ready_to_roll_forward = false;
         }

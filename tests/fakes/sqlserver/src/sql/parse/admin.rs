@@ -4,9 +4,9 @@ use super::SqlParser;
 use crate::sql::syntax::{AlterAvailabilityGroupAction, AlterDatabaseAction, SqlStatementKind};
 use crate::sql::token::SqlTokenKind;
 use crate::world::SqlError;
-use crate::world::configure::{AvailabilityGroupOption, ReplicaOption};
-use crate::world::database::{RecoveryModel, UserAccessMode};
-use crate::world::group::{AvailabilityMode, FailoverMode};
+use crate::world::configure::{AvailabilityGroupOption, AvailabilityReplicaOption};
+use crate::world::database::{DatabaseRecoveryModel, DatabaseUserAccessMode};
+use crate::world::group::{ReplicaAvailabilityMode, ReplicaFailoverMode};
 
 impl SqlParser<'_> {
     pub(super) fn alter(&mut self) -> Result<SqlStatementKind, SqlError> {
@@ -122,7 +122,7 @@ impl SqlParser<'_> {
         })
     }
 
-    fn replica_option(&mut self) -> Result<ReplicaOption, SqlError> {
+    fn replica_option(&mut self) -> Result<AvailabilityReplicaOption, SqlError> {
         let name = self.name()?.to_uppercase();
         if matches!(name.as_str(), "PRIMARY_ROLE" | "SECONDARY_ROLE") {
             self.expect_symbol("(")?;
@@ -132,41 +132,45 @@ impl SqlParser<'_> {
         }
         self.expect_symbol("=")?;
         Ok(match name.as_str() {
-            "AVAILABILITY_MODE" => ReplicaOption::Availability(self.one_of(&[
-                ("SYNCHRONOUS_COMMIT", AvailabilityMode::Synchronous),
-                ("ASYNCHRONOUS_COMMIT", AvailabilityMode::Asynchronous),
-                ("CONFIGURATION_ONLY", AvailabilityMode::ConfigurationOnly),
+            "AVAILABILITY_MODE" => AvailabilityReplicaOption::Availability(self.one_of(&[
+                ("SYNCHRONOUS_COMMIT", ReplicaAvailabilityMode::Synchronous),
+                ("ASYNCHRONOUS_COMMIT", ReplicaAvailabilityMode::Asynchronous),
+                ("CONFIGURATION_ONLY", ReplicaAvailabilityMode::ConfigurationOnly),
             ])?),
-            "FAILOVER_MODE" => ReplicaOption::Failover(self.one_of(&[
-                ("AUTOMATIC", FailoverMode::Automatic),
-                ("MANUAL", FailoverMode::Manual),
-                ("EXTERNAL", FailoverMode::External),
+            "FAILOVER_MODE" => AvailabilityReplicaOption::Failover(self.one_of(&[
+                ("AUTOMATIC", ReplicaFailoverMode::Automatic),
+                ("MANUAL", ReplicaFailoverMode::Manual),
+                ("EXTERNAL", ReplicaFailoverMode::External),
             ])?),
-            "SESSION_TIMEOUT" => ReplicaOption::SessionTimeout(self.number_i32()?),
-            "BACKUP_PRIORITY" => ReplicaOption::BackupPriority(self.number_i32()?),
-            "SEEDING_MODE" => ReplicaOption::SeedingManual(self.one_of(&[("MANUAL", true), ("AUTOMATIC", false)])?),
-            "ENDPOINT_URL" => ReplicaOption::Endpoint(self.text()?),
+            "SESSION_TIMEOUT" => AvailabilityReplicaOption::SessionTimeout(self.number_i32()?),
+            "BACKUP_PRIORITY" => AvailabilityReplicaOption::BackupPriority(self.number_i32()?),
+            "SEEDING_MODE" => {
+                AvailabilityReplicaOption::SeedingManual(self.one_of(&[("MANUAL", true), ("AUTOMATIC", false)])?)
+            }
+            "ENDPOINT_URL" => AvailabilityReplicaOption::Endpoint(self.text()?),
             _ => return Err(SqlError::syntax(&name)),
         })
     }
 
-    fn role_option(&mut self, primary: bool) -> Result<ReplicaOption, SqlError> {
+    fn role_option(&mut self, primary: bool) -> Result<AvailabilityReplicaOption, SqlError> {
         let name = self.name()?.to_uppercase();
         self.expect_symbol("=")?;
         Ok(match (name.as_str(), primary) {
-            ("ALLOW_CONNECTIONS", true) => ReplicaOption::PrimaryAllow(self.one_of(&[("ALL", 2), ("READ_WRITE", 3)])?),
-            ("ALLOW_CONNECTIONS", false) => {
-                ReplicaOption::SecondaryAllow(self.one_of(&[("NO", 0), ("READ_ONLY", 1), ("ALL", 2)])?)
+            ("ALLOW_CONNECTIONS", true) => {
+                AvailabilityReplicaOption::PrimaryAllow(self.one_of(&[("ALL", 2), ("READ_WRITE", 3)])?)
             }
-            ("READ_ONLY_ROUTING_URL", false) => ReplicaOption::RoutingUrl(self.text()?),
+            ("ALLOW_CONNECTIONS", false) => {
+                AvailabilityReplicaOption::SecondaryAllow(self.one_of(&[("NO", 0), ("READ_ONLY", 1), ("ALL", 2)])?)
+            }
+            ("READ_ONLY_ROUTING_URL", false) => AvailabilityReplicaOption::RoutingUrl(self.text()?),
             ("READ_ONLY_ROUTING_LIST", true) => {
                 if self.eat_keyword("NONE") {
-                    return Ok(ReplicaOption::RoutingList(Vec::new()));
+                    return Ok(AvailabilityReplicaOption::RoutingList(Vec::new()));
                 }
                 self.expect_symbol("(")?;
                 let list = self.list(SqlParser::text)?;
                 self.expect_symbol(")")?;
-                ReplicaOption::RoutingList(list)
+                AvailabilityReplicaOption::RoutingList(list)
             }
             _ => return Err(SqlError::syntax(&name)),
         })
@@ -194,9 +198,9 @@ impl SqlParser<'_> {
             return Ok(AlterDatabaseAction::Join(self.name()?));
         }
         let access = [
-            ("SINGLE_USER", UserAccessMode::Single),
-            ("MULTI_USER", UserAccessMode::Multi),
-            ("RESTRICTED_USER", UserAccessMode::Restricted),
+            ("SINGLE_USER", DatabaseUserAccessMode::Single),
+            ("MULTI_USER", DatabaseUserAccessMode::Multi),
+            ("RESTRICTED_USER", DatabaseUserAccessMode::Restricted),
         ];
         for (word, access) in access {
             if self.eat_keyword(word) {
@@ -205,9 +209,9 @@ impl SqlParser<'_> {
         }
         if self.eat_keyword("RECOVERY") {
             return Ok(AlterDatabaseAction::Recovery(self.one_of(&[
-                ("FULL", RecoveryModel::Full),
-                ("SIMPLE", RecoveryModel::Simple),
-                ("BULK_LOGGED", RecoveryModel::BulkLogged),
+                ("FULL", DatabaseRecoveryModel::Full),
+                ("SIMPLE", DatabaseRecoveryModel::Simple),
+                ("BULK_LOGGED", DatabaseRecoveryModel::BulkLogged),
             ])?));
         }
         let states = [
@@ -239,7 +243,8 @@ impl SqlParser<'_> {
         Err(self.unexpected())
     }
 
-    /// Parses `WITH ROLLBACK IMMEDIATE`, `WITH ROLLBACK AFTER n` or `WITH NO_WAIT`.
+    /// Parses an optional `WITH ROLLBACK IMMEDIATE`, `WITH ROLLBACK AFTER n` or `WITH NO_WAIT`. Returns true for the
+    /// two ROLLBACK forms.
     fn rollback_after(&mut self) -> Result<bool, SqlError> {
         if !self.is_word("WITH")
             || !matches!(self.peek_at(1), SqlTokenKind::Word(word) if ["rollback", "no_wait"].contains(&word.to_lowercase().as_str()))

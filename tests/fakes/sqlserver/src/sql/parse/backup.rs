@@ -3,7 +3,7 @@
 use super::SqlParser;
 use crate::interface::{SqlType, SqlValue};
 use crate::sql::syntax::{
-    BackupStatement, RestoreKind, RestoreRecoveryOption, RestoreStatement, SqlExpression, SqlNameOrVariable,
+    BackupStatement, RestoreRecoveryOption, RestoreStatement, RestoreStatementKind, SqlExpression, SqlNameOrVariable,
     SqlStatementKind,
 };
 use crate::sql::token::SqlTokenKind;
@@ -114,18 +114,18 @@ impl SqlParser<'_> {
     pub(super) fn restore(&mut self) -> Result<SqlStatementKind, SqlError> {
         self.at += 1;
         let kinds = [
-            ("DATABASE", RestoreKind::Database),
-            ("LOG", RestoreKind::Log),
-            ("HEADERONLY", RestoreKind::HeaderOnly),
-            ("FILELISTONLY", RestoreKind::FileListOnly),
-            ("VERIFYONLY", RestoreKind::VerifyOnly),
-            ("LABELONLY", RestoreKind::LabelOnly),
+            ("DATABASE", RestoreStatementKind::Database),
+            ("LOG", RestoreStatementKind::Log),
+            ("HEADERONLY", RestoreStatementKind::HeaderOnly),
+            ("FILELISTONLY", RestoreStatementKind::FileListOnly),
+            ("VERIFYONLY", RestoreStatementKind::VerifyOnly),
+            ("LABELONLY", RestoreStatementKind::LabelOnly),
         ];
         let Some((_, what)) = kinds.iter().find(|(word, _)| self.is_word(word)) else {
             return Err(self.unexpected());
         };
         self.at += 1;
-        let named = matches!(what, RestoreKind::Database | RestoreKind::Log);
+        let named = matches!(what, RestoreStatementKind::Database | RestoreStatementKind::Log);
         let database = if named { Some(self.name_or_variable()?) } else { None };
         let mut restore = RestoreStatement {
             kind: *what,

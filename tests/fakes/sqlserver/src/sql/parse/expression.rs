@@ -2,7 +2,7 @@
 
 use super::SqlParser;
 use crate::interface::{SqlType, SqlValue};
-use crate::sql::syntax::{BinaryOperator, SqlExpression};
+use crate::sql::syntax::{SqlBinaryOperator, SqlExpression};
 use crate::sql::token::SqlTokenKind;
 use crate::world::SqlError;
 
@@ -90,7 +90,7 @@ impl SqlParser<'_> {
         let mut left = self.conjunction()?;
         while self.eat_keyword("OR") {
             self.count_operator()?;
-            left = binary(BinaryOperator::Or, left, self.conjunction()?);
+            left = binary(SqlBinaryOperator::Or, left, self.conjunction()?);
         }
         Ok(left)
     }
@@ -99,7 +99,7 @@ impl SqlParser<'_> {
         let mut left = self.negation()?;
         while self.eat_keyword("AND") {
             self.count_operator()?;
-            left = binary(BinaryOperator::And, left, self.negation()?);
+            left = binary(SqlBinaryOperator::And, left, self.negation()?);
         }
         Ok(left)
     }
@@ -114,15 +114,15 @@ impl SqlParser<'_> {
     fn comparison(&mut self) -> Result<SqlExpression, SqlError> {
         let left = self.sum()?;
         let signs = [
-            ("=", BinaryOperator::Equal),
-            ("<>", BinaryOperator::Unequal),
-            ("!=", BinaryOperator::Unequal),
-            ("<=", BinaryOperator::LessOrEqual),
-            (">=", BinaryOperator::GreaterOrEqual),
-            ("!<", BinaryOperator::GreaterOrEqual),
-            ("!>", BinaryOperator::LessOrEqual),
-            ("<", BinaryOperator::Less),
-            (">", BinaryOperator::Greater),
+            ("=", SqlBinaryOperator::Equal),
+            ("<>", SqlBinaryOperator::Unequal),
+            ("!=", SqlBinaryOperator::Unequal),
+            ("<=", SqlBinaryOperator::LessOrEqual),
+            (">=", SqlBinaryOperator::GreaterOrEqual),
+            ("!<", SqlBinaryOperator::GreaterOrEqual),
+            ("!>", SqlBinaryOperator::LessOrEqual),
+            ("<", SqlBinaryOperator::Less),
+            (">", SqlBinaryOperator::Greater),
         ];
         if let Some((_, sign)) = signs.iter().find(|(text, _)| self.is_symbol(text)) {
             self.at += 1;
@@ -168,10 +168,10 @@ impl SqlParser<'_> {
         let mut left = self.product()?;
         loop {
             let sign = match self.peek() {
-                SqlTokenKind::Symbol("+") => BinaryOperator::Add,
-                SqlTokenKind::Symbol("-") => BinaryOperator::Subtract,
-                SqlTokenKind::Symbol("&") => BinaryOperator::BitAnd,
-                SqlTokenKind::Symbol("|") => BinaryOperator::BitOr,
+                SqlTokenKind::Symbol("+") => SqlBinaryOperator::Add,
+                SqlTokenKind::Symbol("-") => SqlBinaryOperator::Subtract,
+                SqlTokenKind::Symbol("&") => SqlBinaryOperator::BitAnd,
+                SqlTokenKind::Symbol("|") => SqlBinaryOperator::BitOr,
                 _ => return Ok(left),
             };
             self.at += 1;
@@ -184,9 +184,9 @@ impl SqlParser<'_> {
         let mut left = self.unary()?;
         loop {
             let sign = match self.peek() {
-                SqlTokenKind::Symbol("*") => BinaryOperator::Multiply,
-                SqlTokenKind::Symbol("/") => BinaryOperator::Divide,
-                SqlTokenKind::Symbol("%") => BinaryOperator::Modulo,
+                SqlTokenKind::Symbol("*") => SqlBinaryOperator::Multiply,
+                SqlTokenKind::Symbol("/") => SqlBinaryOperator::Divide,
+                SqlTokenKind::Symbol("%") => SqlBinaryOperator::Modulo,
                 _ => return Ok(left),
             };
             self.at += 1;
@@ -332,7 +332,8 @@ impl SqlParser<'_> {
         let mut parts = self.multipart_name()?;
         if self.eat_symbol("(") {
             let distinct = self.eat_keyword("DISTINCT");
-            // The first argument of DATEDIFF and similar functions is a bare keyword.
+            // In DATEDIFF and similar functions, the first argument is a keyword such as `second`. It is parsed here as
+            // if it were a column name.
             let arguments = if self.is_symbol(")") { Vec::new() } else { self.list(SqlParser::expression)? };
             self.expect_symbol(")")?;
             return Ok(SqlExpression::Call { name: parts, arguments, distinct });
@@ -385,7 +386,7 @@ impl SqlParser<'_> {
     }
 }
 
-fn binary(sign: BinaryOperator, left: SqlExpression, right: SqlExpression) -> SqlExpression {
+fn binary(sign: SqlBinaryOperator, left: SqlExpression, right: SqlExpression) -> SqlExpression {
     SqlExpression::Binary { operator: sign, left: Box::new(left), right: Box::new(right) }
 }
 

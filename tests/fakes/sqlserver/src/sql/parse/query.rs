@@ -3,7 +3,7 @@
 use super::SqlParser;
 use super::expression::is_reserved;
 use crate::sql::syntax::{
-    JoinKind, SelectClause, SelectListItem, SelectQuery, SelectQueryBody, SqlExpression, TableSource,
+    FromClauseSource, SelectClause, SelectListItem, SelectQuery, SelectQueryBody, SqlExpression, SqlJoinKind,
 };
 use crate::sql::token::SqlTokenKind;
 use crate::world::SqlError;
@@ -166,45 +166,51 @@ impl SqlParser<'_> {
         })
     }
 
-    fn sources(&mut self) -> Result<TableSource, SqlError> {
+    fn sources(&mut self) -> Result<FromClauseSource, SqlError> {
         let mut left = self.joined()?;
         while self.eat_symbol(",") {
             self.count_operator()?;
             let right = self.joined()?;
-            left = TableSource::Join { kind: JoinKind::Cross, left: Box::new(left), right: Box::new(right), on: None };
+            left = FromClauseSource::Join {
+                kind: SqlJoinKind::Cross,
+                left: Box::new(left),
+                right: Box::new(right),
+                on: None,
+            };
         }
         Ok(left)
     }
 
-    fn joined(&mut self) -> Result<TableSource, SqlError> {
+    fn joined(&mut self) -> Result<FromClauseSource, SqlError> {
         let mut left = self.source()?;
         loop {
             let kind = if self.eat_keywords(&["INNER", "JOIN"]) || self.eat_keyword("JOIN") {
-                JoinKind::Inner
+                SqlJoinKind::Inner
             } else if self.eat_keywords(&["LEFT", "OUTER", "JOIN"]) || self.eat_keywords(&["LEFT", "JOIN"]) {
-                JoinKind::Left
+                SqlJoinKind::Left
             } else if self.eat_keywords(&["RIGHT", "OUTER", "JOIN"]) || self.eat_keywords(&["RIGHT", "JOIN"]) {
-                JoinKind::Right
+                SqlJoinKind::Right
             } else if self.eat_keywords(&["FULL", "OUTER", "JOIN"]) || self.eat_keywords(&["FULL", "JOIN"]) {
-                JoinKind::Full
+                SqlJoinKind::Full
             } else if self.eat_keywords(&["CROSS", "JOIN"]) {
-                JoinKind::Cross
+                SqlJoinKind::Cross
             } else {
                 return Ok(left);
             };
             self.count_operator()?;
             let right = Box::new(self.source()?);
-            let on = if matches!(kind, JoinKind::Inner | JoinKind::Left | JoinKind::Right | JoinKind::Full) {
+            let on = if matches!(kind, SqlJoinKind::Inner | SqlJoinKind::Left | SqlJoinKind::Right | SqlJoinKind::Full)
+            {
                 self.expect("ON")?;
                 Some(self.expression()?)
             } else {
                 None
             };
-            left = TableSource::Join { kind, left: Box::new(left), right, on };
+            left = FromClauseSource::Join { kind, left: Box::new(left), right, on };
         }
     }
 
-    fn source(&mut self) -> Result<TableSource, SqlError> {
+    fn source(&mut self) -> Result<FromClauseSource, SqlError> {
         if self.eat_symbol("(") {
             if self.eat_keyword("VALUES") {
                 let rows = self.list(SqlParser::value_row)?;
@@ -212,7 +218,7 @@ impl SqlParser<'_> {
                 self.eat_keyword("AS");
                 let alias = self.name()?;
                 let columns = self.column_names()?;
-                return Ok(TableSource::Values { rows, alias, columns });
+                return Ok(FromClauseSource::Values { rows, alias, columns });
             }
             if !self.is_word("SELECT") && !self.is_symbol("(") {
                 let inner = self.nested(SqlParser::joined)?;
@@ -224,7 +230,7 @@ impl SqlParser<'_> {
             self.eat_keyword("AS");
             let alias = self.name()?;
             let columns = self.column_names()?;
-            return Ok(TableSource::Derived { query, alias, columns });
+            return Ok(FromClauseSource::Derived { query, alias, columns });
         }
         if let SqlTokenKind::Word(word) = self.peek()
             && is_reserved(word)
@@ -246,7 +252,7 @@ impl SqlParser<'_> {
             self.list(SqlParser::name)?;
             self.expect_symbol(")")?;
         }
-        Ok(TableSource::Object { name, arguments, alias })
+        Ok(FromClauseSource::Object { name, arguments, alias })
     }
 
     pub(super) fn value_row(&mut self) -> Result<Vec<SqlExpression>, SqlError> {

@@ -3,7 +3,8 @@
 use super::SqlParser;
 use crate::interface::{SqlType, SqlValue};
 use crate::sql::syntax::{
-    ExecuteStatement, InsertSource, InsertStatement, ProcedureArgument, SqlExpression, SqlStatement, SqlStatementKind,
+    InsertStatement, SqlExecuteStatement, SqlExpression, SqlInsertSource, SqlStatement, SqlStatementKind,
+    StoredProcedureArgument,
 };
 use crate::sql::token::SqlTokenKind;
 use crate::world::SqlError;
@@ -218,11 +219,11 @@ impl SqlParser<'_> {
             self.expect_symbol(")")?;
         }
         let source = if self.eat_keyword("VALUES") {
-            InsertSource::Rows(self.list(SqlParser::value_row)?)
+            SqlInsertSource::Rows(self.list(SqlParser::value_row)?)
         } else if self.eat_keywords(&["DEFAULT", "VALUES"]) {
-            InsertSource::Defaults
+            SqlInsertSource::Defaults
         } else {
-            InsertSource::Query(Box::new(self.query()?))
+            SqlInsertSource::Query(Box::new(self.query()?))
         };
         Ok(SqlStatementKind::Insert(InsertStatement { table, columns, source }))
     }
@@ -240,12 +241,12 @@ impl SqlParser<'_> {
             let current_value = || Box::new(SqlExpression::Column { table: None, name: column.clone() });
             let value = match operation {
                 "+=" => SqlExpression::Binary {
-                    operator: crate::sql::syntax::BinaryOperator::Add,
+                    operator: crate::sql::syntax::SqlBinaryOperator::Add,
                     left: current_value(),
                     right: Box::new(value),
                 },
                 "-=" => SqlExpression::Binary {
-                    operator: crate::sql::syntax::BinaryOperator::Subtract,
+                    operator: crate::sql::syntax::SqlBinaryOperator::Subtract,
                     left: current_value(),
                     right: Box::new(value),
                 },
@@ -368,8 +369,8 @@ impl SqlParser<'_> {
         if self.eat_symbol("(") {
             let value = self.expression()?;
             self.expect_symbol(")")?;
-            let statement = ProcedureArgument { name: "@stmt".into(), value, output: false };
-            return Ok(SqlStatementKind::Execute(ExecuteStatement {
+            let statement = StoredProcedureArgument { name: "@stmt".into(), value, output: false };
+            return Ok(SqlStatementKind::Execute(SqlExecuteStatement {
                 into,
                 procedure: vec!["sp_executesql".into()],
                 arguments: vec![statement],
@@ -386,10 +387,10 @@ impl SqlParser<'_> {
         if more {
             arguments = self.list(SqlParser::argument)?;
         }
-        Ok(SqlStatementKind::Execute(ExecuteStatement { into, procedure, arguments }))
+        Ok(SqlStatementKind::Execute(SqlExecuteStatement { into, procedure, arguments }))
     }
 
-    fn argument(&mut self) -> Result<ProcedureArgument, SqlError> {
+    fn argument(&mut self) -> Result<StoredProcedureArgument, SqlError> {
         let mut name = String::new();
         if let SqlTokenKind::Variable(found) = self.peek().clone()
             && matches!(self.peek_at(1), SqlTokenKind::Symbol("="))
@@ -412,6 +413,6 @@ impl SqlParser<'_> {
             _ => self.sum()?,
         };
         let output = self.eat_keyword("OUTPUT") || self.eat_keyword("OUT");
-        Ok(ProcedureArgument { name, value, output })
+        Ok(StoredProcedureArgument { name, value, output })
     }
 }

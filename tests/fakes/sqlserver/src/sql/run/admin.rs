@@ -4,7 +4,7 @@ use super::super::batch::{SqlBatchExecutor, SqlExecutionContext, done};
 use super::super::syntax::{AlterAvailabilityGroupAction, AlterDatabaseAction};
 use crate::interface::{SqlResponsePart, SqlValue};
 use crate::world::SqlError;
-use crate::world::database::{DatabaseState, RecoveryModel, SimulatedDatabase, UserAccessMode};
+use crate::world::database::{DatabaseRecoveryModel, DatabaseState, DatabaseUserAccessMode, SimulatedDatabase};
 use crate::world::failover::ExternalClusterSessionFlag;
 use crate::world::log::TransactionLog;
 use crate::world::lsn::Lsn;
@@ -132,7 +132,8 @@ pub fn alter_database(
             AlterDatabaseAction::Resume => host.world.resume_movement(instance, &name)?,
             AlterDatabaseAction::Leave => host.world.leave_group(instance, &name)?,
             AlterDatabaseAction::Join(group) => match host.world.join_database(instance, &name, group, alive) {
-                // Messages of class 10 or below, such as 41145, are informational, so the statement succeeds.
+                // SQL Server messages of severity 10 or below, such as 41145, are informational. The statement still
+                // succeeds.
                 Err(messages) if messages.class <= 10 => {
                     return Ok(messages
                         .messages(line)
@@ -168,13 +169,13 @@ fn set_options(host: &mut SqlExecutionContext<'_>, name: &str, action: &AlterDat
         }
     }
     let others = host.sessions.using_database(&own_name, Some(host.spid));
-    let single = database.access == UserAccessMode::Single;
+    let single = database.access == DatabaseUserAccessMode::Single;
     match action {
         AlterDatabaseAction::Access { access, rollback } => {
             if single && !others.is_empty() && !rollback {
                 return Err(SqlError::new(5064, &[&own_name]));
             }
-            if *access != UserAccessMode::Multi && !others.is_empty() {
+            if *access != DatabaseUserAccessMode::Multi && !others.is_empty() {
                 if !rollback {
                     return Err(SqlError::new(5061, &[&own_name]));
                 }
@@ -187,7 +188,7 @@ fn set_options(host: &mut SqlExecutionContext<'_>, name: &str, action: &AlterDat
             let database =
                 host.world.database_mut(host.instance, name).expect("the caller checked that the database exists");
             database.recovery = *model;
-            if *model == RecoveryModel::Simple {
+            if *model == DatabaseRecoveryModel::Simple {
                 database.log_backed_up_to = None;
             }
         }
@@ -291,8 +292,8 @@ impl crate::world::SimulationState {
             standby: None,
             ready_to_roll_forward: false,
             read_only: false,
-            access: UserAccessMode::Multi,
-            recovery: if id <= 4 { RecoveryModel::Simple } else { RecoveryModel::Full },
+            access: DatabaseUserAccessMode::Multi,
+            recovery: if id <= 4 { DatabaseRecoveryModel::Simple } else { DatabaseRecoveryModel::Full },
             log_backed_up_to: None,
             last_full_backup: None,
             hadr: None,

@@ -1,8 +1,8 @@
 //! Transactions: tracks a session's uncommitted changes, and commits or rolls them back.
 
-use super::super::batch::{PendingSqlOperation, SqlExecutionContext, StatementResult, done};
+use super::super::batch::{PendingSqlOperation, SqlExecutionContext, SqlStatementResult, done};
 use super::super::session::OpenTransaction;
-use super::super::table::{StatementChanges, recheck_unique};
+use super::super::table::{SqlStatementChanges, recheck_unique};
 use crate::interface::SqlResponsePart;
 use crate::world::SqlError;
 use std::collections::BTreeMap;
@@ -23,12 +23,12 @@ pub fn begin(context: &mut SqlExecutionContext<'_>) -> Vec<SqlResponsePart> {
     vec![done(None)]
 }
 
-/// Adds a statement's changes to the open transaction, or autocommits them.
+/// Adds a statement's changes to the session's open transaction. If no transaction is open, commits them immediately.
 pub fn store(
     context: &mut SqlExecutionContext<'_>,
     database: &str,
-    changed: StatementChanges,
-) -> Result<StatementResult, SqlError> {
+    changed: SqlStatementChanges,
+) -> Result<SqlStatementResult, SqlError> {
     let answers = vec![done(Some(changed.rows))];
     context.world.next_row += changed.rows;
     let epoch = context.world.database(context.instance, database).map_or(0, |item| item.epoch);
@@ -44,21 +44,21 @@ pub fn store(
         let key = database.to_lowercase();
         transaction.touched.insert(key.clone(), epoch);
         transaction.changes.entry(key).or_default().extend(changed.changes);
-        return Ok(StatementResult::Answers(answers));
+        return Ok(SqlStatementResult::Answers(answers));
     }
     if changed.changes.is_empty() {
-        return Ok(StatementResult::Answers(answers));
+        return Ok(SqlStatementResult::Answers(answers));
     }
     let commit = context.world.commit(context.instance, database, changed.changes)?;
-    Ok(StatementResult::Pending(PendingSqlOperation::Commit { commits: vec![commit], answers }))
+    Ok(SqlStatementResult::Pending(PendingSqlOperation::Commit { commits: vec![commit], answers }))
 }
 
-pub fn commit(context: &mut SqlExecutionContext<'_>) -> Result<StatementResult, SqlError> {
+pub fn commit(context: &mut SqlExecutionContext<'_>) -> Result<SqlStatementResult, SqlError> {
     let session = context.sessions.all.get_mut(&context.spid).expect("the executing session is open");
     let Some(transaction) = &mut session.transaction else { return Err(SqlError::new(3902, &[])) };
     if transaction.count > 1 {
         transaction.count -= 1;
-        return Ok(StatementResult::Answers(vec![done(None)]));
+        return Ok(SqlStatementResult::Answers(vec![done(None)]));
     }
     let changes = session.transaction.take().map(|item| item.changes).unwrap_or_default();
     let mut commits = Vec::new();
@@ -74,7 +74,7 @@ pub fn commit(context: &mut SqlExecutionContext<'_>) -> Result<StatementResult, 
         recheck_unique(&context.world.log_of(found).tables(found.fork, found.end), &changes)?;
         commits.push(context.world.commit(context.instance, &database, changes)?);
     }
-    Ok(StatementResult::Pending(PendingSqlOperation::Commit { commits, answers: vec![done(None)] }))
+    Ok(SqlStatementResult::Pending(PendingSqlOperation::Commit { commits, answers: vec![done(None)] }))
 }
 
 pub fn rollback(context: &mut SqlExecutionContext<'_>) -> Result<Vec<SqlResponsePart>, SqlError> {

@@ -2,12 +2,12 @@
 
 use super::super::evaluate::{QualifiedColumn, RowEvaluationScope};
 use super::super::reader::SqlQueryContext;
-use super::super::rows::ResultSet;
-use super::super::syntax::{JoinKind, SqlExpression, TableSource};
+use super::super::rows::SqlResultSet;
+use super::super::syntax::{FromClauseSource, SqlExpression, SqlJoinKind};
 use super::super::value::wider;
 use super::super::view;
 use super::{bind_columns, renamed};
-use crate::interface::{ResultColumn, SqlValue};
+use crate::interface::{ResultSetColumn, SqlValue};
 use crate::world::SqlError;
 
 /// The rows of a FROM source, with each column qualified by its table name.
@@ -16,33 +16,33 @@ pub(super) struct FromClauseRows {
     pub rows: Vec<Vec<SqlValue>>,
 }
 
-/// Limit on intermediate rows in a query. Exceeding it indicates a bug in the test.
+/// The maximum number of rows that a join may produce. Exceeding it indicates a bug in the test.
 const ROWS_MAX: usize = 1_000_000;
 
 impl SqlQueryContext<'_> {
     pub(super) fn source(
         &self,
-        source: &TableSource,
+        source: &FromClauseSource,
         outer: Option<&RowEvaluationScope<'_>>,
     ) -> Result<FromClauseRows, SqlError> {
         match source {
-            TableSource::Object { name, arguments, alias } => {
+            FromClauseSource::Object { name, arguments, alias } => {
                 let rows = self.object(name, arguments.as_deref(), outer)?;
                 let table_name = alias.as_deref().or(name.last().map(String::as_str)).unwrap_or("");
                 Ok(FromClauseRows { columns: bind_columns(table_name, &rows.columns), rows: rows.rows })
             }
-            TableSource::Derived { query, alias, columns } => {
+            FromClauseSource::Derived { query, alias, columns } => {
                 let rows = renamed(self.query(query, outer)?, columns)?;
                 Ok(FromClauseRows { columns: bind_columns(alias, &rows.columns), rows: rows.rows })
             }
-            TableSource::Values { rows, alias, columns } => {
-                let mut result = ResultSet::default();
+            FromClauseSource::Values { rows, alias, columns } => {
+                let mut result = SqlResultSet::default();
                 for row in rows {
                     let empty = RowEvaluationScope::EMPTY;
                     let scope = outer.unwrap_or(&empty);
                     let kinds = row.iter().map(|item| self.infer_type(item, scope)).collect::<Result<Vec<_>, _>>()?;
                     if result.columns.is_empty() {
-                        let column = |kind| ResultColumn { name: String::new(), kind, nullable: true };
+                        let column = |kind| ResultSetColumn { name: String::new(), kind, nullable: true };
                         result.columns = kinds.iter().copied().map(column).collect();
                     }
                     if kinds.len() != result.columns.len() {
@@ -56,7 +56,7 @@ impl SqlQueryContext<'_> {
                 let result = renamed(result, columns)?;
                 Ok(FromClauseRows { columns: bind_columns(alias, &result.columns), rows: result.rows })
             }
-            TableSource::Join { kind, left, right, on } => self.join(*kind, left, right, on.as_ref(), outer),
+            FromClauseSource::Join { kind, left, right, on } => self.join(*kind, left, right, on.as_ref(), outer),
         }
     }
 
@@ -65,7 +65,7 @@ impl SqlQueryContext<'_> {
         name: &[String],
         arguments: Option<&[SqlExpression]>,
         outer: Option<&RowEvaluationScope<'_>>,
-    ) -> Result<ResultSet, SqlError> {
+    ) -> Result<SqlResultSet, SqlError> {
         let values = match arguments {
             Some(arguments) => {
                 let empty = RowEvaluationScope::EMPTY;
@@ -79,9 +79,9 @@ impl SqlQueryContext<'_> {
 
     fn join(
         &self,
-        kind: JoinKind,
-        left: &TableSource,
-        right: &TableSource,
+        kind: SqlJoinKind,
+        left: &FromClauseSource,
+        right: &FromClauseSource,
         on: Option<&SqlExpression>,
         outer: Option<&RowEvaluationScope<'_>>,
     ) -> Result<FromClauseRows, SqlError> {
@@ -115,11 +115,11 @@ impl SqlQueryContext<'_> {
                     return Err(SqlError::unsupported("a join of a million rows"));
                 }
             }
-            if !matched && matches!(kind, JoinKind::Left | JoinKind::Full) {
+            if !matched && matches!(kind, SqlJoinKind::Left | SqlJoinKind::Full) {
                 rows.push(item.iter().cloned().chain(vec![SqlValue::Null; right.columns.len()]).collect());
             }
         }
-        if matches!(kind, JoinKind::Right | JoinKind::Full) {
+        if matches!(kind, SqlJoinKind::Right | SqlJoinKind::Full) {
             for (other, _) in right.rows.iter().zip(&right_matched).filter(|(_, right_matched)| !**right_matched) {
                 rows.push(vec![SqlValue::Null; left.columns.len()].into_iter().chain(other.iter().cloned()).collect());
             }

@@ -2,18 +2,23 @@
 //! a stored procedure or a test must start them.
 
 use crate::disk::{join_path, local_path};
-use crate::interface::Spid;
-use crate::sql::backup::media::BackupMedia;
-use crate::sql::backup::{self, BackupRequest};
-use crate::sql::session::SessionTable;
-use crate::sql::syntax::{BackupStatement, RestoreKind, SqlExpression, SqlNameOrVariable};
+use crate::interface::SqlSessionId;
+use crate::sql::backup::media::SqlBackupFile;
+use crate::sql::backup::{self, SqlBackupRequest};
+use crate::sql::session::SqlSessionTable;
+use crate::sql::syntax::{BackupStatement, RestoreStatementKind, SqlExpression, SqlNameOrVariable};
 use crate::sql::value::format_file_timestamp;
 use crate::world::log::Guid;
 use crate::world::msdb::{LogShippingHistoryEntry, LogShippingJobKind};
 use crate::world::{SimulationState, SqlError};
 
 /// Runs a job and records its outcome in msdb, as SQL Server Agent does. Returns the sessions that the job disconnects.
-pub fn run(world: &mut SimulationState, instance: &str, sessions: Option<&SessionTable>, job: Guid) -> Vec<Spid> {
+pub fn run(
+    world: &mut SimulationState,
+    instance: &str,
+    sessions: Option<&SqlSessionTable>,
+    job: Guid,
+) -> Vec<SqlSessionId> {
     let now = world.clock;
     let Some(job_kind) = world
         .servers
@@ -100,7 +105,7 @@ fn back_up(world: &mut SimulationState, instance: &str, database: &str) -> Resul
     backup::take_backup(
         world,
         instance,
-        &BackupRequest { database, device: &file, user: "LSAgent", started, options: &options },
+        &SqlBackupRequest { database, device: &file, user: "LSAgent", started, options: &options },
     )?;
     let now = world.clock;
     if let Some(entry) = world
@@ -114,7 +119,7 @@ fn back_up(world: &mut SimulationState, instance: &str, database: &str) -> Resul
     Ok(format!("The backup operation was successful. Backup file: {file}"))
 }
 
-/// The names of `database_*.trn` in a directory, sorted.
+/// Returns the sorted names of a database's log backup files (`<database>_*.trn`) in a directory.
 fn log_files(directory: &str, database: &str) -> Result<Vec<String>, SqlError> {
     let unreadable = |error: std::io::Error| SqlError::new(3201, &[directory, &error.to_string()]);
     let prefix = format!("{}_", database.to_lowercase());
@@ -161,8 +166,8 @@ fn restore(
     world: &mut SimulationState,
     instance: &str,
     id: Guid,
-    sessions: Option<&SessionTable>,
-    disconnected: &mut Vec<Spid>,
+    sessions: Option<&SqlSessionTable>,
+    disconnected: &mut Vec<SqlSessionId>,
 ) -> Result<String, SqlError> {
     let Some(secondary) = world.servers[instance].msdb.shipped_to.iter().find(|entry| entry.id == id).cloned() else {
         return Err(SqlError::new(14262, &["@job_name", ""]));
@@ -178,18 +183,18 @@ fn restore(
         disconnected.extend(active_sessions);
         let undo = join_path(&secondary.destination_directory, &format!("{}.tuf", database.name));
         let end = if database.standby {
-            backup::RestoreFinalState::Standby(undo)
+            backup::DatabaseStateAfterRestore::Standby(undo)
         } else {
-            backup::RestoreFinalState::NoRecovery
+            backup::DatabaseStateAfterRestore::NoRecovery
         };
         for name in &names {
             let device = join_path(&secondary.destination_directory, name);
-            let media = BackupMedia::read(&device)?;
+            let media = SqlBackupFile::read(&device)?;
             let set = media.set(None, &device)?;
-            let applied = backup::RestoreRequest {
+            let applied = backup::SqlRestoreRequest {
                 database: &database.name,
                 user: "LSAgent",
-                what: RestoreKind::Log,
+                what: RestoreStatementKind::Log,
                 end: &end,
                 replace: false,
                 set,

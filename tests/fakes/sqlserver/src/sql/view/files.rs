@@ -1,22 +1,22 @@
-//! Directory listings of the server's file system. Microsoft does not document these features, so their result columns
-//! are based on user reports.
+//! Simulates `sys.dm_os_enumerate_filesystem` and `xp_dirtree`, which list directories on the server. Microsoft does
+//! not document them, so their result columns are based on user reports.
 
 use super::nvarchar;
 use crate::disk;
 use crate::interface::{SqlType, SqlValue};
 use crate::sql::reader::SqlQueryContext;
-use crate::sql::rows::{ResultSet, text};
+use crate::sql::rows::{SqlResultSet, text};
 use crate::sql::value::{format_value, like};
 use crate::world::SqlError;
 use crate::world::server::ServerPermission;
 
-pub fn enumerate(reader: &SqlQueryContext<'_>, arguments: &[SqlValue]) -> Result<ResultSet, SqlError> {
+pub fn enumerate(reader: &SqlQueryContext<'_>, arguments: &[SqlValue]) -> Result<SqlResultSet, SqlError> {
     reader.require_view_server_state()?;
     let [directory, pattern] = arguments else {
         return Err(SqlError::new(174, &["dm_os_enumerate_filesystem", "2"]));
     };
     let pattern = format_value(pattern).replace('%', "[%]").replace('_', "[_]").replace('*', "%").replace('?', "_");
-    let mut rows = ResultSet::of(&[
+    let mut rows = SqlResultSet::of(&[
         ("full_filesystem_path", nvarchar(512)),
         ("parent_directory", nvarchar(512)),
         ("file_or_directory_name", nvarchar(512)),
@@ -45,19 +45,19 @@ pub fn enumerate(reader: &SqlQueryContext<'_>, arguments: &[SqlValue]) -> Result
 }
 
 /// Implements the procedure `xp_dirtree 'directory', depth, files`, which lists the contents of a directory.
-pub fn tree(reader: &SqlQueryContext<'_>, directory: &str, depth: i64, files: bool) -> ResultSet {
+pub fn tree(reader: &SqlQueryContext<'_>, directory: &str, depth: i64, files: bool) -> SqlResultSet {
     let mut columns = vec![("subdirectory", nvarchar(512)), ("depth", SqlType::Int)];
     if files {
         columns.push(("file", SqlType::Int));
     }
-    let mut rows = ResultSet::of(&columns);
+    let mut rows = SqlResultSet::of(&columns);
     if reader.has_permission(ServerPermission::Sysadmin) {
         walk(&mut rows, directory, 1, if depth == 0 { 16 } else { depth.min(16) }, files);
     }
     rows
 }
 
-fn walk(rows: &mut ResultSet, directory: &str, level: i64, depth: i64, files: bool) {
+fn walk(rows: &mut SqlResultSet, directory: &str, level: i64, depth: i64, files: bool) {
     for entry in entries(directory) {
         if entry.is_directory || files {
             let mut row = vec![text(&entry.name), SqlValue::Int(i32::try_from(level).unwrap_or(i32::MAX))];

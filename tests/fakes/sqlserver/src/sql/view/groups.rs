@@ -1,15 +1,16 @@
-//! Catalog and cluster views of the availability group configuration. They list every replica, on every instance that
-//! hosts the group.
+//! Simulates the SQL Server system views that show the configuration of availability groups and their cluster. Every
+//! instance that hosts a replica of an availability group lists all of that group's replicas.
 
 use super::{GUID, SYSNAME, nvarchar};
 use crate::interface::{SqlType, SqlValue};
 use crate::sql::reader::SqlQueryContext;
-use crate::sql::rows::{ResultSet, nullable, text};
+use crate::sql::rows::{SqlResultSet, nullable, text};
 use crate::world::SqlError;
-use crate::world::group::{AvailabilityGroup, AvailabilityReplica, ClusterType};
+use crate::world::group::{AvailabilityGroup, AvailabilityGroupClusterType, AvailabilityReplica};
 use crate::world::server::ServerPermission;
 
-/// The availability groups with a replica on this instance. Empty if the login may not view definitions.
+/// Returns the availability groups that have a replica on this instance. The list is empty if the login lacks
+/// permission to see them.
 fn visible_groups<'a>(reader: &'a SqlQueryContext<'_>) -> Vec<(&'a AvailabilityGroup, &'a AvailabilityReplica)> {
     if !reader.has_permission(ServerPermission::ViewAnyDefinition)
         && !reader.has_permission(ServerPermission::AlterAnyAvailabilityGroup)
@@ -19,8 +20,8 @@ fn visible_groups<'a>(reader: &'a SqlQueryContext<'_>) -> Vec<(&'a AvailabilityG
     reader.world.groups.values().filter_map(|group| Some((group, group.replicas.get(reader.instance)?))).collect()
 }
 
-pub fn groups(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
-    let mut rows = ResultSet::of(&[
+pub fn groups(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
+    let mut rows = SqlResultSet::of(&[
         ("group_id", GUID),
         ("name", SYSNAME),
         ("resource_id", nvarchar(40)),
@@ -44,8 +45,8 @@ pub fn groups(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
         let config = &replica.known;
         let preference = ["PRIMARY", "SECONDARY_ONLY", "SECONDARY", "NONE"];
         let resource = match group.cluster {
-            ClusterType::Wsfc => text(crate::sql::value::format_guid(&group.id).to_lowercase()),
-            ClusterType::External | ClusterType::None => SqlValue::Null,
+            AvailabilityGroupClusterType::Wsfc => text(crate::sql::value::format_guid(&group.id).to_lowercase()),
+            AvailabilityGroupClusterType::External | AvailabilityGroupClusterType::None => SqlValue::Null,
         };
         rows.push(vec![
             SqlValue::Guid(group.id),
@@ -71,8 +72,8 @@ pub fn groups(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
     Ok(rows)
 }
 
-pub fn replicas(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
-    let mut rows = ResultSet::of(&[
+pub fn replicas(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
+    let mut rows = SqlResultSet::of(&[
         ("replica_id", GUID),
         ("group_id", GUID),
         ("replica_metadata_id", SqlType::Int),
@@ -129,8 +130,8 @@ pub fn replicas(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
     Ok(rows)
 }
 
-pub fn databases(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
-    let mut rows = ResultSet::of(&[("group_id", GUID), ("group_database_id", GUID), ("database_name", SYSNAME)]);
+pub fn databases(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
+    let mut rows = SqlResultSet::of(&[("group_id", GUID), ("group_database_id", GUID), ("database_name", SYSNAME)]);
     if !reader.can_view_databases() {
         return Ok(rows);
     }
@@ -142,9 +143,9 @@ pub fn databases(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
     Ok(rows)
 }
 
-pub fn replica_cluster_states(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
+pub fn replica_cluster_states(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
     reader.require_view_server_state()?;
-    let mut rows = ResultSet::of(&[
+    let mut rows = SqlResultSet::of(&[
         ("replica_id", GUID),
         ("replica_server_name", nvarchar(256)),
         ("group_id", GUID),
@@ -167,14 +168,14 @@ pub fn replica_cluster_states(reader: &SqlQueryContext<'_>) -> Result<ResultSet,
     Ok(rows)
 }
 
-pub fn cluster_nodes(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
+pub fn cluster_nodes(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
     reader.require_view_server_state()?;
-    let mut rows = ResultSet::of(&[
+    let mut rows = SqlResultSet::of(&[
         ("group_name", nvarchar(256)),
         ("replica_server_name", nvarchar(256)),
         ("node_name", nvarchar(256)),
     ]);
-    for group in reader.world.groups.values().filter(|group| group.cluster == ClusterType::Wsfc) {
+    for group in reader.world.groups.values().filter(|group| group.cluster == AvailabilityGroupClusterType::Wsfc) {
         let Some(replica) = group.replicas.get(reader.instance) else { continue };
         for name in replica.known.members.keys() {
             let node = reader.world.servers.get(name).map(|server| server.node.as_str());
@@ -184,8 +185,8 @@ pub fn cluster_nodes(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError
     Ok(rows)
 }
 
-pub fn listeners(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
-    let mut rows = ResultSet::of(&[
+pub fn listeners(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
+    let mut rows = SqlResultSet::of(&[
         ("group_id", GUID),
         ("listener_id", nvarchar(36)),
         ("dns_name", nvarchar(63)),
@@ -208,9 +209,9 @@ pub fn listeners(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
     Ok(rows)
 }
 
-pub fn routing_lists(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
+pub fn routing_lists(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
     let mut rows =
-        ResultSet::of(&[("replica_id", GUID), ("routing_priority", SqlType::Int), ("read_only_replica_id", GUID)]);
+        SqlResultSet::of(&[("replica_id", GUID), ("routing_priority", SqlType::Int), ("read_only_replica_id", GUID)]);
     for (_, replica) in visible_groups(reader) {
         for member in replica.known.members.values() {
             for (at, name) in member.routing_list.iter().enumerate() {
@@ -224,14 +225,14 @@ pub fn routing_lists(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError
     Ok(rows)
 }
 
-/// The WSFC cluster, if there is one and this instance's node has quorum.
+/// Returns the Windows Server Failover Cluster (WSFC), if there is one and this instance's node has quorum.
 fn quorate_cluster<'a>(reader: &'a SqlQueryContext<'_>) -> Option<&'a crate::world::cluster::WsfcCluster> {
     reader.world.cluster.as_ref().filter(|_| reader.world.has_quorum(reader.instance))
 }
 
-pub fn cluster(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
+pub fn cluster(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
     reader.require_view_server_state()?;
-    let mut rows = ResultSet::of(&[
+    let mut rows = SqlResultSet::of(&[
         ("cluster_name", SYSNAME),
         ("quorum_type", SqlType::TinyInt),
         ("quorum_type_desc", SqlType::VarChar { length: 50 }),
@@ -251,9 +252,9 @@ pub fn cluster(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
     Ok(rows)
 }
 
-pub fn cluster_members(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
+pub fn cluster_members(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
     reader.require_view_server_state()?;
-    let mut rows = ResultSet::of(&[
+    let mut rows = SqlResultSet::of(&[
         ("member_name", SYSNAME),
         ("member_type", SqlType::TinyInt),
         ("member_type_desc", nvarchar(50)),

@@ -1,18 +1,18 @@
-//! The msdb tables for backups, restores and jobs.
+//! Simulates the tables in SQL Server's msdb database that record backups, restores and Agent jobs.
 
 use super::{GUID, LSN, SYSNAME, nvarchar};
 use crate::interface::{SqlType, SqlValue};
 use crate::sql::reader::SqlQueryContext;
-use crate::sql::rows::{ResultSet, nullable, text};
+use crate::sql::rows::{SqlResultSet, nullable, text};
 use crate::world::SqlError;
-use crate::world::msdb::MsdbState;
+use crate::world::msdb::MsdbDatabaseState;
 use crate::world::server::ServerPermission;
 
-pub(super) fn msdb<'a>(reader: &'a SqlQueryContext<'_>) -> &'a MsdbState {
+pub(super) fn msdb<'a>(reader: &'a SqlQueryContext<'_>) -> &'a MsdbDatabaseState {
     &reader.server().msdb
 }
 
-/// The log shipping and SQL Server Agent tables require sysadmin.
+/// Fails unless the login is a sysadmin, which is required to read the log shipping and SQL Server Agent tables.
 pub(super) fn require_sysadmin_for_table(reader: &SqlQueryContext<'_>, table: &str) -> Result<(), SqlError> {
     if reader.has_permission(ServerPermission::Sysadmin) {
         return Ok(());
@@ -28,8 +28,8 @@ pub(super) fn file(name: &Option<String>) -> SqlValue {
     nullable(name.as_deref(), text)
 }
 
-pub fn backups(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
-    let mut rows = ResultSet::of(&[
+pub fn backups(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
+    let mut rows = SqlResultSet::of(&[
         ("backup_set_id", SqlType::Int),
         ("backup_set_uuid", GUID),
         ("media_set_id", SqlType::Int),
@@ -92,8 +92,8 @@ pub fn backups(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
     Ok(rows)
 }
 
-pub fn media(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
-    let mut rows = ResultSet::of(&[
+pub fn media(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
+    let mut rows = SqlResultSet::of(&[
         ("media_set_id", SqlType::Int),
         ("family_sequence_number", SqlType::TinyInt),
         ("physical_device_name", nvarchar(260)),
@@ -114,8 +114,8 @@ pub fn media(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
     Ok(rows)
 }
 
-pub fn restores(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
-    let mut rows = ResultSet::of(&[
+pub fn restores(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
+    let mut rows = SqlResultSet::of(&[
         ("restore_history_id", SqlType::Int),
         ("restore_date", SqlType::DateTime),
         ("destination_database_name", SYSNAME),
@@ -150,9 +150,9 @@ pub fn restores(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
     Ok(rows)
 }
 
-pub fn jobs(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
+pub fn jobs(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
     require_sysadmin_for_table(reader, "sysjobs")?;
-    let mut rows = ResultSet::of(&[
+    let mut rows = SqlResultSet::of(&[
         ("job_id", GUID),
         ("name", SYSNAME),
         ("enabled", SqlType::TinyInt),
@@ -173,9 +173,9 @@ pub fn jobs(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
     Ok(rows)
 }
 
-pub fn job_schedules(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
+pub fn job_schedules(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
     require_sysadmin_for_table(reader, "sysjobschedules")?;
-    let mut rows = ResultSet::of(&[
+    let mut rows = SqlResultSet::of(&[
         ("schedule_id", SqlType::Int),
         ("job_id", GUID),
         ("next_run_date", SqlType::Int),
@@ -190,16 +190,16 @@ pub fn job_schedules(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError
 }
 
 /// Returns the rows of the msdb table `log_shipping_monitor_alert`.
-pub fn alert(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
+pub fn alert(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
     require_sysadmin_for_table(reader, "log_shipping_monitor_alert")?;
-    let mut rows = ResultSet::of(&[("alert_job_id", GUID)]);
+    let mut rows = SqlResultSet::of(&[("alert_job_id", GUID)]);
     rows.rows.extend(reader.server().msdb.alert_job.map(|id| vec![SqlValue::Guid(id)]));
     Ok(rows)
 }
 
-pub fn job_activity(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
+pub fn job_activity(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
     require_sysadmin_for_table(reader, "sysjobactivity")?;
-    let mut rows = ResultSet::of(&[
+    let mut rows = SqlResultSet::of(&[
         ("session_id", SqlType::Int),
         ("job_id", GUID),
         ("run_requested_date", SqlType::DateTime),
@@ -225,9 +225,9 @@ pub fn job_activity(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError>
 }
 
 /// Returns the SQL Server Agent job history, which contains only the last run of each job.
-pub fn job_history(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
+pub fn job_history(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
     require_sysadmin_for_table(reader, "sysjobhistory")?;
-    let mut rows = ResultSet::of(&[
+    let mut rows = SqlResultSet::of(&[
         ("instance_id", SqlType::Int),
         ("job_id", GUID),
         ("step_id", SqlType::Int),

@@ -3,12 +3,12 @@
 use super::{GUID, LSN, SYSNAME, nvarchar};
 use crate::interface::{SqlType, SqlValue};
 use crate::sql::reader::SqlQueryContext;
-use crate::sql::rows::{ResultSet, nullable, text};
+use crate::sql::rows::{SqlResultSet, nullable, text};
 use crate::world::SqlError;
 use crate::world::server::ServerPermission;
 
-pub fn databases(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
-    let mut rows = ResultSet::of(&[
+pub fn databases(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
+    let mut rows = SqlResultSet::of(&[
         ("name", SYSNAME),
         ("database_id", SqlType::Int),
         ("source_database_id", SqlType::Int),
@@ -32,7 +32,8 @@ pub fn databases(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
         ("group_database_id", GUID),
     ]);
     for database in reader.server().databases.values() {
-        // Only database ids above 2 need the permission, because every login can see master (1) and tempdb (2).
+        // Every login can see master (id 1) and tempdb (id 2). Other databases are hidden from logins that may not view
+        // databases.
         if database.id > 2 && !reader.can_view_databases() {
             continue;
         }
@@ -68,8 +69,8 @@ pub fn databases(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
     Ok(rows)
 }
 
-pub fn files(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
-    let mut rows = ResultSet::of(&[
+pub fn files(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
+    let mut rows = SqlResultSet::of(&[
         ("database_id", SqlType::Int),
         ("file_id", SqlType::Int),
         ("type", SqlType::TinyInt),
@@ -102,8 +103,8 @@ pub fn files(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
     Ok(rows)
 }
 
-pub fn recovery_status(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
-    let mut rows = ResultSet::of(&[
+pub fn recovery_status(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
+    let mut rows = SqlResultSet::of(&[
         ("database_id", SqlType::Int),
         ("database_guid", GUID),
         ("family_guid", GUID),
@@ -131,8 +132,8 @@ pub fn recovery_status(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlErr
 
 /// Returns the database mirroring view. The simulator does not model mirroring, so the view shows every database as not
 /// mirrored.
-pub fn mirroring(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
-    let mut rows = ResultSet::of(&[
+pub fn mirroring(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
+    let mut rows = SqlResultSet::of(&[
         ("database_id", SqlType::Int),
         ("mirroring_guid", GUID),
         ("mirroring_state", SqlType::TinyInt),
@@ -149,8 +150,8 @@ pub fn mirroring(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
     Ok(rows)
 }
 
-pub fn principals(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
-    let mut rows = ResultSet::of(&[
+pub fn principals(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
+    let mut rows = SqlResultSet::of(&[
         ("name", SYSNAME),
         ("principal_id", SqlType::Int),
         ("sid", SqlType::VarBinary { length: 85 }),
@@ -178,9 +179,9 @@ pub fn principals(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
     Ok(rows)
 }
 
-pub fn services(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
+pub fn services(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
     reader.require_view_server_state()?;
-    let mut rows = ResultSet::of(&[
+    let mut rows = SqlResultSet::of(&[
         ("servicename", nvarchar(256)),
         ("startup_type", SqlType::Int),
         ("startup_type_desc", nvarchar(256)),
@@ -211,15 +212,15 @@ pub fn services(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
     Ok(rows)
 }
 
-pub fn system(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
+pub fn system(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
     reader.require_view_server_state()?;
-    let mut rows = ResultSet::of(&[("sqlserver_start_time", SqlType::DateTime), ("cpu_count", SqlType::Int)]);
+    let mut rows = SqlResultSet::of(&[("sqlserver_start_time", SqlType::DateTime), ("cpu_count", SqlType::Int)]);
     rows.push(vec![SqlValue::DateTime(reader.server().started_at), SqlValue::Int(2)]);
     Ok(rows)
 }
 
-pub fn endpoints(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
-    let mut rows = ResultSet::of(&[
+pub fn endpoints(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
+    let mut rows = SqlResultSet::of(&[
         ("name", SYSNAME),
         ("endpoint_id", SqlType::Int),
         ("protocol", SqlType::TinyInt),
@@ -258,18 +259,18 @@ fn mirroring_endpoint() -> Vec<SqlValue> {
     ]
 }
 
-pub fn mirroring_endpoints(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
+pub fn mirroring_endpoints(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
     let mut rows = endpoints(reader)?;
     rows.rows.retain(|row| row[4] == SqlValue::TinyInt(4));
-    rows.columns.extend(ResultSet::of(&[("role", SqlType::TinyInt), ("role_desc", nvarchar(60))]).columns);
+    rows.columns.extend(SqlResultSet::of(&[("role", SqlType::TinyInt), ("role_desc", nvarchar(60))]).columns);
     for row in &mut rows.rows {
         row.extend([SqlValue::TinyInt(3), text("ALL")]);
     }
     Ok(rows)
 }
 
-pub fn tables(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
-    let mut rows = ResultSet::of(&[
+pub fn tables(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
+    let mut rows = SqlResultSet::of(&[
         ("name", SYSNAME),
         ("object_id", SqlType::Int),
         ("type", SqlType::Char { length: 2 }),
@@ -286,8 +287,8 @@ pub fn tables(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
     Ok(rows)
 }
 
-pub fn information_tables(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
-    let mut rows = ResultSet::of(&[
+pub fn information_tables(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
+    let mut rows = SqlResultSet::of(&[
         ("TABLE_CATALOG", SYSNAME),
         ("TABLE_SCHEMA", SYSNAME),
         ("TABLE_NAME", SYSNAME),

@@ -3,27 +3,27 @@
 use super::{GUID, SYSNAME, nvarchar};
 use crate::interface::{SqlType, SqlValue};
 use crate::sql::reader::SqlQueryContext;
-use crate::sql::rows::{ResultSet, nullable, text};
-use crate::sql::session::{ClientSession, RunningStatement};
+use crate::sql::rows::{SqlResultSet, nullable, text};
+use crate::sql::session::{RunningSqlStatement, SqlClientSession};
 use crate::world::SqlError;
 use crate::world::server::ServerPermission;
 
-fn database_id(reader: &SqlQueryContext<'_>, session: &ClientSession) -> i32 {
+fn database_id(reader: &SqlQueryContext<'_>, session: &SqlClientSession) -> i32 {
     reader.world.database(reader.instance, &session.database).map_or(1, |database| database.id)
 }
 
 /// Returns the sessions that the current login can see. Without VIEW SERVER STATE, that is only its own session.
-fn visible<'a>(reader: &'a SqlQueryContext<'_>) -> impl Iterator<Item = &'a ClientSession> {
+fn visible<'a>(reader: &'a SqlQueryContext<'_>) -> impl Iterator<Item = &'a SqlClientSession> {
     let all = reader.has_permission(ServerPermission::ViewServerState);
     reader.sessions.all.values().filter(move |session| all || session.spid == reader.spid)
 }
 
-fn spid(session: &ClientSession) -> SqlValue {
+fn spid(session: &SqlClientSession) -> SqlValue {
     SqlValue::SmallInt(i16::try_from(session.spid).unwrap_or(i16::MAX))
 }
 
-pub fn sessions(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
-    let mut rows = ResultSet::of(&[
+pub fn sessions(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
+    let mut rows = SqlResultSet::of(&[
         ("session_id", SqlType::SmallInt),
         ("login_time", SqlType::DateTime),
         ("host_name", SYSNAME),
@@ -82,7 +82,7 @@ pub fn sessions(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
     Ok(rows)
 }
 
-fn percent(reader: &SqlQueryContext<'_>, running: &RunningStatement) -> f64 {
+fn percent(reader: &SqlQueryContext<'_>, running: &RunningSqlStatement) -> f64 {
     let now = reader.world.clock;
     match running.until {
         Some(until) if until > running.since => {
@@ -93,8 +93,8 @@ fn percent(reader: &SqlQueryContext<'_>, running: &RunningStatement) -> f64 {
     }
 }
 
-pub fn requests(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
-    let mut rows = ResultSet::of(&[
+pub fn requests(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
+    let mut rows = SqlResultSet::of(&[
         ("session_id", SqlType::SmallInt),
         ("request_id", SqlType::Int),
         ("start_time", SqlType::DateTime),
@@ -136,9 +136,9 @@ pub fn requests(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
     Ok(rows)
 }
 
-pub fn connections(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
+pub fn connections(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
     reader.require_view_server_state()?;
-    let mut rows = ResultSet::of(&[
+    let mut rows = SqlResultSet::of(&[
         ("session_id", SqlType::Int),
         ("connect_time", SqlType::DateTime),
         ("net_transport", nvarchar(40)),
@@ -171,11 +171,11 @@ pub fn connections(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> 
     Ok(rows)
 }
 
-/// Returns the rows of the locks view. The only simulated locks are those that each session holds on its current
-/// database.
-pub fn locks(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
+/// Returns the rows of `sys.dm_tran_locks`. The only simulated locks are the shared locks that each session holds on
+/// the databases it is using.
+pub fn locks(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
     reader.require_view_server_state()?;
-    let mut rows = ResultSet::of(&[
+    let mut rows = SqlResultSet::of(&[
         ("resource_type", nvarchar(60)),
         ("resource_database_id", SqlType::Int),
         ("request_mode", nvarchar(60)),

@@ -4,15 +4,15 @@ use super::msdb::{file, msdb, optional_datetime, require_sysadmin_for_table};
 use super::{GUID, SYSNAME, nvarchar};
 use crate::interface::{SqlType, SqlValue};
 use crate::sql::reader::SqlQueryContext;
-use crate::sql::rows::{ResultSet, nullable, text};
+use crate::sql::rows::{SqlResultSet, nullable, text};
 use crate::world::SqlError;
 use crate::world::msdb::{LogShippingPrimary, LogShippingSecondary, LogShippingSecondaryDatabase};
 
 const FILE: SqlType = nvarchar(500);
 
-pub fn secondary(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
+pub fn secondary(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
     require_sysadmin_for_table(reader, "log_shipping_secondary")?;
-    let mut rows = ResultSet::of(&[
+    let mut rows = SqlResultSet::of(&[
         ("secondary_id", GUID),
         ("primary_server", SYSNAME),
         ("primary_database", SYSNAME),
@@ -45,15 +45,15 @@ pub fn secondary(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
     Ok(rows)
 }
 
-fn shipped<'a>(
+fn secondary_database_entries<'a>(
     reader: &'a SqlQueryContext<'_>,
 ) -> impl Iterator<Item = (&'a LogShippingSecondary, &'a LogShippingSecondaryDatabase)> {
     msdb(reader).shipped_to.iter().flat_map(|entry| entry.databases.iter().map(move |database| (entry, database)))
 }
 
-pub fn secondary_databases(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
+pub fn secondary_databases(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
     require_sysadmin_for_table(reader, "log_shipping_secondary_databases")?;
-    let mut rows = ResultSet::of(&[
+    let mut rows = SqlResultSet::of(&[
         ("secondary_database", SYSNAME),
         ("secondary_id", GUID),
         ("restore_delay", SqlType::Int),
@@ -66,7 +66,7 @@ pub fn secondary_databases(reader: &SqlQueryContext<'_>) -> Result<ResultSet, Sq
         ("last_restored_file", FILE),
         ("last_restored_date", SqlType::DateTime),
     ]);
-    for (entry, database) in shipped(reader) {
+    for (entry, database) in secondary_database_entries(reader) {
         rows.push(vec![
             text(&database.name),
             SqlValue::Guid(entry.id),
@@ -84,9 +84,9 @@ pub fn secondary_databases(reader: &SqlQueryContext<'_>) -> Result<ResultSet, Sq
     Ok(rows)
 }
 
-pub fn monitor_secondary(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
+pub fn monitor_secondary(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
     require_sysadmin_for_table(reader, "log_shipping_monitor_secondary")?;
-    let mut rows = ResultSet::of(&[
+    let mut rows = SqlResultSet::of(&[
         ("secondary_server", SYSNAME),
         ("secondary_database", SYSNAME),
         ("secondary_id", GUID),
@@ -104,7 +104,7 @@ pub fn monitor_secondary(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlE
         ("last_restored_latency", SqlType::Int),
         ("history_retention_period", SqlType::Int),
     ]);
-    for (entry, database) in shipped(reader) {
+    for (entry, database) in secondary_database_entries(reader) {
         rows.push(vec![
             text(reader.instance),
             text(&database.name),
@@ -127,9 +127,9 @@ pub fn monitor_secondary(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlE
     Ok(rows)
 }
 
-pub fn primary_databases(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
+pub fn primary_databases(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
     require_sysadmin_for_table(reader, "log_shipping_primary_databases")?;
-    let mut rows = ResultSet::of(&[
+    let mut rows = SqlResultSet::of(&[
         ("primary_id", GUID),
         ("primary_database", SYSNAME),
         ("backup_directory", FILE),
@@ -162,10 +162,10 @@ pub fn primary_databases(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlE
     Ok(rows)
 }
 
-pub fn primary_secondaries(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
+pub fn primary_secondaries(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
     require_sysadmin_for_table(reader, "log_shipping_primary_secondaries")?;
     let mut rows =
-        ResultSet::of(&[("primary_id", GUID), ("secondary_server", SYSNAME), ("secondary_database", SYSNAME)]);
+        SqlResultSet::of(&[("primary_id", GUID), ("secondary_server", SYSNAME), ("secondary_database", SYSNAME)]);
     for entry in &msdb(reader).shipped_from {
         for (server, database) in &entry.secondaries {
             rows.push(vec![SqlValue::Guid(entry.id), text(server), text(database)]);
@@ -174,9 +174,9 @@ pub fn primary_secondaries(reader: &SqlQueryContext<'_>) -> Result<ResultSet, Sq
     Ok(rows)
 }
 
-pub fn monitor_primary(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
+pub fn monitor_primary(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
     require_sysadmin_for_table(reader, "log_shipping_monitor_primary")?;
-    let mut rows = ResultSet::of(&[
+    let mut rows = SqlResultSet::of(&[
         ("primary_id", GUID),
         ("primary_server", SYSNAME),
         ("primary_database", SYSNAME),
@@ -205,9 +205,9 @@ pub fn monitor_primary(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlErr
     Ok(rows)
 }
 
-pub fn history(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
+pub fn history(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
     require_sysadmin_for_table(reader, "log_shipping_monitor_history_detail")?;
-    let mut rows = ResultSet::of(&[
+    let mut rows = SqlResultSet::of(&[
         ("agent_id", GUID),
         ("agent_type", SqlType::TinyInt),
         ("session_id", SqlType::Int),
@@ -233,8 +233,8 @@ pub fn history(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
 }
 
 /// Builds the result set of the procedure `sp_help_log_shipping_secondary_database`.
-pub fn shipping_secondary(entry: &LogShippingSecondary, database: &LogShippingSecondaryDatabase) -> ResultSet {
-    let mut rows = ResultSet::of(&[
+pub fn shipping_secondary(entry: &LogShippingSecondary, database: &LogShippingSecondaryDatabase) -> SqlResultSet {
+    let mut rows = SqlResultSet::of(&[
         ("secondary_id", GUID),
         ("primary_server", SYSNAME),
         ("primary_database", SYSNAME),
@@ -300,8 +300,8 @@ pub fn shipping_secondary(entry: &LogShippingSecondary, database: &LogShippingSe
 }
 
 /// Builds the result set of the procedure `sp_help_log_shipping_primary_database`.
-pub fn shipping_primary(entry: &LogShippingPrimary) -> ResultSet {
-    let mut rows = ResultSet::of(&[
+pub fn shipping_primary(entry: &LogShippingPrimary) -> SqlResultSet {
+    let mut rows = SqlResultSet::of(&[
         ("primary_id", GUID),
         ("primary_database", SYSNAME),
         ("backup_directory", FILE),
@@ -341,8 +341,8 @@ pub fn shipping_primary(entry: &LogShippingPrimary) -> ResultSet {
 }
 
 /// Builds the result set of the procedure `sp_help_log_shipping_monitor`.
-pub fn monitor(reader: &SqlQueryContext<'_>) -> ResultSet {
-    let mut rows = ResultSet::of(&[
+pub fn monitor(reader: &SqlQueryContext<'_>) -> SqlResultSet {
+    let mut rows = SqlResultSet::of(&[
         ("status", SqlType::Bit),
         ("is_primary", SqlType::Bit),
         ("server", SYSNAME),
@@ -375,7 +375,7 @@ pub fn monitor(reader: &SqlQueryContext<'_>) -> ResultSet {
         row.resize(rows.columns.len(), SqlValue::Null);
         rows.push(row);
     }
-    for (entry, database) in shipped(reader) {
+    for (entry, database) in secondary_database_entries(reader) {
         let since = minutes(database.last_restored);
         rows.push(vec![
             SqlValue::Bit(since.is_none_or(|since| since > database.restore_threshold_minutes)),

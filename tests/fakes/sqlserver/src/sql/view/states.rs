@@ -4,14 +4,15 @@
 use super::{GUID, LSN, SYSNAME, nvarchar};
 use crate::interface::{SqlType, SqlValue};
 use crate::sql::reader::SqlQueryContext;
-use crate::sql::rows::{ResultSet, datetime_or_null, nullable, text};
+use crate::sql::rows::{SqlResultSet, datetime_or_null, nullable, text};
 use crate::world::SqlError;
 use crate::world::database::{
-    DataMovementSuspension, DatabaseState, ReplicationTimestamps, SimulatedDatabase, SynchronizationState,
+    DataMovementSuspension, DatabaseState, DatabaseSynchronizationState, ReplicationTimestamps, SimulatedDatabase,
     synchronization_state_name,
 };
 use crate::world::group::{
-    AvailabilityGroup, AvailabilityMode, AvailabilityReplica, ClusterType, ReplicaOperationalState, ReplicaRole,
+    AvailabilityGroup, AvailabilityGroupClusterType, AvailabilityReplica, ReplicaAvailabilityMode,
+    ReplicaOperationalState, ReplicaRole,
 };
 use crate::world::lsn::Lsn;
 
@@ -20,16 +21,16 @@ fn health_description(health: u8) -> &'static str {
 }
 
 /// The synchronization health of a database copy, from its synchronization state and availability mode.
-fn health_of(movement: u8, suspended: bool, mode: AvailabilityMode) -> u8 {
+fn health_of(movement: u8, suspended: bool, mode: ReplicaAvailabilityMode) -> u8 {
     match (movement, mode) {
         _ if suspended => 0,
-        (2, _) | (1, AvailabilityMode::Asynchronous | AvailabilityMode::ConfigurationOnly) => 2,
-        (1, AvailabilityMode::Synchronous) => 1,
+        (2, _) | (1, ReplicaAvailabilityMode::Asynchronous | ReplicaAvailabilityMode::ConfigurationOnly) => 2,
+        (1, ReplicaAvailabilityMode::Synchronous) => 1,
         _ => 0,
     }
 }
 
-/// One database copy as an instance reports it.
+/// The state of one replica's copy of a database, as the queried SQL Server instance reports it.
 struct DatabaseCopyView<'a> {
     database: &'a str,
     id: [u8; 16],
@@ -37,7 +38,7 @@ struct DatabaseCopyView<'a> {
     is_local: bool,
     is_primary: bool,
     movement: u8,
-    mode: AvailabilityMode,
+    mode: ReplicaAvailabilityMode,
     state: DatabaseState,
     suspended: Option<DataMovementSuspension>,
     end: Lsn,
@@ -45,13 +46,14 @@ struct DatabaseCopyView<'a> {
     recovery: Lsn,
     times: ReplicationTimestamps,
     last_commit: Option<(Lsn, i64)>,
-    /// The amount of log not yet sent, in KB. `None` if the other replica is disconnected.
+    /// The amount of transaction log that has not been sent to this copy yet, in KB. `None` for the primary's own copy
+    /// and for a disconnected replica.
     unsent_kb: Option<i64>,
     unredone_kb: Option<i64>,
 }
 
-fn mode_of(replica: &AvailabilityReplica, instance: &str) -> AvailabilityMode {
-    replica.known.members.get(instance).map_or(AvailabilityMode::Asynchronous, |member| member.availability)
+fn mode_of(replica: &AvailabilityReplica, instance: &str) -> ReplicaAvailabilityMode {
+    replica.known.members.get(instance).map_or(ReplicaAvailabilityMode::Asynchronous, |member| member.availability)
 }
 
 fn local_copy<'a>(
@@ -67,7 +69,7 @@ fn local_copy<'a>(
     let movement = match (is_primary, database.state) {
         (true, DatabaseState::Online) if replica.taken_offline => 0,
         (true, DatabaseState::Online) => {
-            if mode == AvailabilityMode::Synchronous {
+            if mode == ReplicaAvailabilityMode::Synchronous {
                 2
             } else {
                 1
@@ -140,8 +142,8 @@ fn copies<'a>(
     found
 }
 
-/// A replica's health as this instance sees it, which is that of its least healthy database. A disconnected replica is
-/// not healthy.
+/// Returns the synchronization health of the replica on `instance`, as seen by the queried instance. A replica is only
+/// as healthy as its least healthy database. A disconnected replica is not healthy.
 fn replica_health(
     reader: &SqlQueryContext<'_>,
     group: &AvailabilityGroup,
@@ -171,9 +173,9 @@ fn replica_health(
         .unwrap_or(2)
 }
 
-pub fn replica_states(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
+pub fn replica_states(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
     reader.require_view_server_state()?;
-    let mut rows = ResultSet::of(&[
+    let mut rows = SqlResultSet::of(&[
         ("replica_id", GUID),
         ("group_id", GUID),
         ("is_local", SqlType::Bit),
@@ -248,9 +250,9 @@ fn local_online(reader: &SqlQueryContext<'_>, group: &AvailabilityGroup, replica
         .all(|name| reader.world.copy(reader.instance, &group.name, name).is_some_and(SimulatedDatabase::is_online))
 }
 
-pub fn group_states(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
+pub fn group_states(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
     reader.require_view_server_state()?;
-    let mut rows = ResultSet::of(&[
+    let mut rows = SqlResultSet::of(&[
         ("group_id", GUID),
         ("primary_replica", SYSNAME),
         ("primary_recovery_health", SqlType::TinyInt),
@@ -289,17 +291,17 @@ pub fn group_states(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError>
     Ok(rows)
 }
 
-/// Whether the view columns that come from the WSFC cluster are unknown. That is the case without quorum or with forced
-/// quorum.
+/// Whether the DMV columns that come from the Windows failover cluster (WSFC) are unknown. They are unknown if the
+/// instance has no cluster quorum, or if quorum was forced.
 fn cluster_unknown(reader: &SqlQueryContext<'_>, group: &AvailabilityGroup) -> bool {
-    group.cluster == ClusterType::Wsfc
+    group.cluster == AvailabilityGroupClusterType::Wsfc
         && (!reader.world.has_quorum(reader.instance)
             || reader.world.cluster.as_ref().is_some_and(|cluster| cluster.forced))
 }
 
-pub fn database_cluster_states(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
+pub fn database_cluster_states(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
     reader.require_view_server_state()?;
-    let mut rows = ResultSet::of(&[
+    let mut rows = SqlResultSet::of(&[
         ("replica_id", GUID),
         ("group_database_id", GUID),
         ("database_name", SYSNAME),
@@ -311,7 +313,7 @@ pub fn database_cluster_states(reader: &SqlQueryContext<'_>) -> Result<ResultSet
     ]);
     for group in reader.world.groups.values() {
         let Some(replica) = group.replicas.get(reader.instance) else { continue };
-        let unknown = group.cluster == ClusterType::Wsfc && !reader.world.has_quorum(reader.instance);
+        let unknown = group.cluster == AvailabilityGroupClusterType::Wsfc && !reader.world.has_quorum(reader.instance);
         let config = &replica.known;
         for (name, member) in &config.members {
             for (database, id) in &config.databases {
@@ -339,7 +341,7 @@ pub fn database_cluster_states(reader: &SqlQueryContext<'_>) -> Result<ResultSet
     Ok(rows)
 }
 
-pub fn database_states(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
+pub fn database_states(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError> {
     reader.require_view_server_state()?;
     let lsn_columns = [
         ("recovery_lsn", LSN),
@@ -384,11 +386,11 @@ pub fn database_states(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlErr
         ("suspend_reason_desc", nvarchar(60)),
     ];
     columns.extend(lsn_columns);
-    let mut rows = ResultSet::of(&columns);
+    let mut rows = SqlResultSet::of(&columns);
     for group in reader.world.groups.values() {
         let Some(replica) = group.replicas.get(reader.instance) else { continue };
         let unknown = cluster_unknown(reader, group);
-        let own_asynchronous = mode_of(replica, reader.instance) == AvailabilityMode::Asynchronous;
+        let own_asynchronous = mode_of(replica, reader.instance) == ReplicaAvailabilityMode::Asynchronous;
         for copy in copies(reader, group, replica) {
             let member = replica.known.members.get(copy.instance);
             let health = health_of(copy.movement, copy.suspended.is_some(), copy.mode);
@@ -407,7 +409,9 @@ pub fn database_states(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlErr
                 SqlValue::Bit(copy.is_primary),
                 SqlValue::TinyInt(copy.movement),
                 text(synchronization_state_name(copy.movement)),
-                SqlValue::Bit(replica.is_primary() && copy.movement == SynchronizationState::Synchronized.code()),
+                SqlValue::Bit(
+                    replica.is_primary() && copy.movement == DatabaseSynchronizationState::Synchronized.code(),
+                ),
                 SqlValue::TinyInt(health),
                 text(health_description(health)),
                 nullable(copy.is_local.then_some(copy.state), |state: DatabaseState| SqlValue::TinyInt(state.code())),
@@ -447,7 +451,7 @@ pub fn database_states(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlErr
     Ok(rows)
 }
 
-/// How far redo is behind the primary, in seconds.
+/// Returns how many seconds the redo of a secondary database copy lags behind the last commit on the primary.
 fn lag(reader: &SqlQueryContext<'_>, group: &AvailabilityGroup, copy: &DatabaseCopyView<'_>) -> SqlValue {
     let own = reader.world.copy(reader.instance, &group.name, copy.database);
     let newest = own.and_then(|own| reader.world.log_of(own).last_commit(own.fork, own.end));

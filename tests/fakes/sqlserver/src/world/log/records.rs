@@ -1,10 +1,10 @@
-//! The records of a fork, ordered by end LSN.
+//! Stores the transaction log records of one recovery fork, ordered by end LSN.
 //!
-//! The simulation state is read and written many times a second, and in a long simulation it is mostly log records. So
-//! all but the newest records are stored in immutable chunks. The process that seals a chunk encodes it. Other
-//! processes copy its bytes, and decode them once, when they first need a record.
+//! The simulation state is read and written many times a second, and in a long simulation it consists mostly of log
+//! records. To keep this fast, all but the newest records are stored in immutable chunks. A chunk is encoded once, by
+//! the process that creates it. Other processes copy its bytes, and decode them only when they first need a record.
 
-use super::LogRecord;
+use super::TransactionLogRecord;
 use crate::world::lsn::Lsn;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
@@ -19,22 +19,22 @@ const UNCOMPACTED_CHUNKS: usize = 8;
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct RecoveryForkRecords {
     runs: Vec<Arc<LogRecordChunk>>,
-    newest: Vec<LogRecord>,
+    newest: Vec<TransactionLogRecord>,
 }
 
 struct LogRecordChunk {
     /// The postcard-encoded records.
     bytes: Vec<u8>,
-    records: OnceLock<Vec<LogRecord>>,
+    records: OnceLock<Vec<TransactionLogRecord>>,
 }
 
 impl LogRecordChunk {
-    fn of(records: Vec<LogRecord>) -> LogRecordChunk {
+    fn of(records: Vec<TransactionLogRecord>) -> LogRecordChunk {
         let bytes = postcard::to_stdvec(&records).expect("encoding records into memory cannot fail");
         LogRecordChunk { bytes, records: OnceLock::from(records) }
     }
 
-    fn records(&self) -> &[LogRecord] {
+    fn records(&self) -> &[TransactionLogRecord] {
         self.records
             .get_or_init(|| postcard::from_bytes(&self.bytes).expect("a chunk contains validly encoded records"))
     }
@@ -53,23 +53,27 @@ impl<'de> Deserialize<'de> for LogRecordChunk {
     }
 }
 
-/// Like [`RecoveryForkRecords::last_where`], for a slice.
-fn last_of(records: &[LogRecord], predicate: impl Fn(&LogRecord) -> bool) -> Option<&LogRecord> {
+/// Returns the last record that satisfies `predicate`, using binary search. All matching records must precede all other
+/// records.
+fn last_of(
+    records: &[TransactionLogRecord],
+    predicate: impl Fn(&TransactionLogRecord) -> bool,
+) -> Option<&TransactionLogRecord> {
     records.partition_point(predicate).checked_sub(1).map(|last| &records[last])
 }
 
 impl RecoveryForkRecords {
-    pub fn iter(&self) -> impl Iterator<Item = &LogRecord> {
+    pub fn iter(&self) -> impl Iterator<Item = &TransactionLogRecord> {
         self.runs.iter().flat_map(|chunk| chunk.records()).chain(&self.newest)
     }
 
-    pub fn last(&self) -> Option<&LogRecord> {
+    pub fn last(&self) -> Option<&TransactionLogRecord> {
         self.newest.last().or_else(|| self.runs.last()?.records().last())
     }
 
     /// Returns the last record that satisfies `predicate`. The predicate must be true for all earlier records and false
     /// for all later ones.
-    pub fn last_where(&self, predicate: impl Fn(&LogRecord) -> bool) -> Option<&LogRecord> {
+    pub fn last_where(&self, predicate: impl Fn(&TransactionLogRecord) -> bool) -> Option<&TransactionLogRecord> {
         last_of(&self.newest, &predicate).or_else(|| {
             let begun = self.runs.partition_point(|chunk| chunk.records().first().is_some_and(&predicate));
             last_of(self.runs[..begun].last()?.records(), &predicate)
@@ -77,20 +81,20 @@ impl RecoveryForkRecords {
     }
 
     /// Adds a record that ends after all others.
-    pub fn push(&mut self, record: LogRecord) {
+    pub fn push(&mut self, record: TransactionLogRecord) {
         self.newest.push(record);
     }
 
     /// Adds the records of `others` that are missing here.
     pub fn merge(&mut self, others: &RecoveryForkRecords) {
         let contains = |end: Lsn| self.last_where(|entry| entry.end <= end).is_some_and(|entry| entry.end == end);
-        let missing: Vec<LogRecord> = others.iter().filter(|entry| !contains(entry.end)).cloned().collect();
+        let missing: Vec<TransactionLogRecord> = others.iter().filter(|entry| !contains(entry.end)).cloned().collect();
         let Some(first) = missing.first() else { return };
         if self.last().is_none_or(|last| last.end < first.end) {
             self.newest.extend(missing);
             return;
         }
-        let mut all: Vec<LogRecord> = self.iter().cloned().chain(missing).collect();
+        let mut all: Vec<TransactionLogRecord> = self.iter().cloned().chain(missing).collect();
         all.sort_by_key(|record| record.end);
         *self = all.into_iter().collect();
     }
@@ -100,8 +104,8 @@ impl RecoveryForkRecords {
         self.newest.len() >= 2 * CHUNK_RECORDS
     }
 
-    /// Moves the accumulated log records into a new immutable chunk. Also drops an old chunk's records without table
-    /// changes, if all of them precede the LSN `needed`.
+    /// Moves the accumulated log records into a new immutable chunk. Also compacts one old chunk if it ends before the
+    /// LSN `needed`, by dropping its records that have no table changes.
     pub fn seal_chunk(&mut self, needed: Lsn) {
         let rest = self.newest.split_off(self.newest.len().saturating_sub(CHUNK_RECORDS));
         let full = std::mem::replace(&mut self.newest, rest);
@@ -111,7 +115,8 @@ impl RecoveryForkRecords {
         if records.last().is_none_or(|last| last.end >= needed) {
             return;
         }
-        let retained: Vec<LogRecord> = records.iter().filter(|record| !record.changes.is_empty()).cloned().collect();
+        let retained: Vec<TransactionLogRecord> =
+            records.iter().filter(|record| !record.changes.is_empty()).cloned().collect();
         if retained.is_empty() {
             self.runs.remove(old);
         } else if retained.len() < records.len() {
@@ -131,8 +136,8 @@ impl RecoveryForkRecords {
     }
 }
 
-impl FromIterator<LogRecord> for RecoveryForkRecords {
-    fn from_iter<I: IntoIterator<Item = LogRecord>>(records: I) -> RecoveryForkRecords {
+impl FromIterator<TransactionLogRecord> for RecoveryForkRecords {
+    fn from_iter<I: IntoIterator<Item = TransactionLogRecord>>(records: I) -> RecoveryForkRecords {
         RecoveryForkRecords { runs: Vec::new(), newest: records.into_iter().collect() }
     }
 }

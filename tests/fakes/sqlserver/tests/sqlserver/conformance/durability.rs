@@ -1,14 +1,14 @@
 //! Acknowledged commits survive an instance process being killed at any point.
 
 use super::fixture::{COPIES, ConformanceCaseTopology, ConformanceFixture, ROLE};
-use crate::clients::{ClientDriver, run};
+use crate::clients::{SqlClientDriver, run};
 use baton_sqlserver::control::{StatementFault, StatementFaultKind};
 use baton_sqlserver::world::UnconfirmedSqlServerBehavior;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn committed_rows_survive_sigkill_of_instance() {
     let site = ConformanceFixture::create(
-        ClientDriver::Tiberius,
+        SqlClientDriver::Tiberius,
         UnconfirmedSqlServerBehavior::default(),
         ConformanceCaseTopology::Manual,
     );
@@ -26,7 +26,7 @@ async fn committed_rows_survive_sigkill_of_instance() {
         what: StatementFaultKind::DieAfter,
     };
     site.control.add_fault(fault).unwrap();
-    let died = run(ClientDriver::Tiberius, &site.target("S1"), ["INSERT INTO db1.dbo.t VALUES (4)"]).await;
+    let died = run(SqlClientDriver::Tiberius, &site.target("S1"), ["INSERT INTO db1.dbo.t VALUES (4)"]).await;
     assert!(!died.is_ok_and(|answers| answers[0].is_ok()), "the process should have died before responding");
     site.kill("S1");
     site.start("S1");

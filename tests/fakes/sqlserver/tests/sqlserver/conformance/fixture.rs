@@ -10,14 +10,15 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 use baton_sqlserver::control::{
-    AvailabilityGroupSpec, AvailabilityReplicaSpec, LogShippingSpec, SimulationBuilder, SqlServerSimulationController,
+    AvailabilityGroupSpec, AvailabilityReplicaSpec, LogShippingSpec, SqlServerSimulationBuilder,
+    SqlServerSimulationController,
 };
 use baton_sqlserver::instance::system_clock;
-use baton_sqlserver::world::group::{AvailabilityMode, ClusterType, FailoverMode};
+use baton_sqlserver::world::group::{AvailabilityGroupClusterType, ReplicaAvailabilityMode, ReplicaFailoverMode};
 use baton_sqlserver::world::{SimulationTimings, SqlError, UnconfirmedSqlServerBehavior};
 use serde_json::Value as Json;
 
-use crate::clients::{ClientDriver, ClientFailure, ClientQueryResult, ConnectionTarget, run};
+use crate::clients::{ClientQueryResult, SqlClientDriver, SqlClientError, SqlConnectionSettings, run};
 
 pub const PASSWORD: &str = "Simulated-1";
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -28,21 +29,22 @@ pub enum ConformanceCaseTopology {
     /// A WSFC availability group: instance S1 is the primary, S2 is synchronous with automatic failover, and S3 is
     /// asynchronous.
     Wsfc,
-    /// Like `Wsfc`, without automatic failover.
+    /// The same availability group as `Wsfc`, but with automatic failover turned off.
     Manual,
     External,
     NoCluster,
     /// Log shipping of the database `mgc` from the primary instance P to the secondary instance L.
     Shipping,
-    /// Like `Shipping`, with the secondary in STANDBY.
+    /// The same log shipping setup as `Shipping`, but the secondary database is in read-only STANDBY mode.
     Standby,
 }
 
 pub struct ConformanceFixture {
-    pub client: ClientDriver,
+    pub client: SqlClientDriver,
     pub behavior: UnconfirmedSqlServerBehavior,
     pub control: SqlServerSimulationController,
-    /// Declared before `directory`, so that the processes exit before it is removed.
+    /// The running simulator processes. This field is declared before `directory`, so that the processes are killed
+    /// before their directory is deleted.
     processes: Mutex<BTreeMap<String, KillOnDropChild>>,
     directory: tempfile::TempDir,
     addresses: BTreeMap<String, SocketAddr>,
@@ -68,10 +70,10 @@ fn address() -> SocketAddr {
 }
 
 fn group_spec(kind: ConformanceCaseTopology) -> Option<AvailabilityGroupSpec> {
-    let external = |name: &str, mode| AvailabilityReplicaSpec::new(name, mode, FailoverMode::External);
+    let external = |name: &str, mode| AvailabilityReplicaSpec::new(name, mode, ReplicaFailoverMode::External);
     let (cluster, replicas) = match kind {
         ConformanceCaseTopology::Wsfc => (
-            ClusterType::Wsfc,
+            AvailabilityGroupClusterType::Wsfc,
             vec![
                 AvailabilityReplicaSpec::automatic("S1"),
                 AvailabilityReplicaSpec::automatic("S2"),
@@ -79,7 +81,7 @@ fn group_spec(kind: ConformanceCaseTopology) -> Option<AvailabilityGroupSpec> {
             ],
         ),
         ConformanceCaseTopology::Manual => (
-            ClusterType::Wsfc,
+            AvailabilityGroupClusterType::Wsfc,
             vec![
                 AvailabilityReplicaSpec::synchronous("S1"),
                 AvailabilityReplicaSpec::synchronous("S2"),
@@ -87,15 +89,15 @@ fn group_spec(kind: ConformanceCaseTopology) -> Option<AvailabilityGroupSpec> {
             ],
         ),
         ConformanceCaseTopology::External => (
-            ClusterType::External,
+            AvailabilityGroupClusterType::External,
             vec![
-                external("S1", AvailabilityMode::Synchronous),
-                external("S2", AvailabilityMode::Synchronous),
-                external("S3", AvailabilityMode::Asynchronous),
+                external("S1", ReplicaAvailabilityMode::Synchronous),
+                external("S2", ReplicaAvailabilityMode::Synchronous),
+                external("S3", ReplicaAvailabilityMode::Asynchronous),
             ],
         ),
         ConformanceCaseTopology::NoCluster => (
-            ClusterType::None,
+            AvailabilityGroupClusterType::None,
             vec![
                 AvailabilityReplicaSpec::synchronous("S1"),
                 AvailabilityReplicaSpec::synchronous("S2"),
@@ -117,14 +119,14 @@ fn group_spec(kind: ConformanceCaseTopology) -> Option<AvailabilityGroupSpec> {
 
 impl ConformanceFixture {
     pub fn create(
-        client: ClientDriver,
+        client: SqlClientDriver,
         behavior: UnconfirmedSqlServerBehavior,
         kind: ConformanceCaseTopology,
     ) -> ConformanceFixture {
         let directory = tempfile::tempdir().unwrap();
         // Use a long hang timeout, because a slow process on a busy machine could otherwise be mistaken for a hung one.
         let options = SimulationTimings { hung_after_ms: 60_000, ..SimulationTimings::quick() };
-        let mut builder = SimulationBuilder::new().options(options).doubts(behavior.clone());
+        let mut builder = SqlServerSimulationBuilder::new().options(options).doubts(behavior.clone());
         let names: &[&str] = if group_spec(kind).is_some() { &["S1", "S2", "S3"] } else { &["P", "L"] };
         let mut addresses = BTreeMap::new();
         for name in names {
@@ -185,23 +187,23 @@ impl ConformanceFixture {
         self.processes.lock().unwrap().remove(instance);
     }
 
-    pub fn target(&self, instance: &str) -> ConnectionTarget {
-        ConnectionTarget::new(self.addresses[instance], "sa", PASSWORD)
+    pub fn target(&self, instance: &str) -> SqlConnectionSettings {
+        SqlConnectionSettings::new(self.addresses[instance], "sa", PASSWORD)
     }
 
     /// Executes the statements in order on one connection of the case's client.
-    pub async fn execute(&self, instance: &str, statements: &[&str]) -> Vec<Result<ClientQueryResult, ClientFailure>> {
+    pub async fn execute(&self, instance: &str, statements: &[&str]) -> Vec<Result<ClientQueryResult, SqlClientError>> {
         run(self.client, &self.target(instance), statements.iter().copied()).await.unwrap()
     }
 
-    /// Runs the statements through the case's client. The last one must end with
-    /// these errors, or succeed if there are none.
+    /// Runs the statements on `instance` with the client under test. Asserts that the last statement fails with the
+    /// error numbers in `errors`, or succeeds if `errors` is empty.
     pub async fn expect(&self, instance: &str, statements: &[&str], errors: &[i32]) {
         let last = self.execute(instance, statements).await.pop().unwrap();
         self.check(&last, errors, statements);
     }
 
-    pub fn check(&self, outcome: &Result<ClientQueryResult, ClientFailure>, errors: &[i32], statements: &[&str]) {
+    pub fn check(&self, outcome: &Result<ClientQueryResult, SqlClientError>, errors: &[i32], statements: &[&str]) {
         let classed: Vec<(i32, u8)> =
             errors.iter().map(|number| (*number, SqlError::new(*number, &[]).class)).collect();
         let expected = self.client.reported_errors(&classed);
@@ -215,7 +217,7 @@ impl ConformanceFixture {
     /// Returns the result as one line per row, with a dash for NULL, or `None` if the query fails.
     pub async fn query_lines(&self, instance: &str, sql: &str) -> Option<Vec<String>> {
         tokio::net::TcpStream::connect(self.addresses[instance]).await.ok()?;
-        let answers = run(ClientDriver::Tiberius, &self.target(instance), [sql]).await.ok()?;
+        let answers = run(SqlClientDriver::Tiberius, &self.target(instance), [sql]).await.ok()?;
         let answer = answers.into_iter().next()?.ok()?;
         let write = |value: &Json| match value {
             Json::Null => "-".to_owned(),

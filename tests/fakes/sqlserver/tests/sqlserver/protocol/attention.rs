@@ -5,11 +5,11 @@ use futures::TryStreamExt as _;
 use serde_json::json;
 use tiberius::QueryItem;
 
-use super::encryption::{Tiberius, connect_plain};
+use super::encryption::{TiberiusClient, connect_plain};
 use super::raw::{self, ATTENTION, BATCH, END, IGNORE, RESET, RPC, RawTdsClient, batch_body, done_status, packet};
 use super::requests::target;
-use super::toy::{StubEngineEvent, StubTdsServer};
-use crate::clients::{ClientDriver, run};
+use super::stub_engine::{StubEngineEvent, StubTdsServer};
+use crate::clients::{SqlClientDriver, run};
 
 const ATTENTION_BIT: u16 = 0x20;
 
@@ -17,7 +17,7 @@ async fn start_instance() -> StubTdsServer {
     StubTdsServer::start(ServerEncryptionMode::Available, None).await
 }
 
-async fn select_one(client: &mut Tiberius) -> i32 {
+async fn select_one(client: &mut TiberiusClient) -> i32 {
     let row = client.simple_query("SELECT 1").await.unwrap().into_row().await.unwrap().unwrap();
     row.try_get::<i32, _>(0).unwrap().unwrap()
 }
@@ -40,7 +40,7 @@ async fn connection_is_reusable_after_cancelling_mid_result() {
         client.cancel_query().await.unwrap();
         assert_eq!(select_one(&mut client).await, 1, "{text}");
     }
-    assert_eq!(count_cancellations(&instance.toy.events()), 2);
+    assert_eq!(count_cancellations(&instance.engine.events()), 2);
 }
 
 #[tokio::test]
@@ -49,11 +49,11 @@ async fn query_can_be_cancelled_before_first_response() {
     let mut client = connect_plain(&instance).await;
     tokio::select! {
         _ = client.simple_query("WAIT") => panic!("the query should block"),
-        () = instance.toy.wait_until("request", |events| events.iter().any(|event| matches!(event, StubEngineEvent::Requested(..)))) => {}
+        () = instance.engine.wait_until("request", |events| events.iter().any(|event| matches!(event, StubEngineEvent::Requested(..)))) => {}
     }
     client.cancel_query().await.unwrap();
     assert_eq!(select_one(&mut client).await, 1);
-    assert_eq!(count_cancellations(&instance.toy.events()), 1);
+    assert_eq!(count_cancellations(&instance.engine.events()), 1);
 }
 
 #[tokio::test]
@@ -63,27 +63,28 @@ async fn cancelling_finished_query_is_acknowledged() {
     assert_eq!(select_one(&mut client).await, 1);
     client.cancel_query().await.unwrap();
     assert_eq!(select_one(&mut client).await, 1);
-    assert_eq!(count_cancellations(&instance.toy.events()), 0);
+    assert_eq!(count_cancellations(&instance.engine.events()), 0);
 }
 
 #[tokio::test]
 async fn client_timeout_cancels_query_and_keeps_connection() {
     let instance = start_instance().await;
-    let answers = run(ClientDriver::PyTds, &target(&instance).timeout_s(5), ["WAIT ROWS", "SELECT 1"]).await.unwrap();
+    let answers =
+        run(SqlClientDriver::PyTds, &target(&instance).timeout_s(5), ["WAIT ROWS", "SELECT 1"]).await.unwrap();
     assert!(answers[0].is_err());
     assert_eq!(answers[1].as_ref().unwrap().value(), &json!(1));
-    assert_eq!(count_cancellations(&instance.toy.events()), 1);
-    // pymssql disconnects instead of cancelling.
-    let answers = run(ClientDriver::PyMsSql, &target(&instance).timeout_s(5), ["WAIT"]).await.unwrap();
+    assert_eq!(count_cancellations(&instance.engine.events()), 1);
+    // When a query times out, pymssql closes the connection instead of cancelling the query.
+    let answers = run(SqlClientDriver::PyMsSql, &target(&instance).timeout_s(5), ["WAIT"]).await.unwrap();
     assert!(answers[0].is_err());
     instance
-        .toy
+        .engine
         .wait_until("disconnect", |events| events.iter().any(|event| matches!(event, StubEngineEvent::Abandoned(_))))
         .await;
 }
 
 #[tokio::test]
-async fn cancel_right_after_multi_packet_request_aborts_that_request() {
+async fn cancel_packet_aborts_request_that_was_sent_in_multiple_packets() {
     let instance = start_instance().await;
     let mut raw = RawTdsClient::log_in(&instance).await;
     let body = batch_body(&format!("WAIT{}", " ".repeat(4000)));
@@ -95,7 +96,7 @@ async fn cancel_right_after_multi_packet_request_aborts_that_request() {
     assert_eq!(done_status(&raw.reply().await), ATTENTION_BIT);
     assert!(raw.is_silent().await);
     assert_eq!(done_status(&raw.query("SELECT 1").await) & ATTENTION_BIT, 0);
-    assert_eq!(count_cancellations(&instance.toy.events()), 1);
+    assert_eq!(count_cancellations(&instance.engine.events()), 1);
 }
 
 #[tokio::test]
@@ -106,9 +107,9 @@ async fn cancel_packet_discards_partially_received_request() {
     raw.send(&packet(BATCH, 0, &body[..24])).await;
     raw.send(&packet(ATTENTION, END, &[])).await;
     assert_eq!(done_status(&raw.reply().await), ATTENTION_BIT);
-    assert!(instance.toy.batches().is_empty());
+    assert!(instance.engine.batches().is_empty());
     assert_eq!(done_status(&raw.query("SELECT 2").await) & ATTENTION_BIT, 0);
-    assert_eq!(instance.toy.batches(), ["SELECT 2"]);
+    assert_eq!(instance.engine.batches(), ["SELECT 2"]);
 }
 
 #[tokio::test]
@@ -121,11 +122,11 @@ async fn cancel_packet_aborts_all_rpc_calls_in_message() {
     assert_eq!(done_status(&raw.reply().await), ATTENTION_BIT);
     assert!(raw.is_silent().await);
     assert_ne!(done_status(&raw.query("SELECT 1").await), ATTENTION_BIT);
-    assert!(count_cancellations(&instance.toy.events()) <= 1);
+    assert!(count_cancellations(&instance.engine.events()) <= 1);
 }
 
 #[tokio::test]
-async fn message_with_ignore_bit_is_not_executed() {
+async fn request_whose_packet_has_ignore_flag_is_not_executed() {
     let instance = start_instance().await;
     let mut raw = RawTdsClient::log_in(&instance).await;
     let body = batch_body("SELECT 1");
@@ -133,7 +134,7 @@ async fn message_with_ignore_bit_is_not_executed() {
     raw.send(&packet(BATCH, END | IGNORE, &body[24..])).await;
     assert!(raw.is_silent().await);
     raw.query("SELECT 2").await;
-    assert_eq!(instance.toy.batches(), ["SELECT 2"]);
+    assert_eq!(instance.engine.batches(), ["SELECT 2"]);
 }
 
 #[tokio::test]
@@ -145,11 +146,11 @@ async fn pipelined_requests_are_answered_in_order() {
     raw.send(&bytes).await;
     assert_ne!(done_status(&raw.reply().await), ATTENTION_BIT);
     assert_ne!(done_status(&raw.reply().await), ATTENTION_BIT);
-    assert_eq!(instance.toy.batches(), ["ROWS 100", "SELECT 2"]);
+    assert_eq!(instance.engine.batches(), ["ROWS 100", "SELECT 2"]);
 }
 
 #[tokio::test]
-async fn reset_bit_resets_session_before_request_runs() {
+async fn connection_reset_flag_resets_session_before_request_runs() {
     const RESET_ACKNOWLEDGED: [u8; 6] = [0xE3, 3, 0, 18, 0, 0];
     let instance = start_instance().await;
     let mut raw = RawTdsClient::log_in(&instance).await;
@@ -161,7 +162,7 @@ async fn reset_bit_resets_session_before_request_runs() {
     // (0xE3).
     assert_eq!(reply[6], 0xE3);
     assert_eq!(reply[9], 1);
-    let events = instance.toy.events();
+    let events = instance.engine.events();
     assert!(matches!(events.as_slice(), [.., StubEngineEvent::Reset(_), StubEngineEvent::Requested(..)]), "{events:?}");
 }
 
@@ -171,7 +172,8 @@ async fn server_accepts_packets_sent_byte_by_byte() {
     let mut raw = RawTdsClient::connect(&instance).await;
     raw.trickle(&packet(raw::PRELOGIN, END, &raw::prelogin_body())).await;
     raw.reply().await;
-    raw.trickle(&packet(raw::LOGIN, END, &raw::login_body(super::toy::USER, super::toy::PASSWORD))).await;
+    raw.trickle(&packet(raw::LOGIN, END, &raw::login_body(super::stub_engine::USER, super::stub_engine::PASSWORD)))
+        .await;
     assert_eq!(done_status(&raw.reply().await), 0);
     raw.trickle(&packet(BATCH, END, &batch_body("SELECT 1"))).await;
     assert_ne!(done_status(&raw.reply().await), 0);

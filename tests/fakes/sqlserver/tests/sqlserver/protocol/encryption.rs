@@ -1,14 +1,14 @@
-//! Every combination of client and server encryption settings.
+//! Tests every combination of client and server encryption settings.
 
 use baton_sqlserver::tds::ServerEncryptionMode;
 use tiberius::{AuthMethod, Client, Config, EncryptionLevel};
 use tokio::net::TcpStream;
 use tokio_util::compat::{Compat, TokioAsyncWriteCompatExt as _};
 
-use super::toy::{PASSWORD, StubEngineEvent, StubTdsServer, USER};
+use super::stub_engine::{PASSWORD, StubEngineEvent, StubTdsServer, USER};
 use crate::test_ca::TestCertificateAuthority;
 
-pub type Tiberius = Client<Compat<TcpStream>>;
+pub type TiberiusClient = Client<Compat<TcpStream>>;
 
 pub fn config(instance: &StubTdsServer, level: EncryptionLevel) -> Config {
     let mut config = Config::new();
@@ -20,18 +20,18 @@ pub fn config(instance: &StubTdsServer, level: EncryptionLevel) -> Config {
     config
 }
 
-pub async fn connect(instance: &StubTdsServer, config: Config) -> tiberius::Result<Tiberius> {
+pub async fn connect(instance: &StubTdsServer, config: Config) -> tiberius::Result<TiberiusClient> {
     let socket = TcpStream::connect(instance.address).await.unwrap();
     socket.set_nodelay(true).unwrap();
     Client::connect(config, socket.compat_write()).await
 }
 
 /// Connects without TLS.
-pub async fn connect_plain(instance: &StubTdsServer) -> Tiberius {
+pub async fn connect_plain(instance: &StubTdsServer) -> TiberiusClient {
     connect(instance, config(instance, EncryptionLevel::NotSupported)).await.unwrap()
 }
 
-async fn select_one(client: &mut Tiberius) -> i32 {
+async fn select_one(client: &mut TiberiusClient) -> i32 {
     let row = client.simple_query("SELECT 1").await.unwrap().into_row().await.unwrap().unwrap();
     row.try_get::<i32, _>(0).unwrap().unwrap()
 }
@@ -41,7 +41,7 @@ fn last_login_was_encrypted(instance: &StubTdsServer) -> bool {
         StubEngineEvent::LoggedIn(_, login) => Some(login.encrypted),
         _ => None,
     };
-    instance.toy.events().iter().rev().find_map(of).expect("a client logged in")
+    instance.engine.events().iter().rev().find_map(of).expect("a client logged in")
 }
 
 /// Returns whether the whole session is encrypted, or `None` if the login fails.
@@ -58,7 +58,7 @@ async fn negotiate_encryption(server: ServerEncryptionMode, client: EncryptionLe
             Some(last_login_was_encrypted(&instance))
         }
         Err(_) => {
-            assert!(instance.toy.sessions().is_empty());
+            assert!(instance.engine.sessions().is_empty());
             None
         }
     }
@@ -100,7 +100,7 @@ async fn client_rejects_certificate_from_untrusted_ca() {
         let error = connect(&instance, config).await.unwrap_err();
         assert!(error.to_string().contains("certificate"), "{error}");
     }
-    assert_eq!(instance.toy.events(), []);
+    assert_eq!(instance.engine.events(), []);
 }
 
 #[tokio::test]
@@ -122,8 +122,9 @@ async fn instance_generates_self_signed_certificate_if_none_is_configured() {
     assert_eq!(select_one(&mut connect(&instance, config).await.unwrap()).await, 1);
 }
 
-/// Many logins are needed to expose a race: the first TLS record after the handshake may arrive together with the last
-/// handshake record. The server then fails unless it checks each packet for TDS wrapping.
+/// This test makes many logins in order to trigger a race. The client's first TLS record after the handshake may arrive
+/// in the same read as its last handshake record. Only the handshake record is wrapped in a TDS packet, so the server
+/// must check each record separately.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn concurrent_logins_succeed_in_every_encryption_mode() {
     let authority = TestCertificateAuthority::new();

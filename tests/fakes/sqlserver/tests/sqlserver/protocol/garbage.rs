@@ -1,12 +1,13 @@
-//! Malformed input: no panics, allocations bounded by the input size, and the next client is still served.
+//! Tests that malformed client input causes no panic and no oversized allocation, and that the server still serves the
+//! next client.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
-use std::time::{Duration, Instant as Moment};
+use std::time::{Duration, Instant as StdInstant};
 
 use baton_sqlserver::tds::ServerEncryptionMode;
 use baton_sqlserver::tds::login::Login7Message;
-use baton_sqlserver::tds::packet::{self, MessageAssembler};
+use baton_sqlserver::tds::packet::{self, TdsMessageAssembler};
 use baton_sqlserver::tds::prelogin::PreloginRequest;
 use baton_sqlserver::tds::prepared::PreparedStatements;
 use baton_sqlserver::tds::request;
@@ -19,7 +20,7 @@ use tokio::io::AsyncWriteExt as _;
 
 use super::raw::{self, BATCH, END, LOGIN, PRELOGIN, RawTdsClient, batch_body, login_body, prelogin_body};
 use super::requests::target;
-use super::toy::{PASSWORD, StubTdsServer, USER};
+use super::stub_engine::{PASSWORD, StubTdsServer, USER};
 use super::values;
 use crate::clients::{ALL, run};
 
@@ -84,7 +85,7 @@ fn decode(bytes: &[u8]) {
         }
     }
     let mut received = BytesMut::from(bytes);
-    let mut assembly = MessageAssembler::new(1 << 16);
+    let mut assembly = TdsMessageAssembler::new(1 << 16);
     while let Ok(Some(packet)) = packet::split(&mut received) {
         if assembly.add(packet).is_err() {
             break;
@@ -142,7 +143,7 @@ fn decoders_never_panic_on_fuzzed_input() {
 #[test]
 #[ignore = "takes a minute"]
 fn decoders_survive_sixty_seconds_of_fuzzing() {
-    let began = Moment::now();
+    let began = StdInstant::now();
     while began.elapsed() < Duration::from_secs(60) {
         let mut runner = TestRunner::new(Config { cases: 20_000, failure_persistence: None, ..Config::default() });
         runner
@@ -175,7 +176,7 @@ enum GarbageInjectionPoint {
 }
 
 #[tokio::test]
-async fn listener_serves_next_client_after_garbage_input() {
+async fn server_still_serves_clients_after_receiving_garbage_input() {
     let instance = StubTdsServer::start(ServerEncryptionMode::Available, None).await;
     let mut runner = TestRunner::deterministic();
     let garbage = |runner: &mut TestRunner| fuzzed_message().new_tree(runner).unwrap().current();
@@ -204,13 +205,13 @@ async fn listener_serves_next_client_after_garbage_input() {
         }
         let kind = [BATCH, 0x03, 0x0E, LOGIN, PRELOGIN, 0x16][round / 4 % 6];
         let bytes = garbage(&mut runner);
-        // The server may close the connection mid-write.
+        // Ignore write errors, because the server may close the connection as soon as it sees the garbage.
         let _ = raw.socket.write_all(&raw::packet(kind, END, &bytes)).await;
         let _ = raw.socket.write_all(&bytes).await;
         let _ = raw.socket.shutdown().await;
         assert!(raw.is_closed().await, "{stage:?} {kind:#x} {bytes:02x?}");
     }
-    instance.toy.wait_until("logout of all sessions", |_| instance.toy.sessions().is_empty()).await;
+    instance.engine.wait_until("logout of all sessions", |_| instance.engine.sessions().is_empty()).await;
     for client in ALL {
         let answers = run(client, &target(&instance), ["SELECT 1"]).await.unwrap();
         assert_eq!(answers[0].as_ref().unwrap().value(), &serde_json::json!(1));
@@ -253,5 +254,5 @@ async fn oversized_request_closes_connection() {
         let _ = raw.socket.write_all(&raw::packet(BATCH, 0, &[0x20; 4088])).await;
     }
     assert!(raw.is_closed().await);
-    assert!(instance.toy.batches().is_empty());
+    assert!(instance.engine.batches().is_empty());
 }

@@ -6,7 +6,7 @@ use bytes::{Buf as _, BufMut as _, BytesMut};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use super::toy::{DEADLINE, PASSWORD, StubTdsServer, USER};
+use super::stub_engine::{DEADLINE, PASSWORD, StubTdsServer, USER};
 
 pub const BATCH: u8 = 0x01;
 pub const RPC: u8 = 0x03;
@@ -31,7 +31,7 @@ pub fn utf16(text: &str) -> Vec<u8> {
     text.encode_utf16().flat_map(u16::to_le_bytes).collect()
 }
 
-/// Builds a SQL batch body: ALL_HEADERS followed by the text.
+/// Builds the body of a TDS SQL batch message: the mandatory ALL_HEADERS block, followed by the SQL text.
 pub fn batch_body(text: &str) -> Vec<u8> {
     let mut body = vec![22, 0, 0, 0, 18, 0, 0, 0, 2, 0];
     body.extend([0; 8]);
@@ -144,7 +144,7 @@ impl RawTdsClient {
     }
 }
 
-/// Returns the status of the DONE token that ends a message.
+/// Returns the status flags of the TDS DONE token at the end of a server response.
 pub fn done_status(message: &[u8]) -> u16 {
     let mut done = &message[message.len() - 13..];
     assert_eq!(done.get_u8(), 0xFD, "{message:02x?}");

@@ -1,26 +1,28 @@
-//! Requests and responses, checked with every client.
+//! Tests TDS requests and responses with each of the three SQL Server clients.
 
 use baton_sqlserver::interface::{SqlSessionRequest, SqlValue};
 use baton_sqlserver::tds::{ServerEncryptionMode, TdsServerOptions};
 use serde_json::{Value as Json, json};
 
-use super::toy::{PASSWORD, StubEngineEvent, StubTdsServer, USER};
-use crate::clients::{ALL, ClientDriver, ClientFailure, ClientQueryResult, ClientStatement, ConnectionTarget, run};
+use super::stub_engine::{PASSWORD, StubEngineEvent, StubTdsServer, USER};
+use crate::clients::{
+    ALL, ClientQueryResult, SqlClientDriver, SqlClientError, SqlClientStatement, SqlConnectionSettings, run,
+};
 use crate::test_ca::TestCertificateAuthority;
 
 async fn start_instance() -> StubTdsServer {
     StubTdsServer::start(ServerEncryptionMode::Available, None).await
 }
 
-pub fn target(instance: &StubTdsServer) -> ConnectionTarget {
-    ConnectionTarget::new(instance.address, USER, PASSWORD)
+pub fn target(instance: &StubTdsServer) -> SqlConnectionSettings {
+    SqlConnectionSettings::new(instance.address, USER, PASSWORD)
 }
 
 async fn query(
-    client: ClientDriver,
+    client: SqlClientDriver,
     instance: &StubTdsServer,
     statements: &[&str],
-) -> Vec<Result<ClientQueryResult, ClientFailure>> {
+) -> Vec<Result<ClientQueryResult, SqlClientError>> {
     run(client, &target(instance), statements.iter().copied())
         .await
         .unwrap_or_else(|failure| panic!("{client:?}: {failure:?}"))
@@ -120,7 +122,7 @@ async fn informational_message_is_not_reported_as_error() {
     for client in ALL {
         let answers = query(client, &instance, &["INFO"]).await;
         let answer = answers[0].as_ref().unwrap();
-        if client != ClientDriver::Tiberius {
+        if client != SqlClientDriver::Tiberius {
             assert_eq!(answer.messages, ["hello"], "{client:?}");
         }
     }
@@ -149,7 +151,7 @@ async fn rejected_login_returns_error_to_client() {
         let number = failure.errors[0].number;
         assert!([4060, 18456].contains(&number), "{client:?}: {failure:?}");
     }
-    assert_eq!(instance.toy.events(), []);
+    assert_eq!(instance.engine.events(), []);
 }
 
 #[tokio::test]
@@ -157,7 +159,7 @@ async fn login_passes_credentials_and_database_to_engine() {
     let instance = start_instance().await;
     for client in ALL {
         run(client, &target(&instance).database("db1"), ["SELECT 1"]).await.unwrap();
-        let events = instance.toy.events();
+        let events = instance.engine.events();
         let login = events.iter().rev().find_map(|event| match event {
             StubEngineEvent::LoggedIn(_, login) => Some(login),
             _ => None,
@@ -171,7 +173,7 @@ async fn login_passes_credentials_and_database_to_engine() {
 #[tokio::test]
 async fn python_clients_work_with_default_implicit_transactions() {
     let instance = start_instance().await;
-    for client in [ClientDriver::PyTds, ClientDriver::PyMsSql] {
+    for client in [SqlClientDriver::PyTds, SqlClientDriver::PyMsSql] {
         let answers = run(client, &target(&instance).defaults(), ["SELECT 1", "ERROR", "SELECT 2"]).await.unwrap();
         assert_eq!(answers[0].as_ref().unwrap().value(), &json!(1), "{client:?}");
         assert_eq!(answers[1].as_ref().unwrap_err().numbers(), [50_001], "{client:?}");
@@ -184,7 +186,7 @@ async fn python_clients_work_with_default_implicit_transactions() {
         ["BEGIN TRANSACTION", "SELECT 1", "ERROR", "SELECT 2", "COMMIT TRANSACTION; BEGIN TRANSACTION"].as_slice(),
         &[settings, "BEGIN TRAN", "SELECT 1", "ERROR", "SELECT 2", "COMMIT TRAN", "BEGIN TRAN"],
     ];
-    assert_eq!(instance.toy.batches(), expected.concat());
+    assert_eq!(instance.engine.batches(), expected.concat());
 }
 
 #[tokio::test]
@@ -201,7 +203,7 @@ async fn verified_tls_works_with_every_client() {
         }
         let encrypted =
             |event: &StubEngineEvent| matches!(event, StubEngineEvent::LoggedIn(_, login) if !login.encrypted);
-        assert!(!instance.toy.events().iter().any(encrypted));
+        assert!(!instance.engine.events().iter().any(encrypted));
     }
 }
 
@@ -214,7 +216,7 @@ async fn every_client_rejects_server_from_untrusted_ca() {
         let failure = run(client, &target, ["SELECT 1"]).await.unwrap_err();
         assert!(failure.errors.iter().all(|error| error.number != 18456), "{client:?}: {failure:?}");
     }
-    assert_eq!(instance.toy.events(), []);
+    assert_eq!(instance.engine.events(), []);
 }
 
 #[tokio::test]
@@ -223,10 +225,10 @@ async fn query_parameters_reach_engine_with_their_names_and_values() {
     let parameters =
         vec![json!(7), json!("größer"), json!(1.5), json!(true), json!("lang".repeat(3000)), json!(1_i64 << 40)];
     for (client, sql) in [
-        (ClientDriver::Tiberius, "SELECT @P1, @P2, @P3, @P4, @P5, @P6"),
-        (ClientDriver::PyTds, "SELECT %s, %s, %s, %s, %s, %s"),
+        (SqlClientDriver::Tiberius, "SELECT @P1, @P2, @P3, @P4, @P5, @P6"),
+        (SqlClientDriver::PyTds, "SELECT %s, %s, %s, %s, %s, %s"),
     ] {
-        let statement = ClientStatement::Parameters(sql.into(), parameters.clone());
+        let statement = SqlClientStatement::Parameters(sql.into(), parameters.clone());
         let answers = run(client, &target(&instance), [statement]).await.unwrap();
         let rows = &answers[0].as_ref().unwrap().sets[0].rows;
         let names: Vec<&str> = rows.iter().map(|row| row[0].as_str().unwrap()).collect();
@@ -244,17 +246,17 @@ async fn query_parameters_reach_engine_with_their_names_and_values() {
 #[tokio::test]
 async fn procedure_calls_return_rows_status_and_errors() {
     let instance = start_instance().await;
-    for client in [ClientDriver::PyTds, ClientDriver::PyMsSql] {
+    for client in [SqlClientDriver::PyTds, SqlClientDriver::PyMsSql] {
         let statements = [
-            ClientStatement::Procedure("sp_toy".into(), vec![json!(42), json!("text")]),
-            ClientStatement::Procedure("sp_broken".into(), vec![]),
-            ClientStatement::Batch("SELECT 1".into()),
+            SqlClientStatement::Procedure("sp_toy".into(), vec![json!(42), json!("text")]),
+            SqlClientStatement::Procedure("sp_broken".into(), vec![]),
+            SqlClientStatement::Batch("SELECT 1".into()),
         ];
         let answers = run(client, &target(&instance), statements).await.unwrap();
         let answer = answers[0].as_ref().unwrap_or_else(|failure| panic!("{client:?} {failure:?}"));
         let values: Vec<&Json> = answer.sets[0].rows.iter().map(|row| &row[1]).collect();
         assert_eq!(values, [&json!("Int(42)"), &json!("Text(\"text\")")], "{client:?}");
-        assert_eq!(answer.status, (client == ClientDriver::PyTds).then_some(5), "{client:?}");
+        assert_eq!(answer.status, (client == SqlClientDriver::PyTds).then_some(5), "{client:?}");
         assert_eq!(answers[1].as_ref().unwrap_err().numbers(), [50_002], "{client:?}");
         assert_eq!(answers[2].as_ref().unwrap().value(), &json!(1), "{client:?}");
     }
@@ -273,14 +275,15 @@ async fn session_keeps_working_after_use_statement() {
 async fn login_beyond_session_limit_is_rejected() {
     let instance = StubTdsServer::with(TdsServerOptions { sessions_max: 1, ..TdsServerOptions::default() }).await;
     let first = super::encryption::connect_plain(&instance).await;
-    let failure = run(ClientDriver::PyTds, &target(&instance), ["SELECT 1"]).await.unwrap_err();
+    let failure = run(SqlClientDriver::PyTds, &target(&instance), ["SELECT 1"]).await.unwrap_err();
     assert_eq!(failure.numbers(), [17809]);
-    let spid = instance.toy.sessions()[0];
+    let spid = instance.engine.sessions()[0];
     first.close().await.unwrap();
-    instance.toy.wait_until("log out", |events| events.contains(&StubEngineEvent::LoggedOut(spid))).await;
-    // The session slot is freed shortly after the engine logs the session out.
+    instance.engine.wait_until("log out", |events| events.contains(&StubEngineEvent::LoggedOut(spid))).await;
+    // Retry the login, because the server frees the session slot only shortly after the SQL engine has logged the
+    // session out.
     for client in ALL {
-        let deadline = tokio::time::Instant::now() + super::toy::DEADLINE;
+        let deadline = tokio::time::Instant::now() + super::stub_engine::DEADLINE;
         while let Err(failure) = run(client, &target(&instance), ["SELECT 1"]).await {
             assert!(tokio::time::Instant::now() < deadline, "{client:?}: {failure:?}");
         }
@@ -288,7 +291,7 @@ async fn login_beyond_session_limit_is_rejected() {
 }
 
 #[tokio::test]
-async fn tiberius_transaction_requests_become_sql_statements() {
+async fn tiberius_transaction_api_calls_reach_engine_as_sql_statements() {
     let instance = start_instance().await;
     let mut client = super::encryption::connect_plain(&instance).await;
     client.begin_transaction().await.unwrap();
@@ -305,7 +308,7 @@ async fn tiberius_transaction_requests_become_sql_statements() {
         "SET TRANSACTION ISOLATION LEVEL SNAPSHOT; BEGIN TRANSACTION",
         "ROLLBACK TRANSACTION",
     ];
-    assert_eq!(instance.toy.batches(), expected);
+    assert_eq!(instance.engine.batches(), expected);
 }
 
 #[tokio::test]
@@ -320,7 +323,7 @@ async fn procedure_returns_output_parameters_and_status() {
     assert_eq!(result.return_code(), 5);
     assert_eq!(result.return_values_len(), 1);
     assert!(format!("{result:?}").contains("4711"), "{result:?}");
-    let received = instance.toy.events().into_iter().any(|event| {
+    let received = instance.engine.events().into_iter().any(|event| {
         matches!(event, StubEngineEvent::Requested(_, SqlSessionRequest::Procedure { name, parameters })
             if name == "sp_toy" && !parameters[0].output && parameters[1].output && parameters[1].value == SqlValue::Int(6))
     });
@@ -344,14 +347,14 @@ async fn redirected_login_returns_address_of_target_server() {
 #[tokio::test]
 async fn clients_follow_routing_redirect_to_replica() {
     let (listener, replica) = (start_instance().await, start_instance().await);
-    listener.toy.route.set(replica.address.port()).unwrap();
-    for client in [ClientDriver::PyTds, ClientDriver::PyMsSql] {
+    listener.engine.route.set(replica.address.port()).unwrap();
+    for client in [SqlClientDriver::PyTds, SqlClientDriver::PyMsSql] {
         let answers = run(client, &target(&listener), ["SELECT 1"]).await.unwrap();
         assert_eq!(answers[0].as_ref().unwrap().value(), &json!(1), "{client:?}");
     }
     let logins =
-        replica.toy.events().into_iter().filter(|event| matches!(event, StubEngineEvent::LoggedIn(..))).count();
-    assert_eq!((logins, listener.toy.events().len()), (2, 0));
+        replica.engine.events().into_iter().filter(|event| matches!(event, StubEngineEvent::LoggedIn(..))).count();
+    assert_eq!((logins, listener.engine.events().len()), (2, 0));
 }
 
 #[tokio::test]
@@ -360,5 +363,5 @@ async fn read_only_application_intent_is_passed_to_engine() {
     let mut config = super::encryption::config(&instance, tiberius::EncryptionLevel::NotSupported);
     config.readonly(true);
     let _client = super::encryption::connect(&instance, config).await.unwrap();
-    assert!(matches!(&instance.toy.events()[0], StubEngineEvent::LoggedIn(_, login) if login.read_only_intent));
+    assert!(matches!(&instance.engine.events()[0], StubEngineEvent::LoggedIn(_, login) if login.read_only_intent));
 }

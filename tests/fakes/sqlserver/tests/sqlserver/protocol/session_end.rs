@@ -1,6 +1,6 @@
 //! Session termination: KILL, dropped connection, client disconnect and shutdown.
 
-use baton_sqlserver::interface::Spid;
+use baton_sqlserver::interface::SqlSessionId;
 use baton_sqlserver::tds::{ServerEncryptionMode, TdsServerOptions};
 use futures::TryStreamExt as _;
 use tiberius::error::Error;
@@ -9,8 +9,8 @@ use tokio::io::AsyncWriteExt as _;
 use super::encryption::{config, connect, connect_plain};
 use super::raw::{BATCH, END, LOGIN, PRELOGIN, RawTdsClient, batch_body, login_body, packet, prelogin_body};
 use super::requests::target;
-use super::toy::{PASSWORD, StubEngineEvent, StubTdsServer, USER};
-use crate::clients::{ALL, ClientDriver, run};
+use super::stub_engine::{PASSWORD, StubEngineEvent, StubTdsServer, USER};
+use crate::clients::{ALL, SqlClientDriver, run};
 use crate::test_ca::TestCertificateAuthority;
 
 async fn start_instance() -> StubTdsServer {
@@ -19,35 +19,35 @@ async fn start_instance() -> StubTdsServer {
 
 async fn wait_for_request(instance: &StubTdsServer) {
     instance
-        .toy
+        .engine
         .wait_until("request", |events| events.iter().any(|event| matches!(event, StubEngineEvent::Requested(..))))
         .await;
 }
 
-async fn wait_for_logout(instance: &StubTdsServer, spid: Spid) {
-    instance.toy.wait_until("log out", |events| events.contains(&StubEngineEvent::LoggedOut(spid))).await;
-    let times = instance.toy.events().iter().filter(|event| **event == StubEngineEvent::LoggedOut(spid)).count();
+async fn wait_for_logout(instance: &StubTdsServer, spid: SqlSessionId) {
+    instance.engine.wait_until("log out", |events| events.contains(&StubEngineEvent::LoggedOut(spid))).await;
+    let times = instance.engine.events().iter().filter(|event| **event == StubEngineEvent::LoggedOut(spid)).count();
     assert_eq!(times, 1);
 }
 
 #[tokio::test]
-async fn killing_busy_session_sends_error_596_before_disconnecting() {
+async fn killed_busy_session_receives_error_596_before_disconnect() {
     let instance = start_instance().await;
     for client in ALL {
         let target = target(&instance);
         let statements = run(client, &target, ["WAIT", "SELECT 1"]);
         let kill = async {
-            let event_count = instance.toy.events().len();
+            let event_count = instance.engine.events().len();
             instance
-                .toy
-                .wait_until("ask", |events| {
+                .engine
+                .wait_until("the WAIT request", |events| {
                     events[event_count..].iter().any(|event| {
                 matches!(event, StubEngineEvent::Requested(_, baton_sqlserver::interface::SqlSessionRequest::Batch(text)) if text == "WAIT")
             })
                 })
                 .await;
-            let spid = *instance.toy.sessions().last().unwrap();
-            instance.toy.kill(spid);
+            let spid = *instance.engine.sessions().last().unwrap();
+            instance.engine.kill(spid);
             spid
         };
         let (answers, spid) = tokio::join!(statements, kill);
@@ -70,8 +70,8 @@ async fn killing_idle_session_closes_connection() {
         let mut config = config(&instance, level);
         config.trust_cert_ca(authority.certificate.path().to_str().unwrap());
         let mut client = connect(&instance, config).await.unwrap();
-        let spid = instance.toy.sessions()[0];
-        instance.toy.kill(spid);
+        let spid = instance.engine.sessions()[0];
+        instance.engine.kill(spid);
         wait_for_logout(&instance, spid).await;
         let error = client.simple_query("SELECT 1").await.unwrap_err();
         assert!(matches!(error, Error::Io { .. }), "{error:?}");
@@ -79,10 +79,10 @@ async fn killing_idle_session_closes_connection() {
 }
 
 #[tokio::test]
-async fn truncated_response_closes_connection_after_delivering_first_rows() {
+async fn client_receives_earlier_rows_when_connection_drops_mid_response() {
     let instance = start_instance().await;
     let mut client = connect_plain(&instance).await;
-    let spid = instance.toy.sessions()[0];
+    let spid = instance.engine.sessions()[0];
     let mut stream = client.simple_query("CUT").await.unwrap();
     let mut rows = 0;
     let error = loop {
@@ -102,14 +102,14 @@ async fn truncated_response_closes_connection_after_delivering_first_rows() {
 async fn severe_error_is_delivered_before_connection_closes() {
     let instance = start_instance().await;
     for (text, number, class) in [("SEVERE", 823, 24), ("PANIC", 50_000, 20)] {
-        let answers = run(ClientDriver::Tiberius, &target(&instance), [text, "SELECT 1"]).await.unwrap();
+        let answers = run(SqlClientDriver::Tiberius, &target(&instance), [text, "SELECT 1"]).await.unwrap();
         let failure = answers[0].as_ref().unwrap_err();
         assert_eq!((failure.errors[0].number, failure.errors[0].class), (number, class));
         let failure = answers[1].as_ref().unwrap_err();
         assert_eq!(failure.numbers(), [0], "{failure:?}");
     }
     instance
-        .toy
+        .engine
         .wait_until("log out", |events| {
             events.iter().filter(|event| matches!(event, StubEngineEvent::LoggedOut(_))).count() == 2
         })
@@ -121,12 +121,12 @@ async fn client_disconnect_is_detected_during_request() {
     let instance = start_instance().await;
     for text in ["WAIT", "WAIT ROWS", "ENDLESS"] {
         let mut raw = RawTdsClient::log_in(&instance).await;
-        let spid = *instance.toy.sessions().last().unwrap();
+        let spid = *instance.engine.sessions().last().unwrap();
         raw.send(&packet(BATCH, END, &batch_body(text))).await;
         wait_for_request(&instance).await;
         drop(raw);
         instance
-            .toy
+            .engine
             .wait_until("disconnect detection", |events| events.contains(&StubEngineEvent::Abandoned(spid)))
             .await;
         wait_for_logout(&instance, spid).await;
@@ -137,13 +137,13 @@ async fn client_disconnect_is_detected_during_request() {
 async fn client_disconnect_is_detected_after_pipelined_request() {
     let instance = start_instance().await;
     let mut raw = RawTdsClient::log_in(&instance).await;
-    let spid = instance.toy.sessions()[0];
+    let spid = instance.engine.sessions()[0];
     raw.send(&packet(BATCH, END, &batch_body("WAIT"))).await;
     raw.send(&packet(BATCH, END, &batch_body("SELECT 1"))).await;
     wait_for_request(&instance).await;
     drop(raw);
     wait_for_logout(&instance, spid).await;
-    assert!(instance.toy.events().contains(&StubEngineEvent::Abandoned(spid)));
+    assert!(instance.engine.events().contains(&StubEngineEvent::Abandoned(spid)));
 }
 
 #[tokio::test]
@@ -154,18 +154,19 @@ async fn disconnect_during_login_leaks_no_session() {
     raw.reply().await;
     raw.send(&packet(LOGIN, END, &login_body(USER, PASSWORD))).await;
     drop(raw);
-    // The interrupted login may not have reached the engine. If it did, the engine must be notified of the disconnect.
+    // The interrupted login may never reach the SQL engine. Make one complete login as well, so that the test can wait
+    // until every login has a matching logout.
     let other = connect_plain(&instance).await;
     drop(other);
     instance
-        .toy
+        .engine
         .wait_until("logout of all sessions", |events| {
             let ins = events.iter().filter(|event| matches!(event, StubEngineEvent::LoggedIn(..))).count();
             let outs = events.iter().filter(|event| matches!(event, StubEngineEvent::LoggedOut(_))).count();
             ins > 0 && ins == outs
         })
         .await;
-    assert!(instance.toy.sessions().is_empty());
+    assert!(instance.engine.sessions().is_empty());
 }
 
 #[tokio::test]
@@ -180,7 +181,7 @@ async fn stalled_login_times_out() {
     let _ = half.socket.write_all(&packet(PRELOGIN, END, &prelogin_body())).await;
     assert!(silent.is_closed().await);
     assert!(half.is_closed().await);
-    let failure = run(ClientDriver::Tiberius, &target(&instance).database("never"), ["SELECT 1"]).await.unwrap_err();
+    let failure = run(SqlClientDriver::Tiberius, &target(&instance).database("never"), ["SELECT 1"]).await.unwrap_err();
     assert_eq!(failure.numbers(), [0], "{failure:?}");
 }
 
@@ -188,12 +189,12 @@ async fn stalled_login_times_out() {
 async fn killed_session_closes_even_if_client_stops_reading() {
     let instance = start_instance().await;
     let mut raw = RawTdsClient::log_in(&instance).await;
-    let spid = instance.toy.sessions()[0];
+    let spid = instance.engine.sessions()[0];
     raw.send(&packet(BATCH, END, &batch_body("ENDLESS"))).await;
     // Read only the first packet. The rest of the response exceeds the socket buffers, so the server blocks while
     // writing it.
     raw.packet().await.unwrap();
-    instance.toy.kill(spid);
+    instance.engine.kill(spid);
     wait_for_logout(&instance, spid).await;
 }
 
@@ -203,12 +204,12 @@ async fn instance_shutdown_terminates_all_sessions() {
     let _idle = connect_plain(&instance).await;
     let busy = tokio::spawn({
         let target = target(&instance);
-        async move { run(ClientDriver::Tiberius, &target, ["WAIT ROWS"]).await }
+        async move { run(SqlClientDriver::Tiberius, &target, ["WAIT ROWS"]).await }
     });
     let mut arriving = RawTdsClient::connect(&instance).await;
     arriving.socket.flush().await.unwrap();
     wait_for_request(&instance).await;
-    let toy = instance.toy.clone();
+    let toy = instance.engine.clone();
     let began = std::time::Instant::now();
     instance.stop().await;
     assert!(began.elapsed() < std::time::Duration::from_secs(5), "{:?}", began.elapsed());

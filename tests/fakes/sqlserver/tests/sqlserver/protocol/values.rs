@@ -1,10 +1,10 @@
-//! Parameters of every type, encoded by hand as the TDS specification describes. None of the test clients sends all of
-//! them.
+//! Tests the decoding of RPC parameters of every SQL type. The parameters are encoded by hand from the TDS
+//! specification, because no test client sends all types.
 
 use baton_sqlserver::interface::SqlValue;
 use baton_sqlserver::tds::request;
 
-/// Builds ALL_HEADERS with only the transaction descriptor header.
+/// Builds the ALL_HEADERS block that precedes every TDS request. It contains only the transaction descriptor header.
 pub fn headers() -> Vec<u8> {
     let mut headers = vec![22, 0, 0, 0, 18, 0, 0, 0, 2, 0];
     headers.extend([0; 8]);
@@ -22,7 +22,8 @@ fn with_collation(kind: u8, length: u16, rest: &[u8]) -> Vec<u8> {
     [&[kind], length.to_le_bytes().as_slice(), &COLLATION, rest].concat()
 }
 
-/// Test cases: the encoded TYPE_INFO and value, and the expected decoded value.
+/// Returns the test cases. Each has a name, the bytes of an encoded parameter (type information and value), and the
+/// expected decoded value.
 pub fn table() -> Vec<(&'static str, Vec<u8>, SqlValue)> {
     let pieces = |bytes: &[u8], total: u64| {
         let (a, b) = bytes.split_at(bytes.len() / 2);
@@ -159,7 +160,7 @@ fn rpc_batch_is_decoded_into_separate_calls() {
     let call = |name: &str| [vec![name.len() as u8, 0], text(name), vec![0, 0]].concat();
     let message = [headers(), call("a"), vec![0xFF], call("b"), vec![0xFE], call("c")].concat();
     let names: Vec<String> = request::calls(&message).unwrap().into_iter().map(|call| call.name).collect();
-    // A call with the no-execute flag is skipped.
+    // Call `b` is skipped, because it is followed by the no-execute flag (0xFE).
     assert_eq!(names, ["a", "c"]);
 }
 

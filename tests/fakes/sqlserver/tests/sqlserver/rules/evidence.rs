@@ -7,7 +7,7 @@ use serde_json::Value as Json;
 
 use super::wsfc;
 
-/// Products whose group files refer only to SQL Server instances.
+/// The vendor products that use only SQL Server databases. Only their recordings are compared with the simulator.
 const PRODUCTS: [&str; 3] = ["avaya-pom", "genesys-framework", "persistent-chat"];
 /// Columns added after SQL Server 2012, which older servers lack.
 const POST_2012_COLUMNS: [&str; 17] = [
@@ -69,19 +69,22 @@ fn column_mismatches(columns: &[String], row: &[SqlValue], real: &serde_json::Ma
 #[test]
 fn simulator_columns_match_real_server_names_and_types() {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../recordings");
-    let (mut stage, mut compared, mut faults) = (wsfc(), 0, Vec::new());
-    for path in fs::read_dir(directory).expect("the folder").map(|entry| entry.expect("an entry").path()) {
+    let (mut simulator, mut compared, mut mismatches) = (wsfc(), 0, Vec::new());
+    for path in fs::read_dir(directory)
+        .expect("the recordings directory is readable")
+        .map(|entry| entry.expect("an entry").path())
+    {
         if path.extension().is_none_or(|extension| extension != "json") {
             continue;
         }
-        let evidence: Json = serde_json::from_slice(&fs::read(&path).expect("read")).expect("JSON");
-        if !PRODUCTS.iter().any(|product| evidence["product"] == *product) {
+        let recording: Json = serde_json::from_slice(&fs::read(&path).expect("read")).expect("JSON");
+        if !PRODUCTS.iter().any(|product| recording["product"] == *product) {
             continue;
         }
-        for answer in evidence["answers"].as_array().expect("answers") {
+        for answer in recording["answers"].as_array().expect("answers") {
             let real = answer["found"]["rows"][0].as_object();
             let Some((sql, real)) = answer["params"]["sql"].as_str().zip(real) else { continue };
-            let result = stage.execute("S1", sql);
+            let result = simulator.execute("S1", sql);
             assert!(result.succeeded(), "{}: {sql}: {:?}", path.display(), result.messages());
             let columns = result.answers.iter().find_map(|answer| match answer {
                 SqlResponsePart::Columns(columns) => {
@@ -91,10 +94,11 @@ fn simulator_columns_match_real_server_names_and_types() {
             });
             let rows = result.rows();
             let (Some(columns), Some(row)) = (columns, rows.first()) else { continue };
-            faults.extend(column_mismatches(&columns, row, real).into_iter().map(|fault| format!("{sql}: {fault}")));
+            mismatches
+                .extend(column_mismatches(&columns, row, real).into_iter().map(|fault| format!("{sql}: {fault}")));
             compared += 1;
         }
     }
-    assert!(faults.is_empty(), "{}", faults.join("\n"));
+    assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
     assert!(compared >= 5, "only {compared} answers could be compared");
 }

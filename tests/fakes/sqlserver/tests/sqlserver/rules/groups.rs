@@ -1,31 +1,37 @@
 //! Availability group roles, data movement and data loss.
 
 use super::{database_states, role, three_replicas, wait_until, wsfc};
-use baton_sqlserver::world::group::ClusterType;
+use baton_sqlserver::world::group::AvailabilityGroupClusterType;
 use baton_sqlserver::world::{SimulationState, UnconfirmedSqlServerBehavior};
 
 #[test]
-fn secondary_dmvs_show_only_local_replica_state() {
-    let mut stage = wsfc();
-    let count =
-        |stage: &mut baton_sqlserver::control::in_process::InProcessSqlServerSimulator, instance: &str, view: &str| {
-            stage.execute(instance, &format!("SELECT COUNT(*) FROM sys.{view}")).lines().join(",")
-        };
-    assert_eq!(count(&mut stage, "S1", "dm_hadr_availability_replica_states"), "3");
-    assert_eq!(count(&mut stage, "S1", "dm_hadr_database_replica_states"), "6");
-    assert_eq!(count(&mut stage, "S2", "dm_hadr_availability_replica_states"), "1");
-    assert_eq!(count(&mut stage, "S2", "dm_hadr_database_replica_states"), "2");
-    assert_eq!(count(&mut stage, "S2", "availability_replicas"), "3");
-    assert_eq!(database_states(&mut stage, "S2"), ["db1 2 0 - 0", "db2 2 0 - 0"]);
-    assert_eq!(database_states(&mut stage, "S3"), ["db1 1 0 - 0", "db2 1 0 - 0"]);
-    assert_eq!(role(&mut stage, "S1"), "PRIMARY ONLINE");
+fn system_views_on_secondary_show_only_its_own_replica_state() {
+    let mut simulator = wsfc();
+    let count = |simulator: &mut baton_sqlserver::control::in_process::InProcessSqlServerSimulator,
+                 instance: &str,
+                 view: &str| {
+        simulator.execute(instance, &format!("SELECT COUNT(*) FROM sys.{view}")).lines().join(",")
+    };
+    assert_eq!(count(&mut simulator, "S1", "dm_hadr_availability_replica_states"), "3");
+    assert_eq!(count(&mut simulator, "S1", "dm_hadr_database_replica_states"), "6");
+    assert_eq!(count(&mut simulator, "S2", "dm_hadr_availability_replica_states"), "1");
+    assert_eq!(count(&mut simulator, "S2", "dm_hadr_database_replica_states"), "2");
+    assert_eq!(count(&mut simulator, "S2", "availability_replicas"), "3");
+    assert_eq!(database_states(&mut simulator, "S2"), ["db1 2 0 - 0", "db2 2 0 - 0"]);
+    assert_eq!(database_states(&mut simulator, "S3"), ["db1 1 0 - 0", "db2 1 0 - 0"]);
+    assert_eq!(role(&mut simulator, "S1"), "PRIMARY ONLINE");
 }
 
 #[test]
 fn cluster_type_codes_match_sql_server_management_objects_enum() {
-    for (cluster, expected) in [(ClusterType::Wsfc, 0), (ClusterType::None, 1), (ClusterType::External, 2)] {
-        let mut stage = three_replicas(cluster, UnconfirmedSqlServerBehavior::default());
-        let rows = stage.execute("S1", "SELECT cluster_type, cluster_type_desc FROM sys.availability_groups").lines();
+    for (cluster, expected) in [
+        (AvailabilityGroupClusterType::Wsfc, 0),
+        (AvailabilityGroupClusterType::None, 1),
+        (AvailabilityGroupClusterType::External, 2),
+    ] {
+        let mut simulator = three_replicas(cluster, UnconfirmedSqlServerBehavior::default());
+        let rows =
+            simulator.execute("S1", "SELECT cluster_type, cluster_type_desc FROM sys.availability_groups").lines();
         assert_eq!(rows, [format!("{expected} {}", cluster.sql_name())]);
     }
 }
@@ -34,146 +40,156 @@ fn cluster_type_codes_match_sql_server_management_objects_enum() {
 /// the whole state.
 #[test]
 fn idle_simulation_changes_only_clock() {
-    for cluster in [ClusterType::Wsfc, ClusterType::External, ClusterType::None] {
-        let mut stage = three_replicas(cluster, UnconfirmedSqlServerBehavior::default());
-        stage.advance(2000);
-        let before = stage.world.clone();
-        stage.advance(2000);
-        let after = SimulationState { clock: before.clock, ..stage.world.clone() };
+    for cluster in
+        [AvailabilityGroupClusterType::Wsfc, AvailabilityGroupClusterType::External, AvailabilityGroupClusterType::None]
+    {
+        let mut simulator = three_replicas(cluster, UnconfirmedSqlServerBehavior::default());
+        simulator.advance(2000);
+        let before = simulator.world.clone();
+        simulator.advance(2000);
+        let after = SimulationState { clock: before.clock, ..simulator.world.clone() };
         assert!(after == before, "{cluster:?}: {after:#?}");
     }
 }
 
 #[test]
 fn planned_failover_swaps_roles_and_resumes_replication() {
-    let mut stage = wsfc();
-    assert!(stage.execute("S1", "USE db1; CREATE TABLE t (id int NOT NULL PRIMARY KEY, v nvarchar(20)); INSERT t VALUES (1, N'a'), (2, N'b')").succeeded());
-    let inside = stage.log_in("S1");
-    assert!(stage.run("S1", inside, "USE db1").succeeded());
-    assert!(stage.execute("S2", "ALTER AVAILABILITY GROUP [ag1] FAILOVER").succeeded());
-    assert_eq!(stage.execute("S2", "alter availability group ag1 failover;").errors(), [41113]);
-    assert_eq!(role(&mut stage, "S2"), "RESOLVING PENDING_FAILOVER");
-    wait_until(&mut stage, "S2 is primary", |stage| role(stage, "S2") == "PRIMARY ONLINE");
-    assert!(stage.run("S1", inside, "SELECT 1").unfinished, "the session in db1 was cut");
-    wait_until(&mut stage, "S1 is synchronized", |stage| {
-        database_states(stage, "S1") == ["db1 2 0 - 0", "db2 2 0 - 0"]
+    let mut simulator = wsfc();
+    assert!(simulator.execute("S1", "USE db1; CREATE TABLE t (id int NOT NULL PRIMARY KEY, v nvarchar(20)); INSERT t VALUES (1, N'a'), (2, N'b')").succeeded());
+    let db_session = simulator.log_in("S1");
+    assert!(simulator.run("S1", db_session, "USE db1").succeeded());
+    assert!(simulator.execute("S2", "ALTER AVAILABILITY GROUP [ag1] FAILOVER").succeeded());
+    assert_eq!(simulator.execute("S2", "alter availability group ag1 failover;").errors(), [41113]);
+    assert_eq!(role(&mut simulator, "S2"), "RESOLVING PENDING_FAILOVER");
+    wait_until(&mut simulator, "S2 is primary", |simulator| role(simulator, "S2") == "PRIMARY ONLINE");
+    assert!(simulator.run("S1", db_session, "SELECT 1").unfinished, "the session in db1 was cut");
+    wait_until(&mut simulator, "S1 is synchronized", |simulator| {
+        database_states(simulator, "S1") == ["db1 2 0 - 0", "db2 2 0 - 0"]
     });
-    assert_eq!(role(&mut stage, "S1"), "SECONDARY ONLINE");
-    assert_eq!(stage.execute("S2", "SELECT id FROM db1.dbo.t ORDER BY id DESC").lines(), ["2", "1"]);
-    assert_eq!(stage.execute("S2", "ALTER AVAILABILITY GROUP [ag1] FAILOVER").errors(), [41122]);
-    assert_eq!(stage.execute("S1", "INSERT db1.dbo.t VALUES (3, N'c')").errors(), [3906]);
+    assert_eq!(role(&mut simulator, "S1"), "SECONDARY ONLINE");
+    assert_eq!(simulator.execute("S2", "SELECT id FROM db1.dbo.t ORDER BY id DESC").lines(), ["2", "1"]);
+    assert_eq!(simulator.execute("S2", "ALTER AVAILABILITY GROUP [ag1] FAILOVER").errors(), [41122]);
+    assert_eq!(simulator.execute("S1", "INSERT db1.dbo.t VALUES (3, N'c')").errors(), [3906]);
 }
 
 #[test]
-fn forced_failover_loses_unhardened_rows_and_suspends_secondaries() {
-    let mut stage = wsfc();
+fn forced_failover_loses_unreplicated_rows_and_suspends_secondaries() {
+    let mut simulator = wsfc();
     let sql = "ALTER AVAILABILITY GROUP ag1 MODIFY REPLICA ON N'S2' WITH (FAILOVER_MODE = MANUAL)";
-    assert!(stage.execute("S1", sql).succeeded());
-    assert!(stage.execute("S1", "USE db1 CREATE TABLE t (id int) INSERT t VALUES (1)").succeeded());
-    stage.advance(1000);
-    stage.world.send_limit.insert("S3".into(), 0);
-    assert!(stage.execute("S1", "INSERT db1.dbo.t VALUES (2)").succeeded());
-    stage.advance(200);
-    stage.kill("S1");
-    stage.advance(5000);
-    assert_eq!(role(&mut stage, "S2"), "SECONDARY ONLINE");
-    assert_eq!(database_states(&mut stage, "S2"), ["db1 0 0 - 0", "db2 0 0 - 0"]);
-    assert!(stage.execute("S3", "ALTER AVAILABILITY GROUP ag1 FORCE_FAILOVER_ALLOW_DATA_LOSS").succeeded());
-    wait_until(&mut stage, "S3 is primary", |stage| role(stage, "S3") == "PRIMARY ONLINE");
-    assert_eq!(stage.execute("S3", "SELECT id FROM db1.dbo.t").lines(), ["1"]);
-    wait_until(&mut stage, "S2 is suspended", |stage| database_states(stage, "S2") == ["db1 0 1 1 0", "db2 0 1 1 0"]);
-    assert_eq!(stage.execute("S2", "SELECT id FROM db1.dbo.t").lines(), ["1", "2"]);
-    assert!(stage.execute("S2", "ALTER DATABASE db1 SET HADR RESUME").succeeded());
-    wait_until(&mut stage, "db1 on S2 is synchronizing", |stage| {
-        database_states(stage, "S2") == ["db1 1 0 - 0", "db2 0 1 1 0"]
+    assert!(simulator.execute("S1", sql).succeeded());
+    assert!(simulator.execute("S1", "USE db1 CREATE TABLE t (id int) INSERT t VALUES (1)").succeeded());
+    simulator.advance(1000);
+    simulator.world.send_limit.insert("S3".into(), 0);
+    assert!(simulator.execute("S1", "INSERT db1.dbo.t VALUES (2)").succeeded());
+    simulator.advance(200);
+    simulator.kill("S1");
+    simulator.advance(5000);
+    assert_eq!(role(&mut simulator, "S2"), "SECONDARY ONLINE");
+    assert_eq!(database_states(&mut simulator, "S2"), ["db1 0 0 - 0", "db2 0 0 - 0"]);
+    assert!(simulator.execute("S3", "ALTER AVAILABILITY GROUP ag1 FORCE_FAILOVER_ALLOW_DATA_LOSS").succeeded());
+    wait_until(&mut simulator, "S3 is primary", |simulator| role(simulator, "S3") == "PRIMARY ONLINE");
+    assert_eq!(simulator.execute("S3", "SELECT id FROM db1.dbo.t").lines(), ["1"]);
+    wait_until(&mut simulator, "S2 is suspended", |simulator| {
+        database_states(simulator, "S2") == ["db1 0 1 1 0", "db2 0 1 1 0"]
     });
-    assert_eq!(stage.execute("S2", "SELECT id FROM db1.dbo.t").lines(), ["1"]);
-    stage.start("S1");
-    wait_until(&mut stage, "S1 is back", |stage| database_states(stage, "S1") == ["db1 0 1 1 0", "db2 0 1 1 0"]);
-    assert_eq!(role(&mut stage, "S1"), "SECONDARY ONLINE");
+    assert_eq!(simulator.execute("S2", "SELECT id FROM db1.dbo.t").lines(), ["1", "2"]);
+    assert!(simulator.execute("S2", "ALTER DATABASE db1 SET HADR RESUME").succeeded());
+    wait_until(&mut simulator, "db1 on S2 is synchronizing", |simulator| {
+        database_states(simulator, "S2") == ["db1 1 0 - 0", "db2 0 1 1 0"]
+    });
+    assert_eq!(simulator.execute("S2", "SELECT id FROM db1.dbo.t").lines(), ["1"]);
+    simulator.start("S1");
+    wait_until(&mut simulator, "S1 is back", |simulator| {
+        database_states(simulator, "S1") == ["db1 0 1 1 0", "db2 0 1 1 0"]
+    });
+    assert_eq!(role(&mut simulator, "S1"), "SECONDARY ONLINE");
 }
 
 #[test]
 fn primary_crash_triggers_automatic_failover() {
-    let mut stage = wsfc();
-    stage.kill("S1");
-    wait_until(&mut stage, "S2 takes over", |stage| role(stage, "S2") == "PRIMARY ONLINE");
-    stage.start("S1");
-    wait_until(&mut stage, "S1 is synchronized", |stage| {
-        database_states(stage, "S1") == ["db1 2 0 - 0", "db2 2 0 - 0"]
+    let mut simulator = wsfc();
+    simulator.kill("S1");
+    wait_until(&mut simulator, "S2 takes over", |simulator| role(simulator, "S2") == "PRIMARY ONLINE");
+    simulator.start("S1");
+    wait_until(&mut simulator, "S1 is synchronized", |simulator| {
+        database_states(simulator, "S1") == ["db1 2 0 - 0", "db2 2 0 - 0"]
     });
 }
 
 #[test]
 fn partitioned_sync_replica_blocks_commits_until_session_timeout() {
-    let mut stage = wsfc();
-    assert!(stage.execute("S1", "USE db1 CREATE TABLE t (id int)").succeeded());
-    stage.world.cut_link("S1", "S2");
-    let before = stage.world.clock;
-    assert!(stage.execute("S1", "INSERT db1.dbo.t VALUES (1)").succeeded());
-    assert!(stage.world.clock - before >= 9_900, "{}", stage.world.clock - before);
+    let mut simulator = wsfc();
+    assert!(simulator.execute("S1", "USE db1 CREATE TABLE t (id int)").succeeded());
+    simulator.world.cut_link("S1", "S2");
+    let before = simulator.world.clock;
+    assert!(simulator.execute("S1", "INSERT db1.dbo.t VALUES (1)").succeeded());
+    assert!(simulator.world.clock - before >= 9_900, "{}", simulator.world.clock - before);
     let ready = "SELECT COUNT(*) FROM sys.dm_hadr_database_replica_cluster_states c JOIN sys.availability_replicas r \
                  ON r.replica_id = c.replica_id WHERE r.replica_server_name = 'S2' AND c.is_failover_ready = 1";
-    assert_eq!(stage.execute("S1", ready).lines(), ["0"]);
-    assert_eq!(stage.execute("S2", "ALTER AVAILABILITY GROUP ag1 FAILOVER").errors(), [41142]);
-    stage.world.restore_link("S1", "S2");
-    wait_until(&mut stage, "S2 has caught up", |stage| database_states(stage, "S2") == ["db1 2 0 - 0", "db2 2 0 - 0"]);
-    assert_eq!(stage.execute("S2", "SELECT id FROM db1.dbo.t").lines(), ["1"]);
+    assert_eq!(simulator.execute("S1", ready).lines(), ["0"]);
+    assert_eq!(simulator.execute("S2", "ALTER AVAILABILITY GROUP ag1 FAILOVER").errors(), [41142]);
+    simulator.world.restore_link("S1", "S2");
+    wait_until(&mut simulator, "S2 has caught up", |simulator| {
+        database_states(simulator, "S2") == ["db1 2 0 - 0", "db2 2 0 - 0"]
+    });
+    assert_eq!(simulator.execute("S2", "SELECT id FROM db1.dbo.t").lines(), ["1"]);
 }
 
 #[test]
-fn group_without_cluster_manager_supports_forced_failover_after_going_offline() {
-    let mut stage = three_replicas(ClusterType::None, UnconfirmedSqlServerBehavior::default());
-    assert_eq!(stage.execute("S2", "ALTER AVAILABILITY GROUP ag1 FAILOVER").errors(), [47122]);
-    assert_eq!(stage.execute("S1", "ALTER AVAILABILITY GROUP ag1 SET (ROLE = SECONDARY)").errors(), [41104]);
-    assert!(stage.execute("S1", "ALTER AVAILABILITY GROUP ag1 OFFLINE").succeeded());
-    assert_eq!(role(&mut stage, "S1"), "RESOLVING OFFLINE");
-    assert_eq!(stage.execute("S1", "USE db1").errors(), [983]);
-    assert!(stage.execute("S2", "ALTER AVAILABILITY GROUP ag1 FORCE_FAILOVER_ALLOW_DATA_LOSS").succeeded());
-    wait_until(&mut stage, "S2 is primary", |stage| role(stage, "S2") == "PRIMARY ONLINE");
-    assert!(stage.execute("S1", "ALTER AVAILABILITY GROUP ag1 SET (ROLE = SECONDARY)").succeeded());
-    wait_until(&mut stage, "S1 is suspended", |stage| database_states(stage, "S1") == ["db1 0 1 1 0", "db2 0 1 1 0"]);
-    assert!(stage.execute("S1", "ALTER DATABASE db1 SET HADR RESUME").succeeded());
-    wait_until(&mut stage, "S1's db1 is synchronized", |stage| {
-        database_states(stage, "S1") == ["db1 2 0 - 0", "db2 0 1 1 0"]
+fn forced_failover_without_cluster_manager_works_after_primary_goes_offline() {
+    let mut simulator = three_replicas(AvailabilityGroupClusterType::None, UnconfirmedSqlServerBehavior::default());
+    assert_eq!(simulator.execute("S2", "ALTER AVAILABILITY GROUP ag1 FAILOVER").errors(), [47122]);
+    assert_eq!(simulator.execute("S1", "ALTER AVAILABILITY GROUP ag1 SET (ROLE = SECONDARY)").errors(), [41104]);
+    assert!(simulator.execute("S1", "ALTER AVAILABILITY GROUP ag1 OFFLINE").succeeded());
+    assert_eq!(role(&mut simulator, "S1"), "RESOLVING OFFLINE");
+    assert_eq!(simulator.execute("S1", "USE db1").errors(), [983]);
+    assert!(simulator.execute("S2", "ALTER AVAILABILITY GROUP ag1 FORCE_FAILOVER_ALLOW_DATA_LOSS").succeeded());
+    wait_until(&mut simulator, "S2 is primary", |simulator| role(simulator, "S2") == "PRIMARY ONLINE");
+    assert!(simulator.execute("S1", "ALTER AVAILABILITY GROUP ag1 SET (ROLE = SECONDARY)").succeeded());
+    wait_until(&mut simulator, "S1 is suspended", |simulator| {
+        database_states(simulator, "S1") == ["db1 0 1 1 0", "db2 0 1 1 0"]
+    });
+    assert!(simulator.execute("S1", "ALTER DATABASE db1 SET HADR RESUME").succeeded());
+    wait_until(&mut simulator, "S1's db1 is synchronized", |simulator| {
+        database_states(simulator, "S1") == ["db1 2 0 - 0", "db2 0 1 1 0"]
     });
 }
 
 #[test]
-fn secondary_restarted_without_primary_needs_forced_failover_to_open_databases() {
-    let mut stage = three_replicas(ClusterType::None, UnconfirmedSqlServerBehavior::default());
-    stage.kill("S1");
-    stage.kill("S2");
-    stage.start("S2");
-    stage.advance(2000);
-    assert_eq!(role(&mut stage, "S2"), "SECONDARY ONLINE");
-    assert_eq!(database_states(&mut stage, "S2"), ["db1 0 0 - 3", "db2 0 0 - 3"]);
-    assert!(stage.execute("S2", "ALTER AVAILABILITY GROUP ag1 FORCE_FAILOVER_ALLOW_DATA_LOSS").succeeded());
-    wait_until(&mut stage, "S2 is primary", |stage| role(stage, "S2") == "PRIMARY ONLINE");
-    wait_until(&mut stage, "its databases are open", |stage| {
-        database_states(stage, "S2") == ["db1 2 0 - 0", "db2 2 0 - 0"]
+fn restarted_secondary_without_primary_opens_databases_only_after_forced_failover() {
+    let mut simulator = three_replicas(AvailabilityGroupClusterType::None, UnconfirmedSqlServerBehavior::default());
+    simulator.kill("S1");
+    simulator.kill("S2");
+    simulator.start("S2");
+    simulator.advance(2000);
+    assert_eq!(role(&mut simulator, "S2"), "SECONDARY ONLINE");
+    assert_eq!(database_states(&mut simulator, "S2"), ["db1 0 0 - 3", "db2 0 0 - 3"]);
+    assert!(simulator.execute("S2", "ALTER AVAILABILITY GROUP ag1 FORCE_FAILOVER_ALLOW_DATA_LOSS").succeeded());
+    wait_until(&mut simulator, "S2 is primary", |simulator| role(simulator, "S2") == "PRIMARY ONLINE");
+    wait_until(&mut simulator, "its databases are open", |simulator| {
+        database_states(simulator, "S2") == ["db1 2 0 - 0", "db2 2 0 - 0"]
     });
 }
 
 #[test]
 fn forced_failover_without_demotion_can_leave_two_primaries() {
-    let mut stage = three_replicas(ClusterType::None, UnconfirmedSqlServerBehavior::default());
-    assert!(stage.execute("S2", "ALTER AVAILABILITY GROUP ag1 FORCE_FAILOVER_ALLOW_DATA_LOSS").succeeded());
-    wait_until(&mut stage, "S2 is primary", |stage| role(stage, "S2") == "PRIMARY ONLINE");
-    assert_eq!(role(&mut stage, "S1"), "PRIMARY ONLINE");
-    let mut stage = three_replicas(ClusterType::None, UnconfirmedSqlServerBehavior::opposite());
-    assert!(stage.execute("S2", "ALTER AVAILABILITY GROUP ag1 FORCE_FAILOVER_ALLOW_DATA_LOSS").succeeded());
-    wait_until(&mut stage, "S2 is primary", |stage| role(stage, "S2") == "PRIMARY ONLINE");
-    assert_eq!(role(&mut stage, "S1"), "SECONDARY ONLINE");
+    let mut simulator = three_replicas(AvailabilityGroupClusterType::None, UnconfirmedSqlServerBehavior::default());
+    assert!(simulator.execute("S2", "ALTER AVAILABILITY GROUP ag1 FORCE_FAILOVER_ALLOW_DATA_LOSS").succeeded());
+    wait_until(&mut simulator, "S2 is primary", |simulator| role(simulator, "S2") == "PRIMARY ONLINE");
+    assert_eq!(role(&mut simulator, "S1"), "PRIMARY ONLINE");
+    let mut simulator = three_replicas(AvailabilityGroupClusterType::None, UnconfirmedSqlServerBehavior::opposite());
+    assert!(simulator.execute("S2", "ALTER AVAILABILITY GROUP ag1 FORCE_FAILOVER_ALLOW_DATA_LOSS").succeeded());
+    wait_until(&mut simulator, "S2 is primary", |simulator| role(simulator, "S2") == "PRIMARY ONLINE");
+    assert_eq!(role(&mut simulator, "S1"), "SECONDARY ONLINE");
 }
 
 #[test]
-fn external_cluster_failover_requires_session_context_flag() {
+fn failover_of_externally_managed_group_requires_session_flag() {
     for doubts in [UnconfirmedSqlServerBehavior::default(), UnconfirmedSqlServerBehavior::opposite()] {
-        let mut stage = three_replicas(ClusterType::External, doubts);
-        assert_eq!(stage.execute("S2", "ALTER AVAILABILITY GROUP ag1 FAILOVER").errors(), [47104]);
-        assert!(stage.execute("S2", FAILOVER_BYPASSING_PACEMAKER).succeeded());
-        wait_until(&mut stage, "S2 is primary", |stage| role(stage, "S2") == "PRIMARY ONLINE");
+        let mut simulator = three_replicas(AvailabilityGroupClusterType::External, doubts);
+        assert_eq!(simulator.execute("S2", "ALTER AVAILABILITY GROUP ag1 FAILOVER").errors(), [47104]);
+        assert!(simulator.execute("S2", FAILOVER_BYPASSING_PACEMAKER).succeeded());
+        wait_until(&mut simulator, "S2 is primary", |simulator| role(simulator, "S2") == "PRIMARY ONLINE");
     }
 }
 
@@ -182,16 +198,18 @@ const FAILOVER_BYPASSING_PACEMAKER: &str =
 
 #[test]
 fn pacemaker_reverts_failover_made_outside_its_control() {
-    let mut stage = three_replicas(ClusterType::External, UnconfirmedSqlServerBehavior::default());
-    stage.world.manage("ag1");
-    assert!(stage.execute("S2", FAILOVER_BYPASSING_PACEMAKER).succeeded());
-    wait_until(&mut stage, "S2 is promoted and then demoted", |stage| role(stage, "S1") == "PRIMARY ONLINE");
-    assert_eq!(role(&mut stage, "S2"), "SECONDARY ONLINE");
-    stage.world.move_primary("ag1", "S2");
-    wait_until(&mut stage, "S2 is primary", |stage| role(stage, "S2") == "PRIMARY ONLINE");
-    stage.advance(2000);
-    assert_eq!(role(&mut stage, "S1"), "SECONDARY ONLINE");
-    assert_eq!(role(&mut stage, "S2"), "PRIMARY ONLINE");
+    let mut simulator = three_replicas(AvailabilityGroupClusterType::External, UnconfirmedSqlServerBehavior::default());
+    simulator.world.manage("ag1");
+    assert!(simulator.execute("S2", FAILOVER_BYPASSING_PACEMAKER).succeeded());
+    wait_until(&mut simulator, "S2 is promoted and then demoted", |simulator| {
+        role(simulator, "S1") == "PRIMARY ONLINE"
+    });
+    assert_eq!(role(&mut simulator, "S2"), "SECONDARY ONLINE");
+    simulator.world.move_primary("ag1", "S2");
+    wait_until(&mut simulator, "S2 is primary", |simulator| role(simulator, "S2") == "PRIMARY ONLINE");
+    simulator.advance(2000);
+    assert_eq!(role(&mut simulator, "S1"), "SECONDARY ONLINE");
+    assert_eq!(role(&mut simulator, "S2"), "PRIMARY ONLINE");
 }
 
 #[test]
@@ -199,41 +217,43 @@ fn quorum_loss_demotes_primary_and_blocks_forced_failover() {
     for (doubts, number, read) in
         [(UnconfirmedSqlServerBehavior::default(), 41131, 983), (UnconfirmedSqlServerBehavior::opposite(), 35220, 988)]
     {
-        let mut stage = three_replicas(ClusterType::Wsfc, doubts);
-        stage.world.cluster.as_mut().expect("a cluster").lost = true;
-        stage.advance(100);
+        let mut simulator = three_replicas(AvailabilityGroupClusterType::Wsfc, doubts);
+        simulator.world.cluster.as_mut().expect("a cluster").lost = true;
+        simulator.advance(100);
         for instance in ["S1", "S2"] {
-            assert_eq!(role(&mut stage, instance), "RESOLVING FAILED_NO_QUORUM");
-            assert_eq!(stage.execute(instance, "SELECT * FROM sys.dm_hadr_cluster").rows().len(), 0);
+            assert_eq!(role(&mut simulator, instance), "RESOLVING FAILED_NO_QUORUM");
+            assert_eq!(simulator.execute(instance, "SELECT * FROM sys.dm_hadr_cluster").rows().len(), 0);
         }
         assert_eq!(
-            stage.execute("S2", "ALTER AVAILABILITY GROUP ag1 FORCE_FAILOVER_ALLOW_DATA_LOSS").errors(),
+            simulator.execute("S2", "ALTER AVAILABILITY GROUP ag1 FORCE_FAILOVER_ALLOW_DATA_LOSS").errors(),
             [number]
         );
-        assert_eq!(stage.execute("S1", "USE db1").errors(), [read]);
-        stage.world.cluster.as_mut().expect("a cluster").lost = false;
-        wait_until(&mut stage, "S1 is primary again", |stage| role(stage, "S1") == "PRIMARY ONLINE");
+        assert_eq!(simulator.execute("S1", "USE db1").errors(), [read]);
+        simulator.world.cluster.as_mut().expect("a cluster").lost = false;
+        wait_until(&mut simulator, "S1 is primary again", |simulator| role(simulator, "S1") == "PRIMARY ONLINE");
     }
 }
 
 #[test]
 fn config_changes_are_rejected_immediately_after_quorum_loss() {
-    let mut stage = wsfc();
+    let mut simulator = wsfc();
     let sql = "ALTER AVAILABILITY GROUP ag1 MODIFY REPLICA ON N'S2' WITH (FAILOVER_MODE = MANUAL)";
-    stage.world.cluster.as_mut().expect("a cluster").lost = true;
-    assert_eq!(stage.execute("S1", sql).errors(), [41140]);
-    stage.world.cluster.as_mut().expect("a cluster").lost = false;
-    wait_until(&mut stage, "S1 is primary", |stage| role(stage, "S1") == "PRIMARY ONLINE");
-    assert!(stage.execute("S1", sql).succeeded());
+    simulator.world.cluster.as_mut().expect("a cluster").lost = true;
+    assert_eq!(simulator.execute("S1", sql).errors(), [41140]);
+    simulator.world.cluster.as_mut().expect("a cluster").lost = false;
+    wait_until(&mut simulator, "S1 is primary", |simulator| role(simulator, "S1") == "PRIMARY ONLINE");
+    assert!(simulator.execute("S1", sql).succeeded());
 }
 
 #[test]
 fn old_primary_keeps_role_when_failover_target_crashes() {
-    let mut stage = wsfc();
-    assert!(stage.execute("S2", "ALTER AVAILABILITY GROUP ag1 FAILOVER").succeeded());
-    stage.kill("S2");
-    wait_until(&mut stage, "S1 is primary again", |stage| role(stage, "S1") == "PRIMARY ONLINE");
-    stage.start("S2");
-    wait_until(&mut stage, "S2 follows", |stage| database_states(stage, "S2") == ["db1 2 0 - 0", "db2 2 0 - 0"]);
-    assert_eq!(role(&mut stage, "S2"), "SECONDARY ONLINE");
+    let mut simulator = wsfc();
+    assert!(simulator.execute("S2", "ALTER AVAILABILITY GROUP ag1 FAILOVER").succeeded());
+    simulator.kill("S2");
+    wait_until(&mut simulator, "S1 is primary again", |simulator| role(simulator, "S1") == "PRIMARY ONLINE");
+    simulator.start("S2");
+    wait_until(&mut simulator, "S2 follows", |simulator| {
+        database_states(simulator, "S2") == ["db1 2 0 - 0", "db2 2 0 - 0"]
+    });
+    assert_eq!(role(&mut simulator, "S2"), "SECONDARY ONLINE");
 }

@@ -1,4 +1,4 @@
-//! Code page 1252.
+//! Tests of encoding and decoding text in Windows code page 1252.
 
 use baton_sqlserver::tds::codepage::{decode, encode};
 

@@ -1,8 +1,8 @@
 //! Assembling messages from packets, and splitting messages into packets.
 
-use baton_sqlserver::tds::cursor::MalformedMessage;
+use baton_sqlserver::tds::cursor::MalformedTdsMessage;
 use baton_sqlserver::tds::packet::{
-    ClientMessage, HEADER_LEN, MessageAssembler, MessageAssemblyError, PacketType, PacketWriter, split,
+    HEADER_LEN, MessageAssemblyError, PacketWriter, TdsClientMessage, TdsMessageAssembler, TdsPacketType, split,
 };
 use bytes::{BufMut as _, BytesMut};
 
@@ -21,7 +21,7 @@ fn packet_is_parsed_only_when_complete() {
     }
     let mut received = BytesMut::from([whole.as_slice(), &[0x06]].concat().as_slice());
     let taken = split(&mut received).unwrap().unwrap();
-    assert_eq!((taken.kind, &taken.body[..], &received[..]), (PacketType::Batch, &b"abc"[..], &[0x06][..]));
+    assert_eq!((taken.kind, &taken.body[..], &received[..]), (TdsPacketType::Batch, &b"abc"[..], &[0x06][..]));
 }
 
 #[test]
@@ -32,24 +32,24 @@ fn invalid_packet_header_is_rejected_immediately() {
 }
 
 fn add(
-    assembly: &mut MessageAssembler,
+    assembly: &mut TdsMessageAssembler,
     kind: u8,
     status: u8,
     body: &[u8],
-) -> Result<Option<ClientMessage>, MessageAssemblyError> {
+) -> Result<Option<TdsClientMessage>, MessageAssemblyError> {
     let packet = split(&mut BytesMut::from(packet(kind, status, body).as_slice())).unwrap().unwrap();
     assembly.add(packet)
 }
 
 #[test]
 fn packets_are_assembled_into_messages() {
-    let mut assembly = MessageAssembler::new(8);
+    let mut assembly = TdsMessageAssembler::new(8);
     assert_eq!(add(&mut assembly, 0x01, 0x08, b"abc"), Ok(None));
     let whole = add(&mut assembly, 0x01, 1, b"de").unwrap().unwrap();
-    assert_eq!((whole.kind, whole.reset, &whole.body[..]), (PacketType::Batch, true, &b"abcde"[..]));
+    assert_eq!((whole.kind, whole.reset, &whole.body[..]), (TdsPacketType::Batch, true, &b"abcde"[..]));
     // A packet of another type arrives mid-message.
     assert_eq!(add(&mut assembly, 0x01, 0, b"abc"), Ok(None));
-    assert_eq!(add(&mut assembly, 0x03, 1, b"de"), Err(MalformedMessage("message").into()));
+    assert_eq!(add(&mut assembly, 0x03, 1, b"de"), Err(MalformedTdsMessage("message").into()));
     // The message exceeds the size limit.
     assert_eq!(add(&mut assembly, 0x01, 0, b"abcde"), Ok(None));
     assert_eq!(add(&mut assembly, 0x01, 1, b"fghi"), Err(MessageAssemblyError::TooLong { limit: 8 }));
@@ -60,8 +60,8 @@ fn packets_are_assembled_into_messages() {
     assert_eq!(&after.body[..], b"x");
 }
 
-/// Length and status of each packet.
-fn shape(mut packets: BytesMut) -> Vec<(usize, u8)> {
+/// Returns the length and the status byte of each TDS packet in `packets`.
+fn packet_lengths_and_statuses(mut packets: BytesMut) -> Vec<(usize, u8)> {
     let mut shape = Vec::new();
     while let Some(status) = packets.get(1).copied() {
         let packet = split(&mut packets).unwrap().unwrap();
@@ -80,18 +80,18 @@ fn only_last_packet_has_end_of_message_bit() {
         (505, vec![(512, 0), (9, 1)]),
         (1008, vec![(512, 0), (512, 1)]),
     ] {
-        let mut outbox = PacketWriter::new(PacketType::Reply, 512);
+        let mut outbox = PacketWriter::new(TdsPacketType::Reply, 512);
         outbox.body.put_bytes(7, length);
-        assert_eq!(shape(outbox.end()), expected, "{length}");
+        assert_eq!(packet_lengths_and_statuses(outbox.end()), expected, "{length}");
     }
 }
 
 #[test]
 fn flushing_partial_message_does_not_set_end_of_message_bit() {
-    let mut outbox = PacketWriter::new(PacketType::Reply, 512);
+    let mut outbox = PacketWriter::new(TdsPacketType::Reply, 512);
     outbox.body.put_bytes(7, 600);
-    assert_eq!(shape(outbox.take_full_packets()), [(512, 0)]);
-    assert_eq!(shape(outbox.take_buffered()), [(104, 0)]);
-    assert_eq!(shape(outbox.take_buffered()), []);
-    assert_eq!(shape(outbox.end()), [(8, 1)]);
+    assert_eq!(packet_lengths_and_statuses(outbox.take_full_packets()), [(512, 0)]);
+    assert_eq!(packet_lengths_and_statuses(outbox.take_buffered()), [(104, 0)]);
+    assert_eq!(packet_lengths_and_statuses(outbox.take_buffered()), []);
+    assert_eq!(packet_lengths_and_statuses(outbox.end()), [(8, 1)]);
 }

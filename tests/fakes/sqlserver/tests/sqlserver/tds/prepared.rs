@@ -1,11 +1,11 @@
 //! Prepared statements, executed by handle.
 
-use baton_sqlserver::interface::{RpcParameter, SqlSessionRequest, SqlValue};
+use baton_sqlserver::interface::{SqlRpcParameter, SqlSessionRequest, SqlValue};
 use baton_sqlserver::tds::prepared::{PreparedStatements, RpcCallAction};
 use baton_sqlserver::tds::request::RpcCall;
 
-fn value(value: SqlValue) -> RpcParameter {
-    RpcParameter { name: String::new(), value, output: false }
+fn value(value: SqlValue) -> SqlRpcParameter {
+    SqlRpcParameter { name: String::new(), value, output: false }
 }
 
 fn call(name: &str, values: Vec<SqlValue>) -> RpcCall {
@@ -20,7 +20,7 @@ fn names(request: &SqlSessionRequest) -> Vec<String> {
 }
 
 #[test]
-fn positional_values_get_declared_parameter_names() {
+fn positional_rpc_parameters_get_names_from_declaration_list() {
     let declarations = "@a int, @b decimal(10,2),@c nvarchar(max) OUTPUT";
     let values =
         vec![SqlValue::Text("x".into()), SqlValue::Text(declarations.into()), SqlValue::Int(1), SqlValue::Int(2)];
@@ -55,7 +55,7 @@ fn prepared_statement_handle_is_valid_until_released() {
 }
 
 #[test]
-fn only_cursor_procedure_calls_are_rejected() {
+fn cursor_procedures_are_rejected_while_other_procedures_are_executed() {
     let mut prepared = PreparedStatements::default();
     assert!(
         matches!(prepared.resolve_call(call("sp_cursoropen", vec![])), RpcCallAction::Refused(message) if message.number == 2812)

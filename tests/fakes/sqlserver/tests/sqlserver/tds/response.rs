@@ -1,6 +1,8 @@
 //! The order of tokens in a TDS response.
 
-use baton_sqlserver::interface::{ResultColumn, RpcParameter, SqlResponsePart, SqlServerMessage, SqlType, SqlValue};
+use baton_sqlserver::interface::{
+    ResultSetColumn, SqlResponsePart, SqlRpcParameter, SqlServerMessage, SqlType, SqlValue,
+};
 use baton_sqlserver::tds::login::TdsVersion;
 use baton_sqlserver::tds::response::{ResponseEncodeError, ResponseEncoder};
 use bytes::BytesMut;
@@ -12,7 +14,7 @@ const ATTENTION: u16 = 0x20;
 
 /// A response token, reduced to the fields needed to check ordering.
 #[derive(Debug, PartialEq)]
-enum ResponseToken {
+enum TdsResponseToken {
     Columns,
     Row,
     RowWithoutNulls,
@@ -32,8 +34,9 @@ fn done(bytes: &mut &[u8]) -> (u16, u64) {
     (u16::from_le_bytes([done[0], done[1]]), u64::from_le_bytes(done[4..].try_into().unwrap()))
 }
 
-/// Reads a reply with one column `v int` and an output parameter `@o int`.
-fn read(bytes: &BytesMut) -> Vec<ResponseToken> {
+/// Parses an encoded TDS response into tokens. It assumes that any result set has the single column `v int`, and that
+/// any output parameter is `@o int`.
+fn read(bytes: &BytesMut) -> Vec<TdsResponseToken> {
     let mut bytes = &bytes[..];
     let mut parsed = Vec::new();
     while let [token, rest @ ..] = bytes {
@@ -47,37 +50,37 @@ fn read(bytes: &BytesMut) -> Vec<ResponseToken> {
         parsed.push(match token {
             0x81 => {
                 bytes = &bytes[2 + 4 + 2 + 2 + 1 + 2..];
-                ResponseToken::Columns
+                TdsResponseToken::Columns
             }
             0xD1 => {
                 bytes = &bytes[1 + usize::from(bytes[0])..];
-                ResponseToken::Row
+                TdsResponseToken::Row
             }
             0xD2 => {
                 assert_eq!(bytes[0], 1);
                 bytes = &bytes[1..];
-                ResponseToken::RowWithoutNulls
+                TdsResponseToken::RowWithoutNulls
             }
-            0xAA => ResponseToken::Error(i32::from_le_bytes(with_length(&mut bytes)[..4].try_into().unwrap())),
-            0xAB => ResponseToken::Info(i32::from_le_bytes(with_length(&mut bytes)[..4].try_into().unwrap())),
-            0xE3 => ResponseToken::Change(with_length(&mut bytes)[0]),
+            0xAA => TdsResponseToken::Error(i32::from_le_bytes(with_length(&mut bytes)[..4].try_into().unwrap())),
+            0xAB => TdsResponseToken::Info(i32::from_le_bytes(with_length(&mut bytes)[..4].try_into().unwrap())),
+            0xE3 => TdsResponseToken::Change(with_length(&mut bytes)[0]),
             0xFD => {
                 let (status, rows) = done(&mut bytes);
-                ResponseToken::Done(status, rows)
+                TdsResponseToken::Done(status, rows)
             }
-            0xFE => ResponseToken::DoneProcedure(done(&mut bytes).0),
+            0xFE => TdsResponseToken::DoneProcedure(done(&mut bytes).0),
             0xFF => {
                 let (status, rows) = done(&mut bytes);
-                ResponseToken::DoneInProcedure(status, rows)
+                TdsResponseToken::DoneInProcedure(status, rows)
             }
             0x79 => {
                 let (status, rest) = bytes.split_at(4);
                 bytes = rest;
-                ResponseToken::Status(i32::from_le_bytes(status.try_into().unwrap()))
+                TdsResponseToken::Status(i32::from_le_bytes(status.try_into().unwrap()))
             }
             0xAC => {
                 bytes = &bytes[2 + 1 + 4 + 1 + 4 + 2 + 2 + 5..];
-                ResponseToken::Value
+                TdsResponseToken::Value
             }
             other => panic!("token {other:#x}"),
         });
@@ -86,7 +89,7 @@ fn read(bytes: &BytesMut) -> Vec<ResponseToken> {
 }
 
 fn columns() -> SqlResponsePart {
-    SqlResponsePart::Columns(vec![ResultColumn { name: "v".into(), kind: SqlType::Int, nullable: true }])
+    SqlResponsePart::Columns(vec![ResultSetColumn { name: "v".into(), kind: SqlType::Int, nullable: true }])
 }
 
 fn row(value: SqlValue) -> SqlResponsePart {
@@ -102,7 +105,7 @@ fn statement_done(rows: Option<u64>, failed: bool) -> SqlResponsePart {
     SqlResponsePart::Done { rows, failed }
 }
 
-fn tokens(in_procedure: bool, answers: Vec<SqlResponsePart>) -> Vec<ResponseToken> {
+fn tokens(in_procedure: bool, answers: Vec<SqlResponsePart>) -> Vec<TdsResponseToken> {
     let mut database = "master".to_owned();
     let mut response = ResponseEncoder::new("s", TdsVersion::V74, in_procedure, &mut database);
     let mut out = BytesMut::new();
@@ -125,13 +128,13 @@ fn only_last_done_token_signals_end_of_results() {
         statement_done(None, false),
     ];
     let expected = [
-        ResponseToken::Columns,
-        ResponseToken::Row,
-        ResponseToken::RowWithoutNulls,
-        ResponseToken::Done(MORE | COUNT, 2),
-        ResponseToken::Done(MORE | COUNT, 5),
-        ResponseToken::Info(3211),
-        ResponseToken::Done(0, 0),
+        TdsResponseToken::Columns,
+        TdsResponseToken::Row,
+        TdsResponseToken::RowWithoutNulls,
+        TdsResponseToken::Done(MORE | COUNT, 2),
+        TdsResponseToken::Done(MORE | COUNT, 5),
+        TdsResponseToken::Info(3211),
+        TdsResponseToken::Done(0, 0),
     ];
     assert_eq!(tokens(false, answers), expected);
 }
@@ -141,27 +144,27 @@ fn error_flag_is_set_only_on_failed_statement() {
     let answers = vec![server_message(50_001, 16), statement_done(None, true), statement_done(Some(1), false)];
     assert_eq!(
         tokens(false, answers),
-        [ResponseToken::Error(50_001), ResponseToken::Done(MORE | FAILED, 0), ResponseToken::Done(COUNT, 1)]
+        [TdsResponseToken::Error(50_001), TdsResponseToken::Done(MORE | FAILED, 0), TdsResponseToken::Done(COUNT, 1)]
     );
 }
 
 #[test]
 fn encoder_adds_final_done_token_if_missing() {
-    assert_eq!(tokens(false, vec![]), [ResponseToken::Done(0, 0)]);
+    assert_eq!(tokens(false, vec![]), [TdsResponseToken::Done(0, 0)]);
     assert_eq!(
         tokens(false, vec![server_message(102, 15)]),
-        [ResponseToken::Error(102), ResponseToken::Done(FAILED, 0)]
+        [TdsResponseToken::Error(102), TdsResponseToken::Done(FAILED, 0)]
     );
     let after = vec![statement_done(Some(1), false), server_message(0, 0)];
     assert_eq!(
         tokens(false, after),
-        [ResponseToken::Done(MORE | COUNT, 1), ResponseToken::Info(0), ResponseToken::Done(0, 0)]
+        [TdsResponseToken::Done(MORE | COUNT, 1), TdsResponseToken::Info(0), TdsResponseToken::Done(0, 0)]
     );
 }
 
 #[test]
-fn procedure_response_ends_with_return_values_and_doneproc_token() {
-    let output = RpcParameter { name: "@o".into(), value: SqlValue::Int(1), output: true };
+fn procedure_response_ends_with_return_values_and_completion_token() {
+    let output = SqlRpcParameter { name: "@o".into(), value: SqlValue::Int(1), output: true };
     let answers = vec![
         SqlResponsePart::Output(output),
         columns(),
@@ -170,20 +173,20 @@ fn procedure_response_ends_with_return_values_and_doneproc_token() {
         SqlResponsePart::ReturnStatus(7),
     ];
     let expected = [
-        ResponseToken::Columns,
-        ResponseToken::Row,
-        ResponseToken::DoneInProcedure(MORE | COUNT, 1),
-        ResponseToken::Status(7),
-        ResponseToken::Value,
-        ResponseToken::DoneProcedure(0),
+        TdsResponseToken::Columns,
+        TdsResponseToken::Row,
+        TdsResponseToken::DoneInProcedure(MORE | COUNT, 1),
+        TdsResponseToken::Status(7),
+        TdsResponseToken::Value,
+        TdsResponseToken::DoneProcedure(0),
     ];
     assert_eq!(tokens(true, answers), expected);
     let failed = vec![server_message(1205, 13), statement_done(None, true)];
     let expected = [
-        ResponseToken::Error(1205),
-        ResponseToken::DoneInProcedure(MORE | FAILED, 0),
-        ResponseToken::Status(0),
-        ResponseToken::DoneProcedure(FAILED),
+        TdsResponseToken::Error(1205),
+        TdsResponseToken::DoneInProcedure(MORE | FAILED, 0),
+        TdsResponseToken::Status(0),
+        TdsResponseToken::DoneProcedure(FAILED),
     ];
     assert_eq!(tokens(true, failed), expected);
 }
@@ -209,11 +212,11 @@ fn cancelled_response_omits_results_and_acknowledges_cancellation() {
     }
     response.finish(&mut out, false).unwrap();
     let expected = [
-        ResponseToken::Columns,
-        ResponseToken::Row,
-        ResponseToken::Error(3204),
-        ResponseToken::Change(1),
-        ResponseToken::Done(ATTENTION, 0),
+        TdsResponseToken::Columns,
+        TdsResponseToken::Row,
+        TdsResponseToken::Error(3204),
+        TdsResponseToken::Change(1),
+        TdsResponseToken::Done(ATTENTION, 0),
     ];
     assert_eq!(read(&out), expected);
     assert_eq!(database, "db1");
@@ -242,5 +245,8 @@ fn encoder_writes_nothing_for_row_that_mismatches_columns() {
     // TDS 7.2 clients do not support null-compressed rows (NBCROW).
     response.put(&mut out, row(SqlValue::Null)).unwrap();
     response.finish(&mut out, false).unwrap();
-    assert_eq!(read(&out), [ResponseToken::Columns, ResponseToken::Row, ResponseToken::Row, ResponseToken::Done(0, 0)]);
+    assert_eq!(
+        read(&out),
+        [TdsResponseToken::Columns, TdsResponseToken::Row, TdsResponseToken::Row, TdsResponseToken::Done(0, 0)]
+    );
 }

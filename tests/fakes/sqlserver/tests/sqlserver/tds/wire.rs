@@ -1,9 +1,9 @@
-//! The end of a TLS handshake that is wrapped in TDS packets.
+//! Tests the switch from the TLS handshake, which TDS 7 wraps in TDS packets, to ordinary TLS records.
 
 use std::io::{Read as _, Write as _};
 use std::sync::Arc;
 
-use baton_sqlserver::tds::packet::{self, PacketType, PacketWriter};
+use baton_sqlserver::tds::packet::{self, PacketWriter, TdsPacketType};
 use baton_sqlserver::tds::wire::TdsTransport;
 use bytes::{BufMut as _, BytesMut};
 use rustls::pki_types::ServerName;
@@ -40,7 +40,7 @@ fn records(client: &mut ClientConnection) -> Vec<u8> {
     records
 }
 
-fn in_packet(kind: PacketType, body: &[u8]) -> Vec<u8> {
+fn in_packet(kind: TdsPacketType, body: &[u8]) -> Vec<u8> {
     let mut outbox = PacketWriter::new(kind, 32_000);
     outbox.body.put_slice(body);
     outbox.end().to_vec()
@@ -52,12 +52,12 @@ async fn handshake_and_send_batch(mut socket: DuplexStream, mut client: ClientCo
     while client.is_handshaking() {
         let records = records(&mut client);
         if !records.is_empty() {
-            socket.write_all(&in_packet(PacketType::Prelogin, &records)).await.unwrap();
+            socket.write_all(&in_packet(TdsPacketType::Prelogin, &records)).await.unwrap();
         }
         if client.is_handshaking() {
             socket.read_buf(&mut received).await.unwrap();
             while let Some(packet) = packet::split(&mut received).unwrap() {
-                assert_eq!(packet.kind, PacketType::Prelogin);
+                assert_eq!(packet.kind, TdsPacketType::Prelogin);
                 client.read_tls(&mut &packet.body[..]).unwrap();
                 client.process_new_packets().unwrap();
             }
@@ -65,9 +65,9 @@ async fn handshake_and_send_batch(mut socket: DuplexStream, mut client: ClientCo
     }
     let mut last = records(&mut client);
     if !last.is_empty() {
-        last = in_packet(PacketType::Prelogin, &last);
+        last = in_packet(TdsPacketType::Prelogin, &last);
     }
-    client.writer().write_all(&in_packet(PacketType::Batch, b"asked")).unwrap();
+    client.writer().write_all(&in_packet(TdsPacketType::Batch, b"asked")).unwrap();
     last.extend(records(&mut client));
     for piece in last.chunks(piece) {
         socket.write_all(piece).await.unwrap();
@@ -100,12 +100,12 @@ async fn first_request_after_tls_handshake_is_read_regardless_of_fragmentation()
                 let mut wire = TdsTransport::new(near);
                 wire.encrypt_wrapped(server).await.unwrap();
                 let packet = wire.packet().await.unwrap();
-                assert_eq!((packet.kind, &packet.body[..]), (PacketType::Batch, &b"asked"[..]));
-                wire.write(&in_packet(PacketType::Reply, b"answered")).await.unwrap();
+                assert_eq!((packet.kind, &packet.body[..]), (TdsPacketType::Batch, &b"asked"[..]));
+                wire.write(&in_packet(TdsPacketType::Reply, b"answered")).await.unwrap();
                 wire
             };
             let (_wire, answer) = tokio::join!(serve, handshake_and_send_batch(far, client, piece));
-            assert_eq!(answer, in_packet(PacketType::Reply, b"answered"), "{version:?} {piece}");
+            assert_eq!(answer, in_packet(TdsPacketType::Reply, b"answered"), "{version:?} {piece}");
         }
     }
 }

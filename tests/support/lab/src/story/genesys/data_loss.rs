@@ -3,7 +3,7 @@
 use anyhow::{Context as _, Result};
 use serde_json::Value;
 
-use super::truth::LogPositionsByDatabase;
+use super::actual_state::LogPositionsByDatabase;
 use crate::{
     genesys::{GenesysInstallation, installation::NAME},
     story::ScenarioReporter,

@@ -1,5 +1,5 @@
-//! Checks edited files in common layouts against the real `java.util.Properties`. This is the `properties` part of
-//! `tests/long`, which installs Java.
+//! Checks that the real `java.util.Properties` class loads edited files correctly. The test runs as the `properties`
+//! part of `tests/long`, which installs Java.
 
 use std::{collections::BTreeMap, fs, path::Path, process::Command};
 
@@ -7,7 +7,7 @@ use encoding_rs::mem::encode_latin1_lossy;
 
 use super::*;
 
-type LoadedProperties = BTreeMap<String, String>;
+type LoadedJavaProperties = BTreeMap<String, String>;
 
 const SAMPLE_FILES: [&str; 6] = [
     "# Zugang für den Pool\ndb.host=10.0.0.1\ndb.hosts = a, b,c\ndb.password=alt\n",
@@ -32,7 +32,7 @@ fn edit(document: &mut PropertiesDocument, edit_name: &str) {
 }
 
 /// Returns the properties that Java should load after the named edit, given those that it loaded before the edit.
-fn expected_properties(mut read: LoadedProperties, edit_name: &str) -> LoadedProperties {
+fn expected_properties(mut read: LoadedJavaProperties, edit_name: &str) -> LoadedJavaProperties {
     let items = |value: &str| value.split(',').map(|item| item.trim().to_owned()).collect::<Vec<_>>();
     match edit_name {
         "set" => drop(read.insert("db.host".into(), "grün:=#".into())),
@@ -52,15 +52,15 @@ fn expected_properties(mut read: LoadedProperties, edit_name: &str) -> LoadedPro
     read
 }
 
-/// Normalizes a result so that lists are compared by item. Skips a key that starts with a byte order mark, and the
-/// empty key that Java reads from a trailing backslash.
-fn normalize(read: &LoadedProperties) -> LoadedProperties {
+/// Normalizes loaded properties so that lists are compared by their items, ignoring white space. Drops a key that
+/// starts with a byte order mark, and the empty key that Java reads from a trailing backslash.
+fn normalize(read: &LoadedJavaProperties) -> LoadedJavaProperties {
     let is_compared = |key: &str| !key.is_empty() && !key.starts_with("ï»¿");
     let items = |value: &str| value.split(',').map(str::trim).collect::<Vec<_>>().join(",");
     read.iter().filter(|(key, _)| is_compared(key)).map(|(key, value)| (key.clone(), items(value))).collect()
 }
 
-fn load_with_java(files: &Path, stored: &Path) -> BTreeMap<String, LoadedProperties> {
+fn load_with_java(files: &Path, stored: &Path) -> BTreeMap<String, LoadedJavaProperties> {
     let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/action/file/properties/tests/Read.java");
     let output = Command::new("java").arg(program).args([files, stored]).output().expect("a JDK");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -69,13 +69,13 @@ fn load_with_java(files: &Path, stored: &Path) -> BTreeMap<String, LoadedPropert
             .as_bytes()
             .chunks(4)
             .map(|unit| u16::from_str_radix(std::str::from_utf8(unit).expect("digits"), 16).expect("four digits"));
-        String::from_utf16(&units.collect::<Vec<_>>()).expect("whole letters")
+        String::from_utf16(&units.collect::<Vec<_>>()).expect("valid UTF-16")
     };
     let line = |line: &str| {
         let mut words = line.split(' ');
         let name = words.next().expect("a name").to_owned();
         let read = words.map(|word| word.split_once('=').expect("a key")).map(|(key, value)| (text(key), text(value)));
-        (name, read.collect::<LoadedProperties>())
+        (name, read.collect::<LoadedJavaProperties>())
     };
     String::from_utf8(output.stdout).expect("ASCII").lines().map(line).collect()
 }
@@ -116,7 +116,7 @@ fn java_loads_edited_properties_in_every_encoding() {
             let expected = normalize(&expected_properties(normalize(before), edit_name));
             assert_eq!(normalize(after), expected, "{file}: {}", fs::read(files.join(&file)).unwrap().escape_ascii());
             // Also check that Baton's parser correctly reads a file written by `java.util.Properties.store`.
-            let own: LoadedProperties =
+            let own: LoadedJavaProperties =
                 PropertiesDocument::parse(&fs::read(stored.join(&file)).unwrap()).java_entries().into_iter().collect();
             assert_eq!(own, *after, "{file}, stored");
         }

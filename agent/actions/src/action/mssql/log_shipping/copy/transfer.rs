@@ -1,6 +1,7 @@
-//! Copies files from the share. A copy keeps a temporary name until it is verified against its source, so that an
-//! incomplete one is never mistaken for a backup. The policy is checked for each file's canonical path, because a
-//! listed name may be a symlink.
+//! Copies log backup files from the network share to the secondary's directory. A copy keeps a temporary name until it
+//! is verified against its source, so that an incomplete copy is never mistaken for a backup.
+//!
+//! The host's path policy is checked for each file's canonical path, because a listed name may be a symlink.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -53,7 +54,11 @@ impl BackupTransferPaths {
         let a = check_policy(&self.source.join(file), context).await?;
         let b = check_policy(&self.destination.join(file), context).await?;
         let unreadable = |error: io::Error| {
-            Fault::new("BTN-0677", format!("cannot read {file}: {error}"), "Check the share, then retry.")
+            Fault::new(
+                "BTN-0677",
+                format!("cannot read {file} to compare it with its copy: {error}"),
+                "Check the share, then retry.",
+            )
         };
         let both =
             run_blocking_call(context.lookup_timeout(), move |call| Ok((hash(&a, call)?, hash(&b, call)?))).await;
@@ -87,7 +92,8 @@ impl BackupTransferPaths {
         let paths = self.clone();
         let changing = move |call: &BlockingCallHandle| {
             call.write(&paths.destination).map_err(|error| {
-                let message = format!("cannot change {}: {error}", paths.destination.display());
+                let message =
+                    format!("cannot change the destination directory {}: {error}", paths.destination.display());
                 Fault::new("BTN-0677", message, "Check the destination directory, then retry.")
             })?;
             change(&paths)
@@ -132,15 +138,15 @@ fn remove(path: &Path) -> Result<(), Fault> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(Fault::new(
             "BTN-0677",
-            format!("cannot remove {}: {error}", path.display()),
+            format!("cannot remove the incomplete backup copy {}: {error}", path.display()),
             "Remove the file manually, then retry.",
         )),
         _ => Ok(()),
     }
 }
 
-/// Copies a file and reads the copy back to verify it. Fails if the source changes meanwhile, because it is then still
-/// being written.
+/// Copies a file, reads the copy back to verify it, and returns its SHA-256. Fails if the source changes during the
+/// copy, because that means it is still being written.
 fn copy(from: &Path, to: &Path, call: &BlockingCallHandle, cancelled: impl Fn() -> bool) -> io::Result<String> {
     call.enter(from)?;
     let mut source = File::open(from)?;
@@ -204,7 +210,7 @@ mod tests {
         for name in ["a.trn", "b.trn.baton-copy", "baton-copy.trn"] {
             fs::write(directory.path().join(name), name).expect("written");
         }
-        paths.remove_temp_files().expect("swept");
+        paths.remove_temp_files().expect("remove the temporary files");
         let mut cleanup: Vec<_> =
             fs::read_dir(directory.path()).expect("listed").flatten().map(|entry| entry.file_name()).collect();
         cleanup.sort();
@@ -239,6 +245,6 @@ mod tests {
             assert_eq!(fs::read(&to).expect("read").len(), 3 << 20);
             copy(&from, &to, call, || true)
         };
-        assert!(run_blocking_call(IO_TIMEOUT, copying).await.expect("it ends").is_err());
+        assert!(run_blocking_call(IO_TIMEOUT, copying).await.expect("the call finishes before the timeout").is_err());
     }
 }

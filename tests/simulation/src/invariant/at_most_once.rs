@@ -7,8 +7,8 @@ use baton_model::ids::TaskId;
 
 use super::InvariantViolation;
 use crate::{
-    ground::{HostOperation, RecordedHostChange},
     operator::OperatorRequestLog,
+    simulated_hosts::{HostOperation, RecordedHostChange},
 };
 
 /// The number of effects so far, per task and per step.

@@ -1,7 +1,8 @@
-//! Executes one run of a runbook in one test environment, killing its party at every step, and gives each of its cells
-//! a verdict.
+//! Executes one run of a runbook in one test environment, killing the target process at every step, and gives a verdict
+//! to each test case that shares the run.
 //!
-//! A failed run is never retried. A run with mistimed kills is, because it tested less than its cells claim.
+//! A failed run is never retried. A run whose kills missed their intended moment is retried, because it tested less
+//! than it was meant to.
 
 use std::{
     collections::BTreeMap,
@@ -15,24 +16,24 @@ use baton_lab::{cluster::poll_until, story::command};
 
 use crate::{
     cell::{BaselineRun, CrashTestPhaseDurations, CrashTestVerdict},
+    crash_target::{CrashTiming, ProcessToCrash},
     drive::{RunExecutionTrace, RunObserver, drive, start_run, step_count},
     end_state::ObservedEndState,
-    judgement::{baseline_deviations, mistimed_kills},
+    environment::CrashTestEnvironment,
+    injector::wait_for_leader,
+    injector_set::CrashInjectorSet,
     limits::{FAST_ELECTION_CONFIG, RUN_TIMEOUT, SHORT_TIMEOUT, STABILIZE_TIMEOUT, STALL_TIMEOUT},
-    news::ClusterLogReader,
-    party::{CrashTarget, CrashTiming},
+    log_events::ClusterLogReader,
     procedure::{CrashTestBinaries, DynRunbookFixture, ShippedRunbook},
-    saboteur::wait_for_leader,
-    saboteurs::CrashInjectorSet,
+    run_checks::{baseline_deviations, mistimed_kills},
     series::CrashTestRun,
-    world::CrashTestEnvironment,
 };
 
 /// The maximum number of attempts for a crash test case whose kills keep missing the intended moment.
 const MAX_ATTEMPTS: usize = 3;
 
 /// The result of a run, plus its test environment if that ended in the expected state and can be reused.
-pub struct CompletedRun<T> {
+pub struct CompletedRunWithEnvironment<T> {
     pub outcome: T,
     pub world: Option<CrashTestEnvironment>,
 }
@@ -42,7 +43,7 @@ pub async fn run_baseline(
     runbook: &ShippedRunbook,
     world: Option<CrashTestEnvironment>,
     programs: &CrashTestBinaries,
-) -> Result<CompletedRun<BaselineRun>> {
+) -> Result<CompletedRunWithEnvironment<BaselineRun>> {
     let begun = Instant::now();
     let mut world = reuse_or_build(runbook, world, programs).await?;
     let stage = world.fixture();
@@ -70,10 +71,11 @@ pub async fn run_baseline(
     ensure!(!ordered.is_empty(), "no step was dispatched");
     let seconds = begun.elapsed().as_secs_f64();
     let outcome = BaselineRun { end_state: end_state.observed, ordered, begun: began, asked, steps, seconds };
-    Ok(CompletedRun { outcome, world: Some(world) })
+    Ok(CompletedRunWithEnvironment { outcome, world: Some(world) })
 }
 
-/// Injects no faults, and only runs the environment's background activity.
+/// The run observer for baseline runs. It injects no faults, and only drives the test environment's background
+/// activity.
 struct BaselineObserver;
 
 impl RunObserver<DynRunbookFixture> for BaselineObserver {
@@ -82,15 +84,17 @@ impl RunObserver<DynRunbookFixture> for BaselineObserver {
     }
 }
 
-/// Executes the run, reusing the given environment for the first attempt. `wanted` waits for the baseline result. The
-/// logs of attempts that did not pass are saved in `logs`.
+/// Executes a crash test run, reusing the environment `world` for the first attempt.
+///
+/// `wanted` blocks until the baseline result is available. The logs of attempts that did not pass are saved in the
+/// directory `logs`.
 pub async fn execute(
     test_run: &CrashTestRun,
     mut world: Option<CrashTestEnvironment>,
     programs: &CrashTestBinaries,
     wanted: impl Fn() -> Result<BaselineRun>,
     logs: Option<&Path>,
-) -> CompletedRun<Vec<CrashTestVerdict>> {
+) -> CompletedRunWithEnvironment<Vec<CrashTestVerdict>> {
     let mut left = None;
     let outcome = retry_mistimed_kills(&test_run.moments, async |number, moments| {
         let test_run = CrashTestRun { moments, ..*test_run };
@@ -100,7 +104,7 @@ pub async fn execute(
         tried.outcome
     })
     .await;
-    CompletedRun { outcome, world: left }
+    CompletedRunWithEnvironment { outcome, world: left }
 }
 
 /// Repeats the run until the kills happen at the intended moments, at most `MAX_ATTEMPTS` times. Only test cases with
@@ -136,7 +140,7 @@ async fn attempt(
     programs: &CrashTestBinaries,
     wanted: &impl Fn() -> Result<BaselineRun>,
     logs: Option<&Path>,
-) -> CompletedRun<Vec<CrashTestVerdict>> {
+) -> CompletedRunWithEnvironment<Vec<CrashTestVerdict>> {
     let begun = Instant::now();
     let mut verdicts = vec![CrashTestVerdict::default(); test_run.moments.len()];
     let mut world = match reuse_or_build(&test_run.runbook, world, programs).await {
@@ -146,7 +150,7 @@ async fn attempt(
             let spent =
                 CrashTestPhaseDurations { world: begun.elapsed().as_secs_f64(), ..CrashTestPhaseDurations::default() };
             verdicts.iter_mut().for_each(|verdict| verdict.spent = spent.share(test_run.moments.len()));
-            return CompletedRun { outcome: verdicts, world: None };
+            return CompletedRunWithEnvironment { outcome: verdicts, world: None };
         }
     };
     let mut spent = CrashTestPhaseDurations { world: world.seconds(), ..CrashTestPhaseDurations::default() };
@@ -163,7 +167,7 @@ async fn attempt(
     for verdict in &mut verdicts {
         (verdict.behind, verdict.spent) = (world.previous_runbooks().to_vec(), spent.share(test_run.moments.len()));
     }
-    CompletedRun { outcome: verdicts, world: matches_baseline.then_some(world) }
+    CompletedRunWithEnvironment { outcome: verdicts, world: matches_baseline.then_some(world) }
 }
 
 /// Adds a run's failures to the result of each crash test case that shares the run.
@@ -183,7 +187,8 @@ async fn reuse_or_build(
     }
 }
 
-/// Runs with injected crashes. Returns whether the final state matches the baseline exactly, without tolerances.
+/// Executes the runbook with injected crashes. Returns whether the final state matches the baseline exactly, without
+/// tolerances, so that the test environment can be reused.
 async fn run_with_crashes(
     test_run: &CrashTestRun,
     world: &mut DynRunbookFixture,
@@ -191,8 +196,8 @@ async fn run_with_crashes(
     verdicts: &mut [CrashTestVerdict],
     spent: &mut CrashTestPhaseDurations,
 ) -> Result<bool> {
-    // Use fast elections, unless the group has a lease and the kills can isolate agents. In that case a delayed
-    // election could make an agent stop a component, so the default timeouts are kept.
+    // Speed up leader elections, unless the group has a lease and the kills can cut agents off from the coordinators.
+    // In that case keep the default timeouts, because a delayed election could make an agent stop a component.
     if !(world.has_lease() && test_run.party.can_isolate_agents()) {
         world.process_handles().0.set_timing_config(FAST_ELECTION_CONFIG)?;
     }
@@ -203,7 +208,7 @@ async fn run_with_crashes(
     let in_statement = test_run.moments.contains(&CrashTiming::Statement);
     let dying_servers = if in_statement { world.inject_statement_crashes()? } else { Vec::new() };
     let run = match test_run.party {
-        CrashTarget::CommandLine => start_run_with_cli_crashes(world)?,
+        ProcessToCrash::CommandLine => start_run_with_cli_crashes(world)?,
         _ => start_fixture_run(world)?,
     };
     let mut injectors = CrashInjectorSet::of(test_run, &run, leader_index);
@@ -238,7 +243,7 @@ async fn run_with_crashes(
     }
     let tolerances = world.tolerances(test_run.party);
     let end = wait_until_stable(world, |state| state.differences(&wanted.end_state, tolerances)).await?;
-    // Time spent waiting for the baseline is not counted.
+    // Exclude the time spent waiting for the baseline run from the stabilization time.
     spent.rest = begun.elapsed().as_secs_f64() - spent.run - waited;
     fail_all(verdicts, &end.mismatches);
     verdicts.iter_mut().for_each(|verdict| verdict.facts = end.observed.fact_count());
@@ -252,13 +257,14 @@ fn wait_for_recovery(world: &DynRunbookFixture) -> Result<()> {
     world.cluster().wait_for_agents(&agents.iter().map(String::as_str).collect::<Vec<_>>(), SHORT_TIMEOUT)
 }
 
-/// The state after the environment has stabilized, and its remaining mismatches.
+/// The state observed after the test environment has stabilized, and how it still differs from the expected state.
 struct StabilizedEndState {
     observed: ObservedEndState,
     mismatches: Vec<String>,
 }
 
-/// Polls until there are no mismatches, until they stop changing, or until `STABILIZE_TIMEOUT` has passed.
+/// Polls the test environment's state until it has no mismatches, the mismatches stop changing, or `STABILIZE_TIMEOUT`
+/// has passed.
 async fn wait_until_stable(
     world: &mut DynRunbookFixture,
     mut mismatches: impl FnMut(&ObservedEndState) -> Vec<String>,
@@ -291,8 +297,8 @@ fn start_fixture_run(world: &DynRunbookFixture) -> Result<String> {
     start_run(world.cluster(), &args.iter().map(String::as_str).collect::<Vec<_>>())
 }
 
-/// Repeatedly starts the CLI and kills it, a little later each time, until a run exists. This covers many crash points
-/// before the run is committed.
+/// Repeatedly starts the CLI and kills it, a little later each time, until it has managed to start a run. This tests
+/// many points at which the CLI can crash before the run is committed.
 fn start_run_with_cli_crashes(world: &DynRunbookFixture) -> Result<String> {
     let cluster = world.cluster();
     let newest = || poll_until(SHORT_TIMEOUT, "list of runs", || command::newest_run(cluster, world.group()));
@@ -308,7 +314,7 @@ fn start_run_with_cli_crashes(world: &DynRunbookFixture) -> Result<String> {
             Some(run) if Some(&run) != before.as_ref() => return Ok(run),
             _ => {}
         }
-        // The CLI failed on its own, so a later kill would not produce a run either.
+        // Give up if the CLI failed without being killed, because killing it later would not produce a run either.
         if let Some(stderr) = failed {
             bail!("baton {}: {stderr}", args.join(" "));
         }
@@ -316,8 +322,10 @@ fn start_run_with_cli_crashes(world: &DynRunbookFixture) -> Result<String> {
     bail!("baton {} started no run, however late it was killed", args.join(" "))
 }
 
-/// Starts the command and kills it after the delay. Returns its stderr if it had already failed by itself. The sleep
-/// deliberately sets the moment of the crash.
+/// Starts the command and kills it after the delay `after`. Returns the command's stderr if it had already failed by
+/// itself.
+///
+/// The sleep is deliberate: it sets the moment of the crash.
 fn spawn_and_kill(mut command: Command, after: Duration) -> Result<Option<String>> {
     let mut child = command.spawn().context("start baton")?;
     std::thread::sleep(after);

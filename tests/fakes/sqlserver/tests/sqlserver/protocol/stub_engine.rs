@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use baton_sqlserver::interface::{
-    LoginRequest, LoginResult, ResultColumn, RpcParameter, Spid, SqlBackend, SqlResponsePart, SqlServerMessage,
-    SqlSessionRequest, SqlType, SqlValue,
+    ResultSetColumn, SqlBackend, SqlLoginRequest, SqlLoginResult, SqlResponsePart, SqlRpcParameter, SqlServerMessage,
+    SqlSessionId, SqlSessionRequest, SqlType, SqlValue,
 };
 use baton_sqlserver::tds::{self, ServerCertificate, ServerEncryptionMode, TdsServerOptions};
 use tokio::net::TcpListener;
@@ -20,21 +20,21 @@ use tokio_util::sync::CancellationToken;
 pub const USER: &str = "sa";
 pub const PASSWORD: &str = "Geheim-1 ä€";
 
-/// An event recorded for test assertions.
+/// An event that the stub SQL engine records, so that tests can assert on it.
 #[derive(Debug, Clone, PartialEq)]
 pub enum StubEngineEvent {
-    LoggedIn(Spid, LoginRequest),
-    Requested(Spid, SqlSessionRequest),
-    Cancelled(Spid),
+    LoggedIn(SqlSessionId, SqlLoginRequest),
+    Requested(SqlSessionId, SqlSessionRequest),
+    Cancelled(SqlSessionId),
     /// The engine detected that the client disconnected.
-    Abandoned(Spid),
-    Reset(Spid),
-    LoggedOut(Spid),
+    Abandoned(SqlSessionId),
+    Reset(SqlSessionId),
+    LoggedOut(SqlSessionId),
 }
 
 pub struct StubSqlEngine {
     next: AtomicU16,
-    sessions: Mutex<BTreeMap<Spid, CancellationToken>>,
+    sessions: Mutex<BTreeMap<SqlSessionId, CancellationToken>>,
     events: watch::Sender<Vec<StubEngineEvent>>,
     /// If set, every login is redirected to this port.
     pub route: OnceLock<u16>,
@@ -46,11 +46,11 @@ impl StubSqlEngine {
     }
 
     /// Kills a session, as KILL does.
-    pub fn kill(&self, spid: Spid) {
+    pub fn kill(&self, spid: SqlSessionId) {
         self.sessions.lock().unwrap()[&spid].cancel();
     }
 
-    pub fn sessions(&self) -> Vec<Spid> {
+    pub fn sessions(&self) -> Vec<SqlSessionId> {
         self.sessions.lock().unwrap().keys().copied().collect()
     }
 
@@ -80,7 +80,7 @@ pub const DEADLINE: std::time::Duration = std::time::Duration::from_secs(20);
 
 /// A stub server listening on a loopback address.
 pub struct StubTdsServer {
-    pub toy: Arc<StubSqlEngine>,
+    pub engine: Arc<StubSqlEngine>,
     pub address: SocketAddr,
     shutdown: CancellationToken,
     served: tokio::task::JoinHandle<()>,
@@ -105,7 +105,7 @@ impl StubTdsServer {
             let (toy, shutdown) = (Arc::clone(&toy) as Arc<dyn SqlBackend>, shutdown.clone());
             async move { tds::serve(listener, toy, options, shutdown).await.unwrap() }
         });
-        Self { toy, address, shutdown, served }
+        Self { engine: toy, address, shutdown, served }
     }
 
     /// Stops the server and all its sessions.
@@ -125,12 +125,12 @@ pub fn message(number: i32, class: u8, text: &str) -> SqlServerMessage {
     SqlServerMessage { number, state: 3, class, text: text.into(), procedure: "sp_toy".into(), line: 7 }
 }
 
-pub fn column(name: &str, kind: SqlType) -> ResultColumn {
-    ResultColumn { name: name.into(), kind, nullable: true }
+pub fn column(name: &str, kind: SqlType) -> ResultSetColumn {
+    ResultSetColumn { name: name.into(), kind, nullable: true }
 }
 
 /// Returns a column and a sample value for every type.
-pub fn types() -> Vec<(ResultColumn, SqlValue)> {
+pub fn types() -> Vec<(ResultSetColumn, SqlValue)> {
     vec![
         (column("bit", SqlType::Bit), SqlValue::Bit(true)),
         (column("tinyint", SqlType::TinyInt), SqlValue::TinyInt(200)),
@@ -160,24 +160,24 @@ impl SqlBackend for StubSqlEngine {
         "TOY"
     }
 
-    async fn log_in(&self, login: LoginRequest) -> LoginResult {
+    async fn log_in(&self, login: SqlLoginRequest) -> SqlLoginResult {
         if login.user != USER || login.password != PASSWORD {
-            return LoginResult::Refused(vec![SqlServerMessage {
+            return SqlLoginResult::Refused(vec![SqlServerMessage {
                 state: 1,
                 ..message(18456, 14, &format!("Login failed for user '{}'.", login.user))
             }]);
         }
         if let Some(port) = self.route.get() {
-            return LoginResult::Routed { host: "127.0.0.1".into(), port: *port };
+            return SqlLoginResult::Routed { host: "127.0.0.1".into(), port: *port };
         }
         match login.database.as_str() {
             "gone" => {
-                return LoginResult::Refused(vec![
+                return SqlLoginResult::Refused(vec![
                     message(4060, 11, "Cannot open database \"gone\" requested by the login. The login failed."),
                     message(18456, 14, "Login failed for user 'sa'."),
                 ]);
             }
-            "routed" => return LoginResult::Routed { host: "replica.example".into(), port: 14_331 },
+            "routed" => return SqlLoginResult::Routed { host: "replica.example".into(), port: 14_331 },
             "never" => std::future::pending::<()>().await,
             _ => {}
         }
@@ -190,12 +190,12 @@ impl SqlBackend for StubSqlEngine {
             message(5701, 0, &format!("Changed database context to '{database}'.")),
             message(5703, 0, "Changed language setting to us_english."),
         ];
-        LoginResult::Accepted { spid, database, messages, disconnect: cut }
+        SqlLoginResult::Accepted { spid, database, messages, disconnect: cut }
     }
 
     async fn execute(
         &self,
-        spid: Spid,
+        spid: SqlSessionId,
         request: SqlSessionRequest,
         answers: mpsc::Sender<SqlResponsePart>,
         cancelled: CancellationToken,
@@ -215,17 +215,17 @@ impl SqlBackend for StubSqlEngine {
         }
     }
 
-    async fn reset(&self, spid: Spid) {
+    async fn reset(&self, spid: SqlSessionId) {
         self.record(StubEngineEvent::Reset(spid));
     }
 
-    async fn log_out(&self, spid: Spid) {
+    async fn log_out(&self, spid: SqlSessionId) {
         self.sessions.lock().unwrap().remove(&spid);
         self.record(StubEngineEvent::LoggedOut(spid));
     }
 }
 
-type SendResult = Result<(), mpsc::error::SendError<SqlResponsePart>>;
+type ResponseSendResult = Result<(), mpsc::error::SendError<SqlResponsePart>>;
 
 fn done(rows: u64) -> SqlResponsePart {
     SqlResponsePart::Done { rows: Some(rows), failed: false }
@@ -242,11 +242,11 @@ fn one_value(kind: SqlType, value: SqlValue) -> Vec<SqlResponsePart> {
 impl StubSqlEngine {
     async fn batch(
         &self,
-        spid: Spid,
+        spid: SqlSessionId,
         text: &str,
         answers: &mpsc::Sender<SqlResponsePart>,
         cancelled: &CancellationToken,
-    ) -> SendResult {
+    ) -> ResponseSendResult {
         let (command, rest) = text.trim().split_once(' ').unwrap_or((text.trim(), ""));
         match (command, rest) {
             ("ROWS", count) => {
@@ -293,7 +293,7 @@ impl StubSqlEngine {
 
 /// Returns the responses to the commands that complete immediately. This function is not async, because every await
 /// adds compile time.
-fn immediate_responses(spid: Spid, command: &str, rest: &str) -> Vec<SqlResponsePart> {
+fn immediate_responses(spid: SqlSessionId, command: &str, rest: &str) -> Vec<SqlResponsePart> {
     let ended = || SqlResponsePart::Done { rows: None, failed: false };
     let columns = || SqlResponsePart::Columns(vec![column("v", SqlType::Int)]);
     let row = |value| SqlResponsePart::Row(vec![value]);
@@ -350,7 +350,11 @@ fn immediate_responses(spid: Spid, command: &str, rest: &str) -> Vec<SqlResponse
 }
 
 /// Echoes the name, type and value of every parameter, then returns a status and modified output parameters.
-async fn procedure(name: &str, parameters: Vec<RpcParameter>, answers: &mpsc::Sender<SqlResponsePart>) -> SendResult {
+async fn procedure(
+    name: &str,
+    parameters: Vec<SqlRpcParameter>,
+    answers: &mpsc::Sender<SqlResponsePart>,
+) -> ResponseSendResult {
     if name == "sp_broken" {
         answers.send(SqlResponsePart::Message(message(50_002, 16, "the procedure went wrong"))).await?;
         answers.send(SqlResponsePart::Done { rows: None, failed: true }).await?;
@@ -366,7 +370,7 @@ async fn procedure(name: &str, parameters: Vec<RpcParameter>, answers: &mpsc::Se
     }
     answers.send(done(count)).await?;
     for parameter in parameters.into_iter().filter(|parameter| parameter.output) {
-        answers.send(SqlResponsePart::Output(RpcParameter { value: SqlValue::Int(4711), ..parameter })).await?;
+        answers.send(SqlResponsePart::Output(SqlRpcParameter { value: SqlValue::Int(4711), ..parameter })).await?;
     }
     answers.send(SqlResponsePart::ReturnStatus(if name == "sp_executesql" { 0 } else { 5 })).await
 }

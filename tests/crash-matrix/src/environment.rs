@@ -1,7 +1,8 @@
-//! A test environment in a runbook's initial state, which can be advanced to the next runbook's.
+//! A test environment in a runbook's initial state. After a run, it can be advanced to the initial state of the next
+//! runbook.
 //!
-//! The caller must advance it only from the baseline end state. Otherwise the next run would start from a different
-//! state than its baseline.
+//! The caller must advance it only if its state matches the baseline run's final state. Otherwise the next run would
+//! start from a different state than its own baseline.
 
 use std::{fs::Permissions, os::unix::fs::PermissionsExt as _, time::Instant};
 
@@ -16,7 +17,7 @@ pub struct CrashTestEnvironment {
     runbook: ShippedRunbook,
     /// The runbooks that have already run in this environment.
     previous_runbooks: Vec<String>,
-    /// The setup time.
+    /// The time taken to prepare this environment for the current runbook, in seconds.
     seconds: f64,
     _directory: TempDir,
 }

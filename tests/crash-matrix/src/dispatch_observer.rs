@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 
 use anyhow::Result;
 
-use crate::{drive::RunObserver, news::ClusterLogEvent};
+use crate::{drive::RunObserver, log_events::ClusterLogEvent};
 
-/// The first task order that a coordinator sends for a step.
+/// Identifies the first time that a coordinator sent a step to an agent: which coordinator, step and host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FirstStepDispatch {
     pub coordinator: usize,

@@ -1,11 +1,11 @@
-//! Standbys whose WAL replay is delayed, paused or blocked by a query.
+//! Detects standbys whose WAL replay is delayed, paused or blocked by a query.
 //!
-//! PostgreSQL connects to a new upstream only after it has replayed the WAL that it already has. Until then such a
-//! standby does not stream, although nothing is wrong with its data. It must not be rewound or replaced for that.
+//! PostgreSQL connects to a new upstream only after it has replayed the WAL that it already has. Until then the standby
+//! does not stream, although its data is fine. Such a standby must not be rewound or replaced.
 
 use baton_model::outcome::Fault;
 
-use super::PgFollowTarget;
+use super::PgStandbySetup;
 use crate::{
     action::pg::{
         conflict::{RecoveryConflict, current_conflict},
@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// Why a standby does not replay the WAL that it has.
-pub(super) enum ReplayStallReason {
+pub(super) enum WalReplayStallReason {
     /// Delayed by `recovery_min_apply_delay`.
     Delayed,
     Paused,
@@ -32,7 +32,7 @@ pub(super) async fn replay_hold(
     now: &StandbyReplicationState,
     (own, fork): (u32, Option<Lsn>),
     upstream: &UpstreamServerIdentity,
-) -> Result<Option<ReplayStallReason>, Fault> {
+) -> Result<Option<WalReplayStallReason>, Fault> {
     let common_end = if own == upstream.timeline { Some(upstream.end) } else { fork };
     // On the same timeline, compare only the replayed LSN, because the standby may have received more WAL since the
     // upstream was queried.
@@ -41,26 +41,26 @@ pub(super) async fn replay_hold(
         return Ok(None);
     }
     if now.is_paused {
-        return Ok(Some(ReplayStallReason::Paused));
+        return Ok(Some(WalReplayStallReason::Paused));
     }
     if now.delay_ms > 0 && read_replay_wait_event(session).await? == "RecoveryApplyDelay" {
-        return Ok(Some(ReplayStallReason::Delayed));
+        return Ok(Some(WalReplayStallReason::Delayed));
     }
-    Ok(current_conflict(session).await?.map(ReplayStallReason::Blocked))
+    Ok(current_conflict(session).await?.map(WalReplayStallReason::Blocked))
 }
 
-impl PgFollowTarget<'_> {
-    pub(super) fn describe_hold(&self, hold: &ReplayStallReason) -> String {
+impl PgStandbySetup<'_> {
+    pub(super) fn describe_hold(&self, hold: &WalReplayStallReason) -> String {
         let cause = match hold {
-            ReplayStallReason::Delayed => "delayed by recovery_min_apply_delay".to_owned(),
-            ReplayStallReason::Paused => "paused".to_owned(),
-            ReplayStallReason::Blocked(conflict) => format!("blocked by {conflict}"),
+            WalReplayStallReason::Delayed => "delayed by recovery_min_apply_delay".to_owned(),
+            WalReplayStallReason::Paused => "paused".to_owned(),
+            WalReplayStallReason::Blocked(conflict) => format!("blocked by {conflict}"),
         };
         let (server, upstream) = (&self.server.name, self.address());
         format!("{server} will stream from {upstream} once it has replayed the WAL that it has; replay is {cause}")
     }
 
-    pub(super) fn hold_fault(&self, hold: &ReplayStallReason) -> Fault {
+    pub(super) fn hold_fault(&self, hold: &WalReplayStallReason) -> Fault {
         let remedy = "The standby's data was not changed. Cancel the blocking query or run SELECT \
          pg_wal_replay_resume(), then retry the step. If the server paused replay automatically, correct \
          the setting named in its log and restart it instead.";

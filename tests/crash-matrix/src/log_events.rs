@@ -1,7 +1,7 @@
 //! Parses coordinator and agent logs into the events that trigger fault injection.
 //!
-//! This depends on the wording of log messages. If one changes, it is no longer recognised, no process is killed, and
-//! the cells fail.
+//! This depends on the wording of log messages. If a message changes, its event is no longer recognised, no process is
+//! killed, and the crash tests fail.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::log::{LogTail, LoggedTaskId};
 /// An event parsed from a coordinator or agent log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ClusterLogEvent {
-    /// A coordinator has sent a task order to an agent.
+    /// A coordinator has sent a task to an agent for execution.
     Ordered { coordinator: usize, task: LoggedTaskId },
     /// The agent has recorded in its journal that a task is starting to make changes, or has started a read-only task.
     Begun(LoggedTaskId),
@@ -35,7 +35,7 @@ pub struct ClusterLogReader {
 }
 
 impl ClusterLogReader {
-    /// Follows all logs from now on.
+    /// Opens all coordinator and agent logs of the cluster. Only events logged from now on are returned.
     pub fn of(cluster: &TestBatonCluster) -> Result<Self> {
         let coordinators = (0..cluster.coordinator_count()).map(|number| LogTail::of(cluster.coordinator_log(number)));
         let agents = cluster.agents().into_iter().map(|host| {

@@ -1,8 +1,9 @@
 //! Limits the number of concurrent test environments, either to a fixed number or by machine load.
 //!
-//! An environment mostly waits for an election or a server restart. Too few leave the CPUs idle. Too many make kills
-//! miss their moments, so cells must be repeated. A new one therefore starts only while CPU time and memory are
-//! available. They start one at a time, because a new environment's load takes a while to show.
+//! An environment mostly waits for an election or a server restart, so too few leave the CPUs idle. With too many,
+//! kills miss their intended moments and test cases must be repeated. A new environment therefore starts only while CPU
+//! time and memory are available. Environments start one at a time, because the load of a new one takes a while to
+//! show.
 
 use std::{
     fs,
@@ -13,7 +14,7 @@ use std::{
     time::Duration,
 };
 
-use crate::memory::available_kib;
+use crate::work_directory::available_kib;
 
 /// The maximum number of concurrent test environments per CPU.
 const MAX_ENVIRONMENTS_PER_CPU: usize = 4;
@@ -26,7 +27,7 @@ const LOAD_SAMPLE_PERIOD: Duration = Duration::from_secs(3);
 
 /// Admits test environments up to a fixed or load-based limit.
 #[derive(Debug)]
-pub struct ConcurrencyLimiter {
+pub struct TestEnvironmentLimiter {
     limit: usize,
     checks_load: bool,
     active: AtomicUsize,
@@ -36,15 +37,15 @@ pub struct ConcurrencyLimiter {
 
 /// A permit to run one test environment, released on drop.
 #[derive(Debug)]
-pub struct ConcurrencyPermit<'a>(&'a ConcurrencyLimiter);
+pub struct TestEnvironmentPermit<'a>(&'a TestEnvironmentLimiter);
 
-impl Drop for ConcurrencyPermit<'_> {
+impl Drop for TestEnvironmentPermit<'_> {
     fn drop(&mut self) {
         self.0.active.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-impl ConcurrencyLimiter {
+impl TestEnvironmentLimiter {
     /// Uses `jobs` as a fixed limit. If it is `None`, the limit depends on machine load.
     pub fn new(jobs: Option<usize>) -> Self {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
@@ -58,7 +59,7 @@ impl ConcurrencyLimiter {
     }
 
     /// Waits until another test environment may start. Returns `None` if no work is left.
-    pub fn acquire(&self, is_done: impl Fn() -> bool) -> Option<ConcurrencyPermit<'_>> {
+    pub fn acquire(&self, is_done: impl Fn() -> bool) -> Option<TestEnvironmentPermit<'_>> {
         let _guard = self.admission_lock.lock().unwrap_or_else(PoisonError::into_inner);
         while !is_done() {
             if !self.checks_load
@@ -66,7 +67,7 @@ impl ConcurrencyLimiter {
                 || has_spare_capacity(&MachineLoad::measure(LOAD_SAMPLE_PERIOD))
             {
                 self.active.fetch_add(1, Ordering::Relaxed);
-                return Some(ConcurrencyPermit(self));
+                return Some(TestEnvironmentPermit(self));
             }
         }
         None
@@ -146,7 +147,7 @@ mod tests {
 
     #[test]
     fn concurrency_limiter_grants_permits_only_while_work_remains() {
-        let gate = ConcurrencyLimiter::new(Some(2));
+        let gate = TestEnvironmentLimiter::new(Some(2));
         assert_eq!(gate.limit(), 2);
         let permits = [gate.acquire(|| false), gate.acquire(|| false)];
         assert!(permits.iter().all(Option::is_some) && gate.active.load(Ordering::Relaxed) == 2);
@@ -154,10 +155,10 @@ mod tests {
         assert_eq!(gate.active.load(Ordering::Relaxed), 0);
         assert!(gate.acquire(|| true).is_none());
         assert!(
-            ConcurrencyLimiter::new(Some(0)).limit() == 1
-                && ConcurrencyLimiter::new(None).limit() >= MAX_ENVIRONMENTS_PER_CPU
+            TestEnvironmentLimiter::new(Some(0)).limit() == 1
+                && TestEnvironmentLimiter::new(None).limit() >= MAX_ENVIRONMENTS_PER_CPU
         );
-        // The first permit needs no load check.
-        assert!(ConcurrencyLimiter::new(None).acquire(|| false).is_some());
+        // The first test environment is admitted without checking the machine's load.
+        assert!(TestEnvironmentLimiter::new(None).acquire(|| false).is_some());
     }
 }

@@ -1,7 +1,7 @@
-//! A cleanup process that briefly outlives the lab, and kills the lab's processes if the lab dies without doing so.
+//! A cleanup process that kills a test environment's remaining processes if the test process dies without doing so.
 //!
-//! The kernel's parent-death signal is not enough: it is sent when the parent *thread* exits, and a tokio thread may
-//! exit at any time. It also does not reach daemons, whose parent is not the lab.
+//! The kernel's parent-death signal is not enough. It is sent when the parent *thread* exits, and a tokio thread may
+//! exit at any time. It also does not reach daemons, because the test process is not their parent.
 
 use std::{
     io::Read,
@@ -10,12 +10,13 @@ use std::{
     process::{Child, ChildStdin, Command, ExitCode, Stdio},
 };
 
-use super::{ProcessRegistry, TestProcessError, registry};
+use super::{TestProcessError, TestProcessRegistry, registry};
 
 /// The hidden `baton-lab` subcommand that runs the cleanup process.
 pub const SUBCOMMAND: &str = "world-keeper";
 
-/// A handle to the cleanup process, which kills the lab's processes when this is dropped or the lab dies.
+/// A handle to the cleanup process, which kills the test environment's processes when the handle is dropped or the test
+/// process dies.
 #[derive(Debug)]
 pub struct CleanupProcess {
     child: Child,
@@ -24,7 +25,7 @@ pub struct CleanupProcess {
 
 impl CleanupProcess {
     /// Starts the cleanup process for a registry. `helper` is the `baton-lab` binary.
-    pub fn start(helper: &Path, registry: &ProcessRegistry) -> Result<Self, TestProcessError> {
+    pub fn start(helper: &Path, registry: &TestProcessRegistry) -> Result<Self, TestProcessError> {
         let mut child = Command::new(helper)
             .arg(SUBCOMMAND)
             .arg(registry.path())
@@ -36,8 +37,8 @@ impl CleanupProcess {
             .process_group(0)
             .spawn()
             .map_err(|source| TestProcessError::Keeper { program: helper.to_owned(), source })?;
-        let line = child.stdin.take();
-        Ok(Self { child, pipe: line })
+        let stdin = child.stdin.take();
+        Ok(Self { child, pipe: stdin })
     }
 }
 
@@ -48,7 +49,8 @@ impl Drop for CleanupProcess {
     }
 }
 
-/// The hidden subcommand: waits until the lab is gone, and then kills its processes.
+/// Runs the cleanup process. Waits until stdin is closed, which happens when the test process exits or drops its
+/// handle, and then kills the registered processes.
 pub fn main(path: &Path, mark: &str) -> ExitCode {
     let mut rest = Vec::new();
     drop(std::io::stdin().read_to_end(&mut rest));

@@ -1,5 +1,5 @@
-//! An unreachable host may still be executing a step. No leader may skip the step then, even if a previous leader sent
-//! the order.
+//! Tests that a step is not skipped while an unreachable host may still be executing it. This also applies if a
+//! previous leader sent the task to that host.
 
 use baton_system_tests::{
     TestInstallation, WAIT_TIMEOUT,
@@ -40,12 +40,13 @@ fn new_leader_waits_for_task_dispatched_by_previous_leader() {
     world.apply("ghosts");
     let run = world.start_run(&["run", "shop", "work"]);
     world.wait_for_gate("first", 1);
-    // Kill only the agent. The command that it started keeps running without being monitored.
+    // Kill only the agent process. The step's command, which the agent started, keeps running unmonitored.
     world.cluster.kill_agent("app1");
     let leader = world.cluster.leader().expect("a leader");
     world.cluster.kill_coordinator(leader);
     world.cluster.wait_for_leader(WAIT_TIMEOUT).expect("another leader");
-    // As a control, check that the new leader does skip a different host that has been unreachable for less time.
+    // Control case: the new leader does skip a step in the group `ghosts`, whose unreachable host never received the
+    // task.
     let nothing = world.start_run(&["run", "ghosts", "nothing"]);
     let view = world.wait_for_end(&nothing, "succeeded");
     assert_eq!(view["steps"][0]["tasks"][0]["state"], "skipped", "{}", format_run(&view));
@@ -59,7 +60,7 @@ fn new_leader_waits_for_task_dispatched_by_previous_leader() {
     );
 
     world.cluster.start_agent(&world.registry, "app1").expect("started");
-    // The interrupted command is killed and restarted from the beginning.
+    // The restarted agent kills the step's interrupted command and runs it again from the beginning.
     world.wait_for_gate("first", 2);
     world.release("first");
     world.wait_for_gate("second", 1);

@@ -11,20 +11,20 @@ use std::{
 use baton_model::ids::TaskId;
 use tokio::sync::Notify;
 
-use crate::{chance::NamedRandomStream, incarnation::SimulatedProcessInstance, trace::SimulationTrace};
+use crate::{incarnation::SimulatedProcessInstance, random_streams::NamedRandomStream, trace::SimulationTrace};
 
-mod habit;
+mod host_faults;
 
-pub use habit::ServiceStopFault;
+pub use host_faults::ServiceStopFault;
 
-/// The true state of all simulated hosts. Clones share state.
+/// The true state of all simulated hosts. All clones refer to the same hosts.
 #[derive(Clone)]
 pub struct SimulatedHosts(Arc<Mutex<SimulatedHostsState>>);
 
 struct SimulatedHostsState {
     seed: u64,
     tick: u64,
-    /// Fault injection is off: jobs no longer fail, hang or run slowly.
+    /// Whether fault injection is off, so that jobs no longer fail, hang or run slowly.
     faults_disabled: bool,
     hosts: BTreeMap<String, SimulatedHostState>,
     next_job: u64,
@@ -42,10 +42,11 @@ struct SimulatedHostState {
     /// The watchdog resets the host at this tick.
     resets_at: Option<u64>,
     stop_faults: BTreeMap<String, ServiceStopFault>,
-    /// Each service's next spontaneous change: its tick, and whether the service then runs.
+    /// The next change of each service that happens without the agent: the tick of the change, and whether the service
+    /// runs afterwards.
     scheduled_changes: BTreeMap<String, (u64, bool)>,
-    /// Whether the host lacks a start condition, the check that keeps exclusive services from starting without the
-    /// agent's permission.
+    /// Whether the host lacks a start condition. That is the check that keeps primary-only services from starting
+    /// without the agent's permission.
     lacks_start_condition: bool,
     is_paused: bool,
 }
@@ -62,7 +63,8 @@ impl SimulatedHostState {
         }
     }
 
-    /// A service has one job at a time: a new job fails any older one that has not taken effect yet.
+    /// Fails every start or stop of this service that has not taken effect yet. A service handles one job at a time, so
+    /// a new job replaces older ones.
     fn supersede_jobs(&mut self, service: &str, tick: u64) {
         for job in self.jobs.iter_mut().filter(|job| job.work.service() == Some(service)) {
             if job.happens_at.take().is_some() {
@@ -79,7 +81,7 @@ pub struct HostTickEvents {
     pub effects: Vec<RecordedHostChange>,
     /// Hosts that were reset by their watchdogs.
     pub resets: Vec<String>,
-    /// The hosts on which a service started although no runbook run ordered it.
+    /// The hosts on which a service started by itself, outside any runbook run.
     pub unordered_starts: Vec<String>,
 }
 
@@ -88,13 +90,13 @@ pub struct HostTickEvents {
 pub enum HostOperation {
     Start(String),
     Stop(String),
-    /// A transaction, which is rolled back if the process that started it dies.
+    /// A database insert. It is rolled back if the agent process that started it dies.
     Insert(String),
-    /// A command, which outlives the process that started it until it is killed.
+    /// An external command. It keeps running if the agent process that started it dies, until something kills it.
     Once(String),
 }
 
-/// The outcome of a job.
+/// The outcome of an operation on a simulated host, as the agent sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SimulatedJobOutcome {
     Done,
@@ -185,7 +187,7 @@ impl SimulatedHosts {
     pub fn disable_faults(&self) {
         let mut state = self.lock();
         state.faults_disabled = true;
-        // Hung jobs finish in the next tick.
+        // Make every hung job finish in the next tick.
         let tick = state.tick;
         for host in state.hosts.values_mut() {
             host.stop_faults.clear();
@@ -313,11 +315,11 @@ impl SimulatedHosts {
         {
             match host.stop_faults.get(service) {
                 Some(ServiceStopFault::Hangs) => {
-                    let end = Some(tick + habit::HUNG_STOP_TICKS);
+                    let end = Some(tick + host_faults::HUNG_STOP_TICKS);
                     (happens_at, ends_at, ending) = (end, end, SimulatedJobOutcome::Done);
                 }
                 Some(ServiceStopFault::EndsEarly) => {
-                    host.scheduled_changes.entry(service.clone()).or_insert((tick + habit::LINGER_TICKS, false));
+                    host.scheduled_changes.entry(service.clone()).or_insert((tick + host_faults::LINGER_TICKS, false));
                     (happens_at, ending) = (None, SimulatedJobOutcome::Done);
                 }
                 Some(ServiceStopFault::ComesBack) | None => {}
@@ -374,7 +376,7 @@ impl SimulatedHosts {
         }
     }
 
-    /// Whether the service was running (or stopped, if `runs` is false) at any time since that tick.
+    /// Whether the service was running (or stopped, if `runs` is false) at any time since the tick `since`.
     pub fn has_been(&self, host: &str, service: &str, runs: bool, since: u64) -> bool {
         self.lock().hosts.get(host).is_some_and(|host| {
             host.runs(service) == runs || host.changed_at.get(service).is_some_and(|turned| *turned >= since)

@@ -1,5 +1,6 @@
-//! Durability: every request acknowledged to an operator is in the final history, and the membership matches the
-//! acknowledged changes. After a disaster recovery, the history is that of the surviving coordinator.
+//! Invariant (durability): no request that was acknowledged to an operator is lost. The final history must contain each
+//! such request, and the cluster membership must match the acknowledged changes. After a disaster recovery, the
+//! surviving coordinator's history is the one that counts.
 
 use baton_engine::state::ReplicatedState;
 

@@ -6,12 +6,12 @@
 use serde::{Deserialize, Serialize};
 
 use super::{SimulatedHostState, SimulatedHosts, SimulatedHostsState};
-use crate::chance::NamedRandomStream;
+use crate::random_streams::NamedRandomStream;
 
 /// How long a hung service stop takes, in ticks. It is five times the longest stop timeout of any simulated group.
 pub(super) const HUNG_STOP_TICKS: u64 = 1_000;
-/// How many ticks a service keeps running after its stop falsely reported success. This is longer than a role transfer
-/// usually waits for a lease to expire.
+/// How many ticks a service keeps running after its stop command falsely reported success. This is longer than a
+/// transfer of the primary role usually waits for a lease to expire.
 pub(super) const LINGER_TICKS: u64 = 2_000;
 
 /// How a service misbehaves when it is stopped. `Hangs` and `EndsEarly` apply only to stops that the agent initiates
@@ -34,7 +34,7 @@ impl SimulatedHosts {
         });
     }
 
-    /// Removes the host's start condition: its exclusive services can then start without their agent's permission.
+    /// Removes the host's start condition, so that its primary-only services can start without the agent's permission.
     pub fn remove_start_condition(&self, host: &str) {
         self.with_host(host, |host| host.lacks_start_condition = true);
     }
@@ -57,8 +57,8 @@ impl SimulatedHosts {
 
     /// Kills the service immediately, and cancels any start or stop in progress.
     pub fn kill(&self, host: &str, service: &str) {
-        let mut earth = self.lock();
-        let SimulatedHostsState { tick, hosts, trace, .. } = &mut *earth;
+        let mut hosts_state = self.lock();
+        let SimulatedHostsState { tick, hosts, trace, .. } = &mut *hosts_state;
         let Some(state) = hosts.get_mut(host) else { return };
         trace.record(host, format!("{service} was killed"));
         state.supersede_jobs(service, *tick);
@@ -83,8 +83,8 @@ impl SimulatedHostState {
         }
     }
 
-    /// Applies the spontaneous service changes that are due at this tick. Returns each changed service and whether it
-    /// now runs.
+    /// Applies the scheduled service starts and exits that are due at this tick. Returns each changed service and
+    /// whether it now runs.
     pub(super) fn apply_scheduled_changes(&mut self, tick: u64) -> Vec<(String, bool)> {
         let due = self.scheduled_changes.iter().filter(|(_, (at, _))| *at <= tick);
         let due: Vec<(String, bool)> = due.map(|(service, (_, runs))| (service.clone(), *runs)).collect();
@@ -113,7 +113,7 @@ impl SimulatedHostState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{ground::HostOperation, incarnation::SimulatedProcessInstance, trace::SimulationTrace};
+    use crate::{incarnation::SimulatedProcessInstance, simulated_hosts::HostOperation, trace::SimulationTrace};
 
     /// Returns simulated hosts with the service `solo` running on one host.
     fn running_host() -> SimulatedHosts {
@@ -122,7 +122,8 @@ mod tests {
         hosts
     }
 
-    /// Starts an agent-initiated stop, and returns the tick at which the service stopped. `None` if it never did.
+    /// Begins to stop the service `solo`, as the agent would outside a run. Returns the tick at which the service
+    /// stopped, or `None` if it never did.
     fn runs_until(hosts: &SimulatedHosts) -> Option<u64> {
         hosts.start_job("e1", HostOperation::Stop("solo".to_owned()), None, &SimulatedProcessInstance::start("e1"));
         (1..HUNG_STOP_TICKS + LINGER_TICKS).find(|tick| {

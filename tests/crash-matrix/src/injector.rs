@@ -1,7 +1,8 @@
-//! Kills one party at one moment of every step of a run, and restarts it as an init system or administrator would.
+//! Kills one kind of process at one moment of every step of a run, and restarts it as an init system or administrator
+//! would.
 //!
-//! It signals only processes of this test environment: coordinators, agents and servers through the lab's registry, and
-//! the CLI as its own child.
+//! Only processes of this test environment are signalled. Coordinators, agents and servers are found in the
+//! environment's process registry, and the CLI is a child of this process.
 
 use std::{
     collections::BTreeSet,
@@ -15,26 +16,27 @@ use serde_json::Value;
 
 use crate::{
     agent_log::AgentLogExcerpt,
+    crash_target::{CrashTiming, ProcessToCrash},
     drive::{RunExecutionTrace, RunObserver},
-    judgement::KillRecord,
     limits::{DATABASE_DOWNTIME, SHORT_TIMEOUT},
     log::LoggedTaskId,
-    news::ClusterLogEvent,
-    party::{CrashTarget, CrashTiming},
+    log_events::ClusterLogEvent,
     procedure::DynRunbookFixture,
+    run_checks::InjectedProcessKills,
 };
 
 /// Kills and restarts one kind of process at a chosen moment of every step.
 #[derive(Debug)]
 pub struct CrashInjector {
-    party: CrashTarget,
+    party: ProcessToCrash,
     moment: CrashTiming,
     run: String,
-    /// The current Raft leader: the coordinator that sent the last task order or was elected since.
+    /// The index of the current Raft leader: the coordinator that most recently dispatched a task or won an election.
     leader: usize,
-    /// The kills so far.
-    pub kills: KillRecord,
-    /// Steps whose database server was not running, because the runbook had stopped it or starts it in that step.
+    /// The kills injected so far in this run.
+    pub kills: InjectedProcessKills,
+    /// The steps at which there was no database server to kill, because the runbook had stopped the server or starts it
+    /// in that step.
     idle: BTreeSet<String>,
     awaited: Vec<ProcessRecoveryEvent>,
     down_database: Option<KilledDatabaseServer>,
@@ -56,25 +58,25 @@ enum ProcessRecoveryEvent {
 struct KilledDatabaseServer {
     machine: String,
     since: Instant,
-    /// Whether to kill it again when it restarts.
+    /// Whether to kill the database server a second time as soon as it restarts.
     again: bool,
 }
 
-/// Whether every error code in a halt reason is tolerated.
+/// Whether the reason for a halted run contains at least one error code, and only codes from `tolerated_codes`.
 fn is_tolerated_halt(reason: &str, tolerated_codes: &[&str]) -> bool {
     let codes: Vec<&str> = reason.split("\"code\":\"").skip(1).filter_map(|rest| rest.split('"').next()).collect();
     !codes.is_empty() && codes.iter().all(|code| tolerated_codes.contains(code))
 }
 
 impl CrashInjector {
-    /// Creates an injector for a run that starts now under this leader.
-    pub fn new(party: CrashTarget, moment: CrashTiming, run: &str, leader: usize) -> Self {
+    /// Creates a crash injector for a run that is just starting. `leader` is the index of the current Raft leader.
+    pub fn new(party: ProcessToCrash, moment: CrashTiming, run: &str, leader: usize) -> Self {
         Self {
             party,
             moment,
             run: run.to_owned(),
             leader,
-            kills: KillRecord::default(),
+            kills: InjectedProcessKills::default(),
             idle: BTreeSet::new(),
             awaited: Vec::new(),
             down_database: None,
@@ -88,8 +90,10 @@ impl CrashInjector {
         self.killed.extend(machines.iter().cloned());
     }
 
-    /// After the run, restarts a database server that is still down. If agents may have been isolated for too long,
-    /// also restarts the components that they stopped after the run's last check.
+    /// Cleans up after the run by restarting a database server that is still down.
+    ///
+    /// If the kills may have cut agents off from the coordinators for too long, this also restarts the components that
+    /// those agents stopped after the run last checked them.
     pub async fn finish(&mut self, world: &mut DynRunbookFixture, view: &Value) -> Result<()> {
         if let Some(down) = self.down_database.take() {
             world.start_database(&down.machine).await?;
@@ -114,23 +118,23 @@ impl CrashInjector {
         }
         let again = self.moment == CrashTiming::Again;
         match self.party {
-            CrashTarget::Leader => {
+            ProcessToCrash::Leader => {
                 restart_coordinators(world, &[self.leader])?;
                 self.await_recovery(again.then_some(ProcessRecoveryEvent::LeaderElected));
             }
-            CrashTarget::Follower => {
+            ProcessToCrash::Follower => {
                 let running = world.cluster().running_coordinators();
                 let follower = running.into_iter().find(|number| *number != self.leader);
                 let follower = follower.context("there is no second coordinator")?;
                 restart_coordinators(world, &[follower])?;
                 self.await_recovery(again.then_some(ProcessRecoveryEvent::Listening(follower)));
             }
-            CrashTarget::Agent => {
+            ProcessToCrash::Agent => {
                 let Some(task) = task else { return Ok(()) };
                 restart_agent(world, &task.host)?;
                 self.await_recovery(again.then(|| ProcessRecoveryEvent::LeaderAcknowledged(task.host.clone())));
             }
-            CrashTarget::Database => {
+            ProcessToCrash::Database => {
                 let Some(machine) = task.map(|task| world.database(task)).transpose()?.flatten() else {
                     return Ok(());
                 };
@@ -144,7 +148,7 @@ impl CrashInjector {
                 self.killed.insert(machine.clone());
                 self.down_database = Some(KilledDatabaseServer { machine, since: Instant::now(), again });
             }
-            CrashTarget::CommandLine => {
+            ProcessToCrash::CommandLine => {
                 self.kill_watcher(world)?;
                 if again {
                     // Kill the replacement `baton watch` process too, while it is still discovering the leader.
@@ -152,7 +156,7 @@ impl CrashInjector {
                     self.kills.again += 1;
                 }
             }
-            CrashTarget::Everything => {
+            ProcessToCrash::Everything => {
                 restart_everything(world, task)?;
                 self.await_recovery(again.then_some(ProcessRecoveryEvent::LeaderElected));
             }
@@ -189,7 +193,7 @@ impl CrashInjector {
         self.awaited.swap_remove(index);
         self.kills.again += 1;
         match (self.party, event) {
-            (CrashTarget::Everything, _) => restart_everything(world, None),
+            (ProcessToCrash::Everything, _) => restart_everything(world, None),
             (_, ClusterLogEvent::LeaderElected(number) | ClusterLogEvent::Listening(number)) => {
                 restart_coordinators(world, &[*number])
             }
@@ -198,8 +202,8 @@ impl CrashInjector {
         }
     }
 
-    /// Starts the database server that is down. If a second kill is due, kills it immediately, and it stays down for
-    /// the same time again.
+    /// Restarts the killed database server. If a second kill is due, kills the server again immediately, and it stays
+    /// down for another `DATABASE_DOWNTIME`.
     async fn restart_database(&mut self, world: &mut DynRunbookFixture) -> Result<()> {
         let Some(down) = self.down_database.take() else { return Ok(()) };
         world.start_database(&down.machine).await?;
@@ -215,9 +219,10 @@ impl CrashInjector {
         Ok(())
     }
 
-    /// Kills the `baton` that watches the run, and starts another one.
+    /// Kills the `baton watch` process that follows the run, and starts another one.
     fn kill_watcher(&mut self, world: &mut DynRunbookFixture) -> Result<()> {
-        // A watcher that has exited at a confirmation prompt cannot be killed.
+        // `baton watch` exits at a confirmation prompt. If it has exited, start a new one so that there is a process to
+        // kill.
         if let Some(watcher) = &mut self.watcher
             && watcher.try_wait().context("check the status of baton watch")?.is_some()
         {
@@ -337,8 +342,8 @@ fn restart_agent(world: &mut DynRunbookFixture, host: &str) -> Result<()> {
     cluster.start_agent(registry, host)
 }
 
-/// Kills and restarts all running coordinators and agents. Powered-off ones stay down. This task's agent is killed
-/// first, before the task finishes.
+/// Kills and restarts all running coordinators and agents. Those on powered-off hosts stay down. The agent that runs
+/// `task` is killed first, so that the kill comes before the task finishes.
 fn restart_everything(world: &mut DynRunbookFixture, task: Option<&LoggedTaskId>) -> Result<()> {
     let (cluster, registry) = world.process_handles();
     let (coordinators, mut agents) = (cluster.running_coordinators(), cluster.running_agents());
@@ -355,7 +360,7 @@ fn watch(world: &mut DynRunbookFixture, run: &str) -> Result<Child> {
     command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().context("start baton watch")
 }
 
-/// Waits until there is a leader.
+/// Waits until the coordinators have elected a leader, and returns its index.
 pub fn wait_for_leader(world: &DynRunbookFixture) -> Result<usize> {
     world.cluster().wait_for_leader(SHORT_TIMEOUT)
 }
@@ -365,7 +370,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn halt_is_tolerated_only_for_database_outage_error_codes() {
+    fn halted_run_is_tolerated_only_if_all_errors_indicate_database_outage() {
         let fault = |code: &str| format!(r#"{{"code":"{code}","message":"NODE2: x","remedy":""}}"#);
         let excused = |reason: &str| is_tolerated_halt(reason, &["BTN-0601", "BTN-0608"]);
         assert!(excused(&format!("step 3 failed on node2: BTN-0601 x {}", fault("BTN-0601"))));
@@ -376,7 +381,7 @@ mod tests {
 
     #[test]
     fn kill_of_still_recovering_process_counts_as_second_kill() {
-        let mut injector = CrashInjector::new(CrashTarget::Follower, CrashTiming::Again, "pom-1", 1);
+        let mut injector = CrashInjector::new(ProcessToCrash::Follower, CrashTiming::Again, "pom-1", 1);
         injector.await_recovery(Some(ProcessRecoveryEvent::Listening(2)));
         assert_eq!((injector.kills.again, injector.awaited.len()), (0, 1));
         injector.await_recovery(Some(ProcessRecoveryEvent::Listening(2)));

@@ -1,4 +1,5 @@
-//! Reads the simulator's actual state: roles, availability modes, end-of-log LSNs, and the order of requests.
+//! Reads the actual state of the SQL Server simulator, to verify Baton's results: replica roles, availability modes,
+//! end-of-log LSNs, and the order of SQL requests.
 
 use std::{
     collections::BTreeMap,
@@ -12,19 +13,20 @@ use crate::{
         GenesysInstallation, GenesysSite, SimulatedGenesys,
         site::{DATABASES, GROUP},
     },
-    sqlserver::world::database::SynchronizationState,
+    sqlserver::world::database::DatabaseSynchronizationState,
     story::ScenarioReporter,
 };
 
-/// The present time in Unix milliseconds, as in the instances' records of requests.
+/// Returns the current time in Unix milliseconds, the unit used in the simulated SQL Server's request log.
 pub fn now_ms() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// Everything that a switchback must restore: roles, modes, data movement and services.
+/// A snapshot of the Genesys installation's state that a switchback must restore: replica roles, availability modes,
+/// data movement and running services.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct GenesysSnapshot {
+pub struct GenesysStateSnapshot {
     primaries: Vec<String>,
     modes: BTreeMap<String, String>,
     /// The state of data movement for each replica that is not the primary.
@@ -32,7 +34,7 @@ pub struct GenesysSnapshot {
     running: BTreeMap<String, Vec<String>>,
 }
 
-impl GenesysSnapshot {
+impl GenesysStateSnapshot {
     pub fn of(world: &SimulatedGenesys) -> Result<Self> {
         let control = world.instances.control();
         let primaries = control.primaries(GROUP)?;
@@ -51,10 +53,10 @@ impl GenesysSnapshot {
                     None => "no copy",
                     Some(hadr) if hadr.suspended.is_some() => "suspended",
                     Some(_) if primaries == [instance.clone()] => "primary",
-                    Some(hadr) if matches!(hadr.movement, SynchronizationState::Synchronizing { .. }) => {
+                    Some(hadr) if matches!(hadr.movement, DatabaseSynchronizationState::Synchronizing { .. }) => {
                         "synchronizing"
                     }
-                    Some(hadr) if hadr.movement == SynchronizationState::Synchronized => "synchronized",
+                    Some(hadr) if hadr.movement == DatabaseSynchronizationState::Synchronized => "synchronized",
                     Some(_) => "not synchronizing",
                 };
                 movement.insert(format!("{database} on {instance}"), text.to_owned());
@@ -97,12 +99,12 @@ impl GenesysSnapshot {
 /// Waits until the state equals the expected one, and returns it. On timeout, returns the last state.
 pub async fn wait_for_snapshot(
     lab: &GenesysInstallation,
-    expected: &GenesysSnapshot,
+    expected: &GenesysStateSnapshot,
     timeout: Duration,
-) -> Result<GenesysSnapshot> {
+) -> Result<GenesysStateSnapshot> {
     let started = Instant::now();
     loop {
-        let observed = GenesysSnapshot::of(&lab.world)?;
+        let observed = GenesysStateSnapshot::of(&lab.genesys)?;
         if observed == *expected || started.elapsed() > timeout {
             return Ok(observed);
         }
@@ -144,7 +146,7 @@ impl LogPositionsByDatabase {
 /// Checks that the switchback's SQL statements reached the two SQL Server instances in the expected order.
 pub fn check_switchback_order(lab: &GenesysInstallation, reporter: &mut ScenarioReporter, since: i64) {
     let request_times = |site: GenesysSite, text: &str| {
-        let all = lab.world.instances.requests_containing(&site.instance(), text);
+        let all = lab.genesys.instances.requests_containing(&site.instance(), text);
         all.into_iter().filter(|request| request.at >= since).map(|request| request.at).collect::<Vec<i64>>()
     };
     let backups = request_times(GenesysSite::Two, "BACKUP DATABASE");
@@ -177,7 +179,7 @@ pub async fn check_replication(
     databases: &[&str],
     at: GenesysSite,
 ) -> Result<()> {
-    let world = lab.world.instances.control().world()?;
+    let world = lab.genesys.instances.control().world()?;
     for database in databases {
         let copy = world.copy(&at.instance(), GROUP, database);
         let hadr = copy.and_then(|copy| copy.hadr.as_ref());
@@ -185,7 +187,7 @@ pub async fn check_replication(
             hadr.suspended.is_none()
                 && matches!(
                     hadr.movement,
-                    SynchronizationState::Synchronizing { .. } | SynchronizationState::Synchronized
+                    DatabaseSynchronizationState::Synchronizing { .. } | DatabaseSynchronizationState::Synchronized
                 )
         });
         let observed = hadr.map_or_else(|| "no copy".to_owned(), |hadr| format!("{:?}", hadr.movement));

@@ -8,8 +8,8 @@ use baton_engine::state::ReplicatedState;
 use super::InvariantViolation;
 use crate::simulator::TICK_MS;
 
-/// Describes unfinished work, or returns `None` if the cluster is quiescent. `applied` has each coordinator's last
-/// applied index, and `members` the cluster's coordinators.
+/// Describes the cluster's unfinished work, or returns `None` if the cluster is idle. `applied` maps each coordinator
+/// to its last applied log index. `members` lists the coordinators that belong to the cluster.
 pub fn pending_work(
     state: &ReplicatedState,
     applied: &BTreeMap<String, u64>,
@@ -18,8 +18,8 @@ pub fn pending_work(
     unfinished_run(state).or_else(|| unconverged_members(applied, members))
 }
 
-/// Builds the violation for a cluster that did not stay idle for long enough. `last` describes the work that was last
-/// seen pending, `ago` ticks earlier.
+/// Builds the liveness violation for a cluster that did not stay idle for long enough. `last` describes the most recent
+/// unfinished work, which was seen `ago` ticks earlier.
 pub fn violation(last: &str, ago: u64) -> InvariantViolation {
     let message = match ago {
         0 => last.to_owned(),
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn liveness_error_distinguishes_late_run_from_unfinished_run() {
+    fn liveness_error_says_whether_run_finished_late_or_never() {
         assert_eq!(violation("pom-1 does not end", 0).what, "pom-1 does not end");
         let late = violation("pom-1 does not end", 3).what;
         assert_eq!(late, "the cluster became idle too late: 30 ms ago pom-1 does not end");

@@ -1,8 +1,8 @@
 //! Chooses the directory for test environments, in memory if there is enough space. Every log, journal and database
 //! syncs at each step, which is slow on disk.
 //!
-//! Uses the same directory and thresholds as `tests/run`. `TMPDIR` overrides it. The directory is removed when this
-//! process exits, even by Ctrl-C or SIGKILL.
+//! The `tests/run` script uses the same directory and thresholds. Setting `TMPDIR` overrides the choice. The directory
+//! is removed when this process exits, even by Ctrl-C or SIGKILL.
 
 use std::{
     fs::{self, Permissions},
@@ -14,7 +14,8 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 
 const SHM_DIRECTORY: &str = "/dev/shm";
-/// The minimum free space in the in-memory directory, and the minimum available memory, for that directory to be used.
+/// Test environments are placed in `/dev/shm` only if it has this much free space and the machine has
+/// `MIN_AVAILABLE_KIB` of available memory.
 const MIN_FREE_KIB: u64 = 4 * 1024 * 1024;
 const MIN_AVAILABLE_KIB: u64 = 8 * 1024 * 1024;
 
@@ -56,7 +57,8 @@ fn spawn_cleanup(directory: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Whether the directory is a tmpfs without `noexec`. Test environments contain many scripts.
+/// Whether `/dev/shm` is a tmpfs mounted without `noexec`. Test environments contain many scripts that must be
+/// executable.
 fn is_executable_tmpfs(mounts: &str) -> bool {
     // The last mount on a path hides earlier ones.
     let mount = mounts.lines().rev().map(|line| line.split(' ').collect::<Vec<_>>());
@@ -69,7 +71,7 @@ fn has_enough_memory(free_kib: Option<u64>, available_kib: Option<u64>) -> bool 
         && available_kib.is_some_and(|available| available > MIN_AVAILABLE_KIB)
 }
 
-/// Returns the free space that `df` reports.
+/// Returns the free space of `/dev/shm` in KiB, as reported by `df`.
 fn free_kib() -> Option<u64> {
     let output = Command::new("df").args(["-kP", SHM_DIRECTORY]).output().ok()?;
     parse_df_available(&String::from_utf8_lossy(&output.stdout))
@@ -90,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shared_memory_is_used_only_if_executable_tmpfs() {
+    fn dev_shm_is_used_only_if_it_is_executable_tmpfs() {
         let disk = "/dev/vda / ext4 rw,noexec 0 0\n";
         let mounted = |options: &str| format!("{disk}tmpfs /dev/shm tmpfs {options} 0 0\n");
         assert!(is_executable_tmpfs(&mounted("rw,nosuid,nodev")));
@@ -100,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn shared_memory_is_not_used_on_small_machines() {
+    fn dev_shm_is_not_used_when_memory_is_low() {
         let gib = |gib: u64| Some(gib * 1024 * 1024);
         assert!(has_enough_memory(gib(12), gib(20)));
         assert!(

@@ -1,4 +1,5 @@
-//! Finds list items similar to a missing one, such as the same host with a port or in upper case.
+//! Suggests similar items when an item is missing from a comma-separated property value, such as the same host with a
+//! port or in upper case.
 
 use super::{CommaSeparatedValue, PropertiesDocument, trimmed};
 use crate::action::file::escapes::decode_with_charset;

@@ -1,5 +1,5 @@
-//! Operator commands on a run: halt, retry, skip, resume, abort, confirm and approve. Also tasks with an unknown
-//! outcome.
+//! Tests the operator commands that control a run: halt, retry, skip, resume, abort, confirm and approve. Also tests
+//! tasks whose outcome is unknown.
 
 use baton_platform::identity::OperatorRole;
 use baton_system_tests::{
@@ -19,7 +19,7 @@ fn append_step(on: &str, line: &str, undo: &str) -> String {
 }
 
 #[test]
-fn halted_run_can_be_retried_or_skipped_with_reason() {
+fn failed_step_can_be_retried_or_skipped() {
     let world = TestInstallation::start(&HOSTS);
     let runbook = format!(
         "runbook: work\nsteps:\n  - name: Flaky\n    on: app\n    {FLAKY}\n  - name: After\n    {}",
@@ -48,7 +48,10 @@ fn halted_run_can_be_retried_or_skipped_with_reason() {
     let view = world.wait_for_end("shop-2", "succeeded");
     let task = &view["steps"][0]["tasks"][0];
     assert_eq!(task["state"], "skipped", "{view}");
-    assert!(task["summary"].as_str().expect("why").contains("operator: done by hand"), "who and why: {view}");
+    assert!(
+        task["summary"].as_str().expect("why").contains("operator: done by hand"),
+        "the summary must name the operator and the reason: {view}"
+    );
 }
 
 #[test]
@@ -80,7 +83,7 @@ fn abort_undoes_completed_steps_in_reverse_order() {
     let reason = view["why"].as_str().expect("why");
     assert!(
         reason.contains("b is primary") && reason.contains("switch back to a"),
-        "it says so instead of guessing: {reason}"
+        "the run must explain why it was not rolled back: {reason}"
     );
     assert_eq!(world.read("order"), "one\ntwo\nundo-two\nundo-one\nthree\n", "nothing is undone after the role moved");
     let group = &world.json(&["status"])["groups"][0];
@@ -122,7 +125,7 @@ fn approval_step_requires_second_operator() {
     assert_eq!(view["steps"][0]["question"], "Is the shop closed?", "{view}");
     assert_eq!(world.baton_as("otto", OperatorRole::Approver, &["confirm", "shop-1"]).code, 0);
     let waits = |view: &serde_json::Value| view["steps"][1]["state"] == "waiting";
-    world.until("shop-1", "waits for an approval", waits);
+    world.wait_for_run("shop-1", "waits for an approval", waits);
     world
         .baton_as("otto", OperatorRole::Approver, &["confirm", "shop-1"])
         .assert_refused("BTN-0151", &["baton approve"]);
@@ -151,7 +154,7 @@ fn task_outcome_is_unknown_until_crashed_agent_returns() {
     world.wait_for_gate("work", 1);
     world.cluster.kill_agent("app1");
     // The run halts after the task's ten-second timeout plus the leader's thirty-second grace period.
-    let view = world.until(&run, "halts", |view| view["phase"] == "halted");
+    let view = world.wait_for_run(&run, "halts", |view| view["phase"] == "halted");
     let task = &view["steps"][0]["tasks"][0];
     assert_eq!((&task["state"], &task["fault"]["code"]), (&"unknown".into(), &"BTN-0121".into()), "{view}");
     assert!(task["fault"]["remedy"].as_str().expect("a remedy").contains(&format!("baton retry {run}")), "{view}");

@@ -1,5 +1,5 @@
-//! A run can leave a member detached. This shows in status, survives a restart of all coordinators, and keeps the
-//! member from becoming primary until it has rejoined.
+//! Tests a group member that a run has marked as detached. The member must appear as detached in `baton status`, even
+//! after all coordinators restart, and cannot become primary until it has rejoined.
 
 use baton_system_tests::{
     TestInstallation, WAIT_TIMEOUT,

@@ -7,13 +7,13 @@ use std::collections::BTreeSet;
 
 use crate::{
     cell::BaselineRun,
+    crash_target::{CrashTiming, ProcessToCrash},
     drive::{RunExecutionTrace, step_count},
-    party::{CrashTarget, CrashTiming},
 };
 
 /// The kills injected during a run, for one kind of process and one crash moment.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct KillRecord {
+pub struct InjectedProcessKills {
     /// The steps at which the target process was killed.
     pub killed: BTreeSet<String>,
     /// The steps at which the kill came too late, after the task that it should have interrupted had finished.
@@ -24,9 +24,9 @@ pub struct KillRecord {
 
 /// Describes the kills that missed the intended moment.
 pub fn mistimed_kills(
-    party: CrashTarget,
+    party: ProcessToCrash,
     moment: CrashTiming,
-    kills: &KillRecord,
+    kills: &InjectedProcessKills,
     trace: &RunExecutionTrace,
 ) -> Vec<String> {
     let (killed, late, again) = (kills.killed.len(), kills.late.len(), kills.again);
@@ -36,7 +36,7 @@ pub fn mistimed_kills(
     }
     // Late kills are tolerated for database servers: a server killed at the previous step must be restarted first, and
     // many tasks finish during that restart.
-    if late > 0 && late == killed && party != CrashTarget::Database {
+    if late > 0 && late == killed && party != ProcessToCrash::Database {
         missed.push("every kill came after the task had finished".to_owned());
     }
     let moments = match moment {
@@ -45,7 +45,7 @@ pub fn mistimed_kills(
         CrashTiming::After | CrashTiming::Statement => &trace.ended,
     };
     let spared: Vec<_> = moments.difference(&kills.killed).collect();
-    if !spared.is_empty() && party != CrashTarget::Database {
+    if !spared.is_empty() && party != ProcessToCrash::Database {
         missed.push(format!("the kill was missed at steps {spared:?}"));
     }
     if moment == CrashTiming::Again && 2 * again < killed {
@@ -55,9 +55,10 @@ pub fn mistimed_kills(
 }
 
 /// Describes how the run's steps differ from the baseline.
-pub fn baseline_deviations(party: CrashTarget, trace: &RunExecutionTrace, baseline: &BaselineRun) -> Vec<String> {
+pub fn baseline_deviations(party: ProcessToCrash, trace: &RunExecutionTrace, baseline: &BaselineRun) -> Vec<String> {
     let mut deviations = Vec::new();
-    // Compare the steps whose start was logged, because a kill can be triggered only by that log line.
+    // Check that every step that started in the baseline run also logged its start in this run, because that log line
+    // is what triggers a kill.
     let (begun, expected) = (normalize_step_names(&trace.begun), normalize_step_names(&baseline.begun));
     let missing: Vec<_> = expected.difference(&begun).collect();
     if party.touches_no_host() && !missing.is_empty() {
@@ -66,8 +67,9 @@ pub fn baseline_deviations(party: CrashTarget, trace: &RunExecutionTrace, baseli
     // A killed leader loses the last lines of its log, so a task that started also counts as dispatched.
     let (ordered, expected) =
         (normalize_step_names(&(&trace.ordered | &trace.begun)), normalize_step_names(&baseline.ordered));
-    // A runbook may continue without a response from a crashed database, and skip the steps that need it.
-    let is_right = if party == CrashTarget::Database { ordered.is_subset(&expected) } else { ordered == expected };
+    // After a database crash, the run may dispatch fewer steps than the baseline: a runbook may skip the steps that
+    // need the database's response.
+    let is_right = if party == ProcessToCrash::Database { ordered.is_subset(&expected) } else { ordered == expected };
     if !is_right {
         deviations.push(format!("dispatched steps {ordered:?}, baseline {expected:?}"));
     }
@@ -85,11 +87,11 @@ pub fn baseline_deviations(party: CrashTarget, trace: &RunExecutionTrace, baseli
 /// Removes the network prefix from step names so that runs can be compared. The names of loop iterations contain IP
 /// addresses, and each test environment uses a different network.
 fn normalize_step_names(steps: &BTreeSet<String>) -> BTreeSet<String> {
-    let placeless = |step: &String| match step.split_once("[127.") {
+    let strip_network = |step: &String| match step.split_once("[127.") {
         Some((number, address)) => format!("{number}[{}", address.rsplit('.').next().unwrap_or_default()),
         None => step.clone(),
     };
-    steps.iter().map(placeless).collect()
+    steps.iter().map(strip_network).collect()
 }
 
 #[cfg(test)]
@@ -122,30 +124,35 @@ mod tests {
     }
 
     #[test]
-    fn missed_and_late_kills_are_reported() {
-        let kills = |killed: &[&str], late: &[&str], again| KillRecord {
+    fn kills_that_are_missing_or_too_late_are_reported() {
+        let kills = |killed: &[&str], late: &[&str], again| InjectedProcessKills {
             killed: steps_of(killed),
             late: steps_of(late),
             again,
         };
-        let missed_count = |party, moment, kills: KillRecord| mistimed_kills(party, moment, &kills, &trace()).len();
-        let (agent, database) = (CrashTarget::Agent, CrashTarget::Database);
+        let missed_count =
+            |party, moment, kills: InjectedProcessKills| mistimed_kills(party, moment, &kills, &trace()).len();
+        let (agent, database) = (ProcessToCrash::Agent, ProcessToCrash::Database);
         assert_eq!(missed_count(agent, CrashTiming::During, kills(&["1", "2"], &["1"], 0)), 0);
-        assert_eq!(missed_count(agent, CrashTiming::During, kills(&["1", "2"], &["1", "2"], 0)), 1, "each was over");
-        assert_eq!(missed_count(agent, CrashTiming::During, kills(&["1"], &[], 0)), 1, "one was spared");
-        assert_eq!(missed_count(agent, CrashTiming::During, KillRecord::default()), 2, "no kills");
+        assert_eq!(
+            missed_count(agent, CrashTiming::During, kills(&["1", "2"], &["1", "2"], 0)),
+            1,
+            "every kill came after its task finished"
+        );
+        assert_eq!(missed_count(agent, CrashTiming::During, kills(&["1"], &[], 0)), 1, "one step had no kill");
+        assert_eq!(missed_count(agent, CrashTiming::During, InjectedProcessKills::default()), 2, "no kills");
         assert_eq!(missed_count(agent, CrashTiming::Again, kills(&["1", "2"], &[], 0)), 1, "no kill during recovery");
         assert_eq!(missed_count(agent, CrashTiming::Again, kills(&["1", "2"], &[], 1)), 0);
-        // Not every step queries a database.
+        // A database crash test may skip some steps, because not every step uses a database.
         assert_eq!(missed_count(database, CrashTiming::During, kills(&["1"], &["1"], 0)), 0);
-        assert_eq!(missed_count(database, CrashTiming::During, KillRecord::default()), 1);
+        assert_eq!(missed_count(database, CrashTiming::During, InjectedProcessKills::default()), 1);
     }
 
     #[test]
     fn each_deviation_from_baseline_run_is_reported() {
         let deviations =
             |party, run_trace: &RunExecutionTrace| baseline_deviations(party, run_trace, &baseline()).len();
-        assert_eq!(deviations(CrashTarget::Leader, &trace()), 0);
+        assert_eq!(deviations(ProcessToCrash::Leader, &trace()), 0);
         let faults: [fn(&mut RunExecutionTrace); 4] = [
             |run_trace| {
                 run_trace.begun.remove("2");
@@ -159,18 +166,18 @@ mod tests {
         for (number, fault) in faults.into_iter().enumerate() {
             let mut other = trace();
             fault(&mut other);
-            assert_eq!(deviations(CrashTarget::Leader, &other), 1, "{number}");
+            assert_eq!(deviations(ProcessToCrash::Leader, &other), 1, "{number}");
             // A killed agent may have run a task without logging its start.
-            assert_eq!(deviations(CrashTarget::Agent, &other), usize::from(number > 0), "{number}");
+            assert_eq!(deviations(ProcessToCrash::Agent, &other), usize::from(number > 0), "{number}");
         }
     }
 
     #[test]
-    fn step_counts_as_dispatched_if_only_agent_logged_it() {
+    fn step_counts_as_dispatched_when_agent_logged_it_but_leader_did_not() {
         let unlogged = RunExecutionTrace { ordered: steps_of(&["1"]), ..trace() };
-        assert_eq!(baseline_deviations(CrashTarget::Leader, &unlogged, &baseline()), Vec::<String>::new());
+        assert_eq!(baseline_deviations(ProcessToCrash::Leader, &unlogged, &baseline()), Vec::<String>::new());
         let skipped = RunExecutionTrace { begun: steps_of(&["1"]), ..unlogged };
-        assert_eq!(baseline_deviations(CrashTarget::Agent, &skipped, &baseline()).len(), 1);
+        assert_eq!(baseline_deviations(ProcessToCrash::Agent, &skipped, &baseline()).len(), 1);
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! The HA tools under comparison: Baton, a script, or another tool. All of them go through the same events and are
-//! measured by the same clients.
+//! The interface to the HA tools under comparison: Baton, a bare script, and third-party tools. All of them face the
+//! same outages and are measured by the same clients.
 
 use std::time::Duration;
 
@@ -27,12 +27,13 @@ pub trait FailoverTool {
 
     fn world(&self) -> &PostgresTestServers;
 
-    /// Prepares for a series of rounds with this kind of event.
+    /// Configures the tool before a series of benchmark rounds with this kind of outage.
     fn configure_for(&mut self, _event: OutageEvent) -> Result<()> {
         Ok(())
     }
 
-    /// Called right before each event. Returns how long to wait before triggering it.
+    /// Prepares the tool right before each switchover or failure. Returns how long the benchmark must wait before
+    /// triggering it.
     fn prepare(&mut self, _event: OutageEvent) -> Result<Duration> {
         Ok(Duration::ZERO)
     }

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 /// The process or processes to kill.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum CrashTarget {
-    /// The Raft leader, which sends the task order.
+pub enum ProcessToCrash {
+    /// The Raft leader, which sends the step's task to the agent.
     Leader,
     /// A coordinator other than the leader.
     Follower,
@@ -16,7 +16,7 @@ pub enum CrashTarget {
     Agent,
     /// The database server that the step operates on.
     Database,
-    /// The `baton` process that started the run, and every one that watches it.
+    /// The `baton` CLI process that started the run, and every `baton` process that watches the run.
     CommandLine,
     /// Every coordinator and every agent.
     Everything,
@@ -26,21 +26,21 @@ pub enum CrashTarget {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum CrashTiming {
-    /// When the task order is sent to the agent, or when the operator is prompted.
+    /// Kill the process when the task is sent to the agent, or when the operator is prompted.
     Before,
-    /// When the agent has recorded in its journal that the task is starting to make changes.
+    /// Kill the process once the agent has recorded in its journal that the task is starting to make changes.
     During,
-    /// When the agent knows the outcome but has not yet journaled or reported it, or when the operator's confirmation
-    /// was accepted.
+    /// Kill the process when the agent knows the task's outcome but has not yet journaled or reported it. At a
+    /// confirmation step, kill it once the operator's confirmation is accepted.
     After,
-    /// Like `During`, and again as soon as the killed process is back or has been replaced.
+    /// Kill the process as for `During`, and kill it again as soon as it has restarted or been replaced.
     Again,
     /// While SQL Server executes selected statements: before they take effect, or afterwards but before it responds.
     /// Applies only to the database server, so it is not in [`Self::ALL`].
     Statement,
 }
 
-impl CrashTarget {
+impl ProcessToCrash {
     pub const ALL: [Self; 6] =
         [Self::Leader, Self::Follower, Self::Agent, Self::Database, Self::CommandLine, Self::Everything];
 
@@ -55,13 +55,14 @@ impl CrashTarget {
         }
     }
 
-    /// Whether an agent may be disconnected beyond its timeout: either all coordinators are down, or the agent is
-    /// repeatedly killed before it reaches one.
+    /// Whether killing this kind of process can leave an agent without a coordinator for longer than its timeout. That
+    /// happens if all coordinators are down, or if the agent is repeatedly killed before it reaches one.
     pub fn can_isolate_agents(self) -> bool {
         matches!(self, Self::Agent | Self::Everything)
     }
 
-    /// Whether agents and databases keep running, and so behave as in the baseline run.
+    /// Whether killing this kind of process leaves all agents and databases running, so that they behave as in the
+    /// baseline run.
     pub fn touches_no_host(self) -> bool {
         matches!(self, Self::Leader | Self::Follower | Self::CommandLine)
     }
@@ -92,7 +93,7 @@ impl CrashTiming {
     }
 }
 
-impl fmt::Display for CrashTarget {
+impl fmt::Display for ProcessToCrash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.label())
     }
@@ -104,7 +105,7 @@ impl fmt::Display for CrashTiming {
     }
 }
 
-impl FromStr for CrashTarget {
+impl FromStr for ProcessToCrash {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {

@@ -1,7 +1,7 @@
-//! Independent random streams, each derived from the seed and a list of names.
+//! Provides independent random number streams, each derived from the simulation seed and a list of names.
 //!
-//! Because the streams are independent, removing one fault from a simulation plan does not change the others. Shrinking
-//! a failing plan relies on this.
+//! Because the streams are independent, removing one injected fault from a simulation plan does not change the other
+//! faults. Shrinking a failing plan to a minimal one relies on this.
 
 use crate::entropy::mix;
 

@@ -1,5 +1,5 @@
-//! Notifications still arrive when the leader that sends them crashes. None is lost, and duplicates can be recognised.
-//! The receivers belong to this test and listen on loopback.
+//! Tests that notifications still arrive when the leader that sends them crashes. No notification is lost, and
+//! duplicates have the same id. The webhook and mail servers are started by this test and listen on loopback.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,10 +18,10 @@ use serde_json::Value;
 
 const WORK: &str = "runbook: work\nsteps:\n  - confirm: Is everybody out?\n";
 
-/// The messages that a receiver got, in order.
+/// The messages that a test webhook or mail server has received, in order of arrival.
 type ReceivedMessages<T> = Arc<Mutex<Vec<T>>>;
 
-/// Serves each connection on a thread of its own. Returns the port.
+/// Listens on a free loopback port and returns the port number. Each connection is passed to `serve` on its own thread.
 fn listen(serve: impl Fn(TcpStream) + Clone + Send + 'static) -> u16 {
     let listener = TcpListener::bind(("127.0.0.1", 0)).expect("a port");
     let port = listener.local_addr().expect("an address").port();
@@ -53,13 +53,13 @@ fn webhook_server(received: ReceivedMessages<Value>, responds: Arc<AtomicBool>) 
         if responds.load(Ordering::SeqCst) {
             let _ = stream.write_all(b"HTTP/1.1 204 No Content\r\nconnection: close\r\n\r\n");
         } else {
-            // Waits until the sender has gone.
+            // Block without replying until the sender closes the connection.
             let _ = stream.read(&mut [0]);
         }
     })
 }
 
-/// Receives mail.
+/// Starts a minimal SMTP server that records each mail in `received`. Returns its port.
 fn mail_server(received: ReceivedMessages<String>) -> u16 {
     listen(move |mut stream| {
         let reader = BufReader::new(stream.try_clone().expect("a second handle"));
@@ -88,12 +88,12 @@ fn mail_server(received: ReceivedMessages<String>) -> u16 {
     })
 }
 
-/// Allows notification commands in each coordinator's configuration file, which is the only place where they can be
-/// allowed.
+/// Allows `/bin/sh` as a notification program, and restarts the coordinators. Such programs can only be allowed in each
+/// coordinator's configuration file.
 fn allow_programs(world: &mut TestInstallation) {
     for number in 0..3 {
         let path = world.cluster.coordinator_directory(number).join("coordinator.toml");
-        let mut file = OpenOptions::new().append(true).open(path).expect("its file");
+        let mut file = OpenOptions::new().append(true).open(path).expect("open coordinator.toml");
         file.write_all(b"\n[notices]\nprograms = [\"/bin/sh\"]\n").expect("written");
         world.cluster.kill_coordinator(number);
     }
@@ -135,7 +135,8 @@ fn notifications_reach_every_channel_despite_leader_crash() {
     eventually("the run's start notification is sent", || {
         if posts().is_empty() { Err("nothing".to_owned()) } else { Ok(()) }
     });
-    // The notification has arrived, but the leader does not know that.
+    // The webhook has received the notification but has not replied, so the leader has not recorded the delivery. Kill
+    // the leader now.
     let leader = world.cluster.leader().expect("a leader");
     world.cluster.kill_coordinator(leader);
     let before = posts().len();

@@ -6,18 +6,18 @@ use serde_json::Value;
 
 use crate::{
     drive::{RunExecutionTrace, RunObserver},
-    news::ClusterLogEvent,
+    injector::CrashInjector,
+    log_events::ClusterLogEvent,
     procedure::DynRunbookFixture,
-    saboteur::CrashInjector,
     series::CrashTestRun,
 };
 
-/// The crash injectors of a run, in the order of its moments.
+/// The crash injectors of one test run, one for each crash moment that the run tests.
 #[derive(Debug)]
 pub struct CrashInjectorSet(pub Vec<CrashInjector>);
 
 impl CrashInjectorSet {
-    /// Creates the injectors for a run that starts now under this leader.
+    /// Creates the crash injectors for a run that is just starting. `leader` is the index of the current Raft leader.
     pub fn of(test_run: &CrashTestRun, run: &str, leader: usize) -> Self {
         Self(test_run.moments.iter().map(|moment| CrashInjector::new(test_run.party, *moment, run, leader)).collect())
     }

@@ -5,7 +5,7 @@ use baton_lab::data_mover::{DataMoverInstallation, side::DSA};
 
 use crate::driver::{self, DataMoverGroupOptions, FirstStepDispatch, drive};
 
-/// The last step before the final checks.
+/// The ID of the last runbook step before the final health checks.
 const SYNCHRONIZATION: &str = "8";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -16,11 +16,11 @@ async fn component_that_dies_mid_run_is_restarted_before_success() {
     // Kill the bundled DSA service, which no step checks between its start and the final checks.
     let at = async |lab: &mut DataMoverInstallation, order: &FirstStepDispatch| {
         if died == 0 && order.step == SYNCHRONIZATION {
-            assert!(lab.world.fleet.kill("dm1", DSA).expect("a signal"));
+            assert!(lab.data_mover.fleet.kill("dm1", DSA).expect("a signal"));
             died += 1;
         }
     };
     drive(&mut lab, &["run", "dm", "configure"], at).await;
     assert_eq!(died, 1);
-    assert!(lab.world.fleet.is_running("dm1", DSA));
+    assert!(lab.data_mover.fleet.is_running("dm1", DSA));
 }

@@ -1,13 +1,14 @@
-//! Committed outcomes are accurate: a task reported as failed or refused had no effect, and one reported as done did.
-//! An unknown outcome may be either. A service reported as started (or stopped) was running (or down) at some time
-//! since its task became due.
+//! Invariant: task outcomes in the Raft log match what happened on the hosts. A task reported as failed or refused had
+//! no effect, and a task reported as successful did have its effect. A task with an unknown outcome may or may not have
+//! had an effect. A service reported as started (or stopped) was running (or down) at some time since its task became
+//! due.
 
 use baton_engine::state::ReplicatedState;
 use baton_model::{ids::TaskId, outcome::TaskOutcome};
 use serde_json::Value;
 
 use super::InvariantViolation;
-use crate::ground::SimulatedHosts;
+use crate::simulated_hosts::SimulatedHosts;
 
 /// Checks a task's committed outcome against what really happened on its host. `due` is the tick at which the task
 /// became due.
@@ -74,7 +75,8 @@ fn check_service_outcome(
     ))
 }
 
-/// The key under which the task's effect is counted; `None` for services.
+/// Returns the key under which the simulated host counts the effects of this command or SQL action. Returns `None` for
+/// service actions.
 fn key<'a>(action: &str, params: &'a Value) -> Option<&'a str> {
     match action {
         "exec.run" => params.get("argv")?.get(1)?.as_str(),

@@ -23,23 +23,23 @@ use baton_model::{
 };
 
 use crate::{
-    ground::{HostJobHandle, HostOperation, SimulatedHosts, SimulatedJobOutcome},
     incarnation::SimulatedProcessInstance,
+    simulated_hosts::{HostJobHandle, HostOperation, SimulatedHosts, SimulatedJobOutcome},
     simulator::TICK_MS,
 };
 
 /// How long a check of a service's state waits for a start or stop that is in progress.
 const OBSERVE_TIMEOUT: Duration = Duration::from_secs(3);
-/// The watchdog resets the host this much later than the agent requests, like a real device. This gives the agent time
-/// to kill services that do not stop.
+/// The simulated watchdog resets the host this many milliseconds later than the agent requests, like a real device.
+/// This gives the agent time to kill services that do not stop.
 const WATCHDOG_GRACE_MS: u64 = 2_000;
 
-/// One process's access to its simulated host.
+/// A handle through which one simulated agent process reads and changes its simulated host.
 #[derive(Clone)]
 pub struct SimulatedHostAccess {
-    pub ground: SimulatedHosts,
+    pub hosts: SimulatedHosts,
     pub host: String,
-    pub life: Arc<SimulatedProcessInstance>,
+    pub process: Arc<SimulatedProcessInstance>,
 }
 
 enum SimulatedActionKind {
@@ -100,12 +100,12 @@ fn fault(message: String) -> Fault {
 
 impl SimulatedAction {
     fn runs(&self, service: &str) -> bool {
-        self.access.ground.runs(&self.access.host, service)
+        self.access.hosts.runs(&self.access.host, service)
     }
 
     async fn wait_until_stable(&self, service: &str) -> bool {
         let deadline = tokio::time::Instant::now() + OBSERVE_TIMEOUT;
-        while self.access.ground.is_changing(&self.access.host, service) {
+        while self.access.hosts.is_changing(&self.access.host, service) {
             if tokio::time::Instant::now() >= deadline {
                 return false;
             }
@@ -120,12 +120,12 @@ impl SimulatedAction {
             HostOperation::Start(service) if self.wait_until_stable(service).await => self.runs(service),
             HostOperation::Stop(service) if self.wait_until_stable(service).await => !self.runs(service),
             HostOperation::Start(_) | HostOperation::Stop(_) => return None,
-            HostOperation::Insert(key) | HostOperation::Once(key) => self.access.ground.is_marked(host, key),
+            HostOperation::Insert(key) | HostOperation::Once(key) => self.access.hosts.is_marked(host, key),
         })
     }
 }
 
-/// A running job, which is cancelled on drop.
+/// Cancels a running job on a simulated host when this guard is dropped.
 struct RunningJobGuard<'a> {
     access: &'a SimulatedHostAccess,
     waiting: HostJobHandle,
@@ -133,9 +133,9 @@ struct RunningJobGuard<'a> {
 
 impl Drop for RunningJobGuard<'_> {
     fn drop(&mut self) {
-        // A dead process cannot cancel its jobs.
-        if !self.access.life.is_dead() {
-            self.access.ground.cancel_job(&self.access.host, self.waiting.id);
+        // Cancel the job only if the simulated agent process is alive. A crashed process cannot clean up its jobs.
+        if !self.access.process.is_dead() {
+            self.access.hosts.cancel_job(&self.access.host, self.waiting.id);
         }
     }
 }
@@ -146,7 +146,7 @@ impl HostAction for SimulatedAction {
         let SimulatedActionKind::Change { work, observable, .. } = &self.kind else {
             return Ok(DryRunObservation::CannotTell { why: "the action is only a check".to_owned() });
         };
-        let SimulatedHostAccess { ground: hosts, host, life } = &self.access;
+        let SimulatedHostAccess { hosts, host, process: life } = &self.access;
         if let Some(task) = context.task() {
             hosts.kill_orphans(host, task, life);
         }
@@ -170,7 +170,7 @@ impl HostAction for SimulatedAction {
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
-        let SimulatedHostAccess { ground: hosts, host, life } = &self.access;
+        let SimulatedHostAccess { hosts, host, process: life } = &self.access;
         match &self.kind {
             SimulatedActionKind::Check { service, runs } => loop {
                 if self.runs(service) == *runs {
@@ -218,10 +218,10 @@ impl HostAction for SimulatedAction {
 #[async_trait]
 impl HostSimulator for SimulatedHostAccess {
     async fn answer(&self, probe: &ComponentProbe) -> ProbeResult {
-        let mut rng = self.ground.rng(&["probe", &self.host]);
+        let mut rng = self.hosts.rng(&["probe", &self.host]);
         tokio::time::sleep(Duration::from_millis(TICK_MS * rng.up_to(2))).await;
         match probe {
-            ComponentProbe::Service(service) if self.ground.runs(&self.host, &service.name) => {
+            ComponentProbe::Service(service) if self.hosts.runs(&self.host, &service.name) => {
                 ProbeResult::Healthy("the service is running".to_owned())
             }
             ComponentProbe::Service(_) => ProbeResult::Unhealthy("the service is not running".to_owned()),
@@ -230,10 +230,10 @@ impl HostSimulator for SimulatedHostAccess {
     }
 
     async fn kill(&self, service: &str) -> Result<(), Fault> {
-        let mut rng = self.ground.rng(&["kill", &self.host]);
+        let mut rng = self.hosts.rng(&["kill", &self.host]);
         tokio::time::sleep(Duration::from_millis(TICK_MS * rng.up_to(5))).await;
-        if !self.life.is_dead() {
-            self.ground.kill(&self.host, service);
+        if !self.process.is_dead() {
+            self.hosts.kill(&self.host, service);
         }
         Ok(())
     }
@@ -242,14 +242,14 @@ impl HostSimulator for SimulatedHostAccess {
 /// The agent's handle to the host's watchdog.
 impl SimulatedWatchdog for SimulatedHostAccess {
     fn feed(&mut self, within: TimeSpan) {
-        if !self.life.is_dead() {
-            self.ground.set_watchdog(&self.host, Some((within.0 + WATCHDOG_GRACE_MS) / TICK_MS));
+        if !self.process.is_dead() {
+            self.hosts.set_watchdog(&self.host, Some((within.0 + WATCHDOG_GRACE_MS) / TICK_MS));
         }
     }
 
     fn close(&mut self) {
-        if !self.life.is_dead() {
-            self.ground.set_watchdog(&self.host, None);
+        if !self.process.is_dead() {
+            self.hosts.set_watchdog(&self.host, None);
         }
     }
 }
@@ -270,8 +270,7 @@ mod tests {
     fn simulated_actions_have_same_idempotency_as_real_actions() {
         let hosts = SimulatedHosts::new(1, &["e1"], SimulationTrace::default());
         let simulated =
-            SimulatedHostAccess { ground: hosts, host: "e1".to_owned(), life: SimulatedProcessInstance::start("e1") }
-                .bind();
+            SimulatedHostAccess { hosts, host: "e1".to_owned(), process: SimulatedProcessInstance::start("e1") }.bind();
         let connection = json!({ "host": "e1", "database": "ledger", "user": "baton" });
         let statements = json!([{ "sql": "insert", "params": ["key"] }]);
         let unless = json!({ "sql": "is it there?" });
