@@ -28,7 +28,7 @@ mod value;
 pub(crate) use explain::RESERVED;
 pub use quoted::escape_quoted_values;
 pub use renderer::TemplateRenderer;
-pub use template::{RenderedTemplateValue, StringTemplate, escape, render};
+pub use template::{RenderedTemplateValue, StringTemplate, TemplatePart, escape, render};
 
 /// The root variables available to an expression, by name.
 pub type ExpressionScope = BTreeMap<String, Value>;

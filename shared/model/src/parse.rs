@@ -29,7 +29,9 @@ mod sample;
 mod schema_check;
 mod step;
 
+pub use defaults::merge_params;
 use names::CrossFileReferences;
+pub use names::ROOTS;
 
 /// Reads a group file. `path` is for messages only.
 pub fn parse_group(path: &str, text: &str) -> Result<Group, Vec<ConfigDiagnostic>> {

@@ -49,7 +49,7 @@ types! {
 pub(crate) const COMPARABLE_ACTIONS: [&str; 2] = ["sql.query", "file.digest"];
 
 /// The action catalog, cached because generating its schemas is expensive.
-pub(crate) fn actions() -> &'static [action::ActionCatalogueEntry] {
+pub fn actions() -> &'static [action::ActionCatalogueEntry] {
     static ACTIONS: LazyLock<Vec<action::ActionCatalogueEntry>> = LazyLock::new(action::catalogue);
     &ACTIONS
 }

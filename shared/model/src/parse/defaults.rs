@@ -97,7 +97,7 @@ fn apply_to_step(node: &YamlNode, defaults: &[YamlEntry]) -> YamlNode {
 ///
 /// If the defaults have an `argv` and the step's `argv` starts with an absolute path, the defaults are ignored. They
 /// were meant for a different program.
-fn merge_params(defaults: &YamlNode, own: &YamlNode) -> YamlNode {
+pub fn merge_params(defaults: &YamlNode, own: &YamlNode) -> YamlNode {
     let first = |node: &YamlNode| node.get("argv").and_then(|argv| argv.items().first()?.text().map(str::to_owned));
     let names_program = first(own).is_some_and(|program| is_absolute(&program));
     let entries = match &own.content {

@@ -11,8 +11,7 @@ use crate::{
 };
 
 /// The built-in root variables.
-pub(crate) const ROOTS: &[&str] =
-    &["group", "old", "new", "host", "input", "vars", "facts", "item", "accepted_data_loss"];
+pub const ROOTS: &[&str] = &["group", "old", "new", "host", "input", "vars", "facts", "item", "accepted_data_loss"];
 
 /// The names that a file references in other files, with their positions.
 #[derive(Debug, Default)]
