@@ -43,6 +43,8 @@ pub mod report;
 pub mod check;
 pub mod apply;
 pub mod remove;
+pub mod product;
+pub mod expand;
 pub mod schema;
 
 pub mod cluster;
@@ -161,6 +163,8 @@ pub async fn perform(session: &CliSession, command: BatonSubcommand) -> Result<C
         BatonSubcommand::Check(command) => command.perform(session),
         BatonSubcommand::Apply(command) => command.perform(session).await,
         BatonSubcommand::Remove(command) => command.perform(session).await,
+        BatonSubcommand::Product(command) => command.perform(session),
+        BatonSubcommand::Expand(command) => command.perform(session),
         BatonSubcommand::Schema(command) => command.perform(session),
         BatonSubcommand::Cluster(command) => command.perform(session).await,
         BatonSubcommand::Audit(command) => command.perform(session).await,

@@ -9,14 +9,16 @@ use std::{
 };
 
 use baton_model::{
-    diagnostic::{ConfigDiagnostic, code as file_code},
+    diagnostic::{ConfigDiagnostic, code as file_code, sort_and_limit},
     lint::{ConfigFileKind, check_files, detect_file_kind},
     parse::parse_group,
 };
+use baton_planner::expand::{Expansion, ExpansionInputs, expand_group, expand_runbook};
 
 use crate::{
     exit::CliExitStatus,
     failure::{CliError, code},
+    products,
 };
 
 /// The path and content of each file, in the order given or found. Paths always use `/`, as the coordinators expect.
@@ -24,8 +26,29 @@ pub type ConfigFileContents = Vec<(String, String)>;
 
 /// The loaded files and their diagnostics.
 pub struct LoadedConfigFiles {
+    /// The files as the coordinators receive them, after expansion.
     pub files: ConfigFileContents,
     pub diagnostics: Vec<ConfigDiagnostic>,
+    expansions: Vec<Expansion>,
+}
+
+impl LoadedConfigFiles {
+    /// Whether the file at this path is the result of an expansion.
+    pub fn is_expanded(&self, path: &str) -> bool {
+        self.expansions.iter().flat_map(|expansion| &expansion.files).any(|(expanded, _)| expanded == path)
+    }
+
+    /// Whether the file at this path is the expansion of a group file with `use`.
+    pub fn uses_products(&self, path: &str) -> bool {
+        self.expansions.iter().any(|expansion| expansion.uses_products() && expansion.files[0].0 == path)
+    }
+
+    /// Moves diagnostics about expanded files to the lines that the user wrote. An error in a hook or block is then
+    /// reported once, however many runbooks contain it.
+    pub fn locate(&self, diagnostics: Vec<ConfigDiagnostic>) -> Vec<ConfigDiagnostic> {
+        let locate = |found| self.expansions.iter().find_map(|expansion| expansion.locate(&found)).unwrap_or(found);
+        sort_and_limit(diagnostics.into_iter().map(locate).collect())
+    }
 }
 
 /// Reads and validates the files, including each group's runbooks (resolved relative to the group file).
@@ -49,18 +72,56 @@ pub fn load_files(paths: &[PathBuf]) -> Result<LoadedConfigFiles, CliError> {
         let is_group = matches!(detect_file_kind(&path, &text), Ok(ConfigFileKind::Group));
         if is_group { &mut groups } else { &mut others }.push((path, text));
     }
-    let (runbooks, missing) = load_runbooks(&groups);
-    let mut files = groups;
+    let inputs = ExpansionInputs { read_file: &read_referenced_file, built_in: products::BUILT_IN };
+    let (mut files, mut plain_groups, mut expansions) = (ConfigFileContents::new(), Vec::new(), Vec::new());
+    let mut has_unexpanded_group = false;
+    for (path, text) in groups {
+        match expand_group(&path, &text, inputs) {
+            Ok(None) => {
+                files.push((path.clone(), text.clone()));
+                plain_groups.push((path, text));
+            }
+            Ok(Some(expansion)) => {
+                files.extend(expansion.files.iter().cloned());
+                expansions.push(expansion);
+            }
+            Err(errors) => {
+                diagnostics.extend(errors);
+                has_unexpanded_group = true;
+            }
+        }
+    }
+    // The runbooks of an expanded group may use its blocks and names, so they cannot be checked on their own.
+    let sources: BTreeSet<PathBuf> = expansions.iter().flat_map(Expansion::source_paths).map(canonical_path).collect();
+    others.retain(|(path, _)| !has_unexpanded_group && !sources.contains(&canonical_path(path)));
+    let (runbooks, missing) = load_runbooks(&plain_groups);
+    diagnostics.extend(missing);
     // Send each referenced runbook once, under the path that the group file uses, so that the coordinators can resolve
     // it. Many groups often share one runbook.
     let mut known: BTreeSet<PathBuf> = files.iter().map(|(path, _)| canonical_path(path)).collect();
-    files.extend(runbooks.into_iter().chain(others).filter(|(path, _)| known.insert(canonical_path(path))));
-    diagnostics.extend(check_files(&files));
-    diagnostics.extend(missing);
-    diagnostics.sort_by(|a, b| (&a.file, a.line, a.column).cmp(&(&b.file, b.line, b.column)));
+    for (path, text) in runbooks.into_iter().chain(others).filter(|(path, _)| known.insert(canonical_path(path))) {
+        let is_runbook = matches!(detect_file_kind(&path, &text), Ok(ConfigFileKind::Runbook));
+        match if is_runbook { expand_runbook(&path, &text) } else { Ok(None) } {
+            Ok(None) => files.push((path, text)),
+            Ok(Some(expansion)) => {
+                files.extend(expansion.files.iter().cloned());
+                expansions.push(expansion);
+            }
+            Err(errors) => diagnostics.extend(errors),
+        }
+    }
+    let mut loaded = LoadedConfigFiles { files, diagnostics, expansions };
+    loaded.diagnostics.extend(loaded.locate(check_files(&loaded.files)));
+    loaded.diagnostics.sort_by(|a, b| (&a.file, a.line, a.column).cmp(&(&b.file, b.line, b.column)));
     // Report an error in a shared runbook only once.
-    diagnostics.dedup();
-    Ok(LoadedConfigFiles { files, diagnostics })
+    loaded.diagnostics.dedup();
+    Ok(loaded)
+}
+
+/// Reads a runbook or product file that an expanded group file refers to.
+fn read_referenced_file(path: &str) -> Result<String, String> {
+    let decoded = read(Path::new(path)).map_err(|error| error.to_string())?;
+    decoded.map_err(|foreign| format!("line {}: {}; {}", foreign.line, foreign.message, foreign.remedy))
 }
 
 /// Loads the groups' runbooks, with a diagnostic for each one that cannot be read.

@@ -16,7 +16,7 @@ pub const GROUPS: [(&str, &[&str]); 7] = [
     ("Inspect", &["status", "hosts", "runs", "show", "watch", "output", "lost-rows", "report", "web"]),
     ("Move the primary", &["plan", "switchover", "failover", "adopt", "run", "schedule", "drill", "auto", "lost"]),
     ("Handle a halted or waiting run", &["retry", "skip", "resume", "abort", "confirm", "approve", "override"]),
-    ("Configure", &["check", "apply", "remove", "schema", "notifications"]),
+    ("Configure", &["check", "apply", "remove", "product", "expand", "schema", "notifications"]),
     ("Manage the coordinators", &["cluster", "audit"]),
     ("Manage certificates", &["ca", "revoke"]),
     ("Other", &["completion", "version"]),

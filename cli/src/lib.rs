@@ -16,6 +16,7 @@ pub mod failure;
 pub mod client;
 pub mod command;
 pub mod files;
+mod products;
 
 pub mod output;
 pub mod terminal;

@@ -11,6 +11,7 @@ pub mod table;
 pub mod data_loss;
 mod stdin;
 pub mod plan;
+pub mod products;
 pub mod replication;
 pub mod run;
 pub mod scheduled_runs;

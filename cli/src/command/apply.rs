@@ -7,13 +7,7 @@ use baton_proto::v1::{ApplyRequest, SourceFile};
 use clap::Args;
 
 use super::{CliSession, check};
-use crate::{
-    exit::CliExitStatus,
-    failure::{CliError, code},
-    files,
-    output::{groups, text},
-    values::OutputFormat,
-};
+use crate::{exit::CliExitStatus, failure::CliError, output::groups, values::OutputFormat};
 
 /// Create or update groups, access rules or notification channels
 #[derive(Debug, Args)]
@@ -30,22 +24,7 @@ pub struct ApplyArgs {
 
 impl ApplyArgs {
     pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
-        let loaded_files = files::load_files(&self.files)?;
-        if !loaded_files.diagnostics.is_empty() {
-            // Print the diagnostics to stdout, as `baton check` does. The returned error reports only the command's
-            // overall outcome.
-            check::print_diagnostics(session, &loaded_files, &[])?;
-            let message = format!(
-                "the configuration files have {}; nothing was applied.",
-                text::count(loaded_files.diagnostics.len(), "error")
-            );
-            return Err(CliError::new(
-                CliExitStatus::Usage,
-                code::FILES,
-                message,
-                "Fix the files and apply them again.",
-            ));
-        }
+        let loaded_files = check::load_valid_files(session, &self.files, "nothing was applied")?;
         let mut client = session.client()?;
         let request = ApplyRequest {
             request_id: client.request_id(),

@@ -6,13 +6,18 @@ use baton_model::{
     diagnostic::{ConfigDiagnostic, sort_and_limit},
     lint::{check_fencing, check_stop_verification, check_values, check_warnings},
 };
-use baton_planner::validate;
+use baton_planner::{expand::unused_variable_warnings, validate};
 use clap::Args;
 use serde_json::{Value, json};
 
 use super::CliSession;
 use crate::{
-    exit::CliExitStatus, failure::CliError, files, output::text, terminal::StdOutputStream, values::OutputFormat,
+    exit::CliExitStatus,
+    failure::{CliError, code},
+    files,
+    output::text,
+    terminal::StdOutputStream,
+    values::OutputFormat,
 };
 
 /// Validate group, runbook, access and notification files
@@ -35,13 +40,17 @@ impl CheckConfigArgs {
         warnings.extend(check_values(&loaded.files));
         // Validate the files further only if they loaded without errors, because a file with errors cannot be planned.
         if loaded.diagnostics.is_empty() {
+            let mut errors = Vec::new();
             for finding in validate::validate_files(&loaded.files) {
-                let is_fatal = finding.is_fatal;
-                if is_fatal { &mut loaded.diagnostics } else { &mut warnings }.push(finding.diagnostic);
+                if finding.is_fatal { &mut errors } else { &mut warnings }.push(finding.diagnostic);
             }
+            loaded.diagnostics = loaded.locate(errors);
         }
-        let warnings = sort_and_limit(warnings);
-        loaded.diagnostics = sort_and_limit(loaded.diagnostics);
+        // With products, an unknown variable is already an error, and a declared setting may be unused.
+        let without_products = loaded.files.iter().filter(|(path, _)| !loaded.uses_products(path));
+        warnings.extend(without_products.flat_map(|(path, _)| unused_variable_warnings(path, &loaded.files)));
+        let warnings = loaded.locate(warnings);
+        loaded.diagnostics = sort_and_limit(std::mem::take(&mut loaded.diagnostics));
         print_diagnostics(session, &loaded, &warnings)?;
         if !loaded.diagnostics.is_empty() {
             return Ok(CliExitStatus::Usage);
@@ -53,8 +62,31 @@ impl CheckConfigArgs {
     }
 }
 
+/// Loads files for a command that needs them to be valid. `consequence` ends the error message.
+pub fn load_valid_files(
+    session: &CliSession,
+    paths: &[PathBuf],
+    consequence: &str,
+) -> Result<files::LoadedConfigFiles, CliError> {
+    let mut loaded = files::load_files(paths)?;
+    // The coordinators plan every runbook too, but they could name only a line of the expanded text.
+    if loaded.diagnostics.is_empty() && loaded.files.iter().any(|(path, _)| loaded.is_expanded(path)) {
+        let fatal = validate::validate_files(&loaded.files).into_iter().filter(|finding| finding.is_fatal);
+        let errors = fatal.map(|finding| finding.diagnostic).filter(|error| loaded.is_expanded(&error.file));
+        loaded.diagnostics = loaded.locate(errors.collect());
+    }
+    if loaded.diagnostics.is_empty() {
+        return Ok(loaded);
+    }
+    // Print the diagnostics to stdout, as `baton check` does. The returned error reports only the overall outcome.
+    print_diagnostics(session, &loaded, &[])?;
+    let errors = text::count(loaded.diagnostics.len(), "error");
+    let message = format!("the configuration files have {errors}; {consequence}.");
+    Err(CliError::new(CliExitStatus::Usage, code::FILES, message, "Fix the files and try again."))
+}
+
 /// Prints one diagnostic per line, in a format that editors can jump to. Warnings are reported separately from errors.
-pub fn print_diagnostics(
+fn print_diagnostics(
     session: &CliSession,
     loaded: &files::LoadedConfigFiles,
     warnings: &[ConfigDiagnostic],

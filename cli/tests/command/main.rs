@@ -12,6 +12,7 @@ mod signing;
 mod data_loss;
 mod prompts;
 mod offline;
+mod products;
 mod requests;
 mod audit;
 mod backup;

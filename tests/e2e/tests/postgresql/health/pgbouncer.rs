@@ -1,4 +1,4 @@
-//! Runs the manual's PgBouncer recipe. Only its paths, addresses and ports are changed.
+//! Runs the manual's PgBouncer recipe, with a short group file. Only its paths, addresses and ports are changed.
 
 use std::{
     fs,
@@ -17,7 +17,7 @@ use baton_lab::{
 };
 use tokio_postgres::{Config, NoTls};
 
-use super::{PostgresTestCluster, TIMEOUT, replace, with_cluster};
+use super::{PostgresTestCluster, TIMEOUT, with_cluster};
 
 const MANUAL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/postgresql.md");
 
@@ -29,7 +29,7 @@ fn recipe(manual: &str) -> Vec<&str> {
     blocks.map(|block| block.split_once('\n').map_or(block, |(_language, code)| code)).collect()
 }
 
-/// Starts PgBouncer and its agent, and adds the recipe to the runbooks. Returns how clients connect.
+/// Starts PgBouncer and its agent, and replaces the copied runbooks with built-in products. Returns how clients connect.
 fn install(cluster: &mut PostgresTestCluster) -> Result<(TestChildProcess, Config)> {
     let home = cluster.directory.path().canonicalize()?.join("pgbouncer");
     let (primary, directory) = (cluster.server(0).clone(), home.display().to_string());
@@ -39,7 +39,7 @@ fn install(cluster: &mut PostgresTestCluster) -> Result<(TestChildProcess, Confi
         text.replace("port=5432", &format!("port={}", primary.port))
     };
     let blocks: Vec<String> = recipe(&fs::read_to_string(MANUAL)?).iter().map(localize).collect();
-    let [settings, policy, role, pause, resume] = blocks.try_into().ok().context("the recipe has five blocks")?;
+    let [settings, policy, products] = blocks.try_into().ok().context("the recipe has three blocks")?;
 
     fs::create_dir(&home)?;
     chown_to_postgres(&home)?;
@@ -55,16 +55,29 @@ fn install(cluster: &mut PostgresTestCluster) -> Result<(TestChildProcess, Confi
 
     cluster.lab.cluster.add_agent(registry, "pool1", &TestAgentConfig { policy, ..TestAgentConfig::default() })?;
     cluster.lab.cluster.wait_for_agents(&["pool1"], TIMEOUT)?;
-    let indent = |steps: &str| steps.lines().map(|line| format!("  {line}\n")).collect::<String>();
-    cluster.apply("observe", |file, text| match file {
-        "group.yaml" => replace(&text, "\nhosts:\n", &format!("\n{role}")),
-        "switchover.yaml" | "failover.yaml" => {
-            let text = replace(&text, "\nsteps:\n", &format!("\nsteps:\n{}", indent(&pause)));
-            let promoted = "    keep: waited\n";
-            text.replacen(promoted, &format!("{promoted}{}", indent(&resume)), 1)
-        }
-        _ => text,
-    })?;
+    let hosts = cluster.lab.world.servers.iter().map(|server| {
+        let location = format!("{{ data: {:?}, service: {} }}", server.data(), server.service());
+        format!("  {}: {{ address: {}, vars: {{ local_server: {location} }} }}\n", server.name, server.address)
+    });
+    let group = format!(
+        "group: orders
+primary: a1
+members: {{ a1: {{ site: east, hosts: {{ database: pg1 }} }}, a2: {{ site: west, hosts: {{ database: pg2 }} }} }}
+{products}{}vars:
+  version: 15
+  port: {}
+  replicator: postgres
+  pgbouncer: {{ config: {file:?}, socket_dir: {directory:?} }}
+components: {{ writes: {{ probe: {{ process: {{ arguments_contain: \"${{host.vars.local_server.data}}\" }} }} }} }}
+samples: {{ replication: {{ every: 1s, max_lag: 3s }} }}
+lease: {{ lasts: 10s, stop_within: 100ms }}
+",
+        hosts.collect::<String>(),
+        primary.port
+    );
+    let path = home.join("orders.yaml");
+    fs::write(&path, group)?;
+    cluster.lab.cluster.json(&["apply", &path.display().to_string(), "--reason", "use built-in products"])?;
     let mut config = Config::new();
     config.host_path(&home).port(6432).user("postgres").password("test").dbname("orders");
     Ok((daemon, config))

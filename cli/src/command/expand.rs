@@ -1,0 +1,85 @@
+//! `baton expand`: shows the plain files that `baton apply` would send for a group file.
+
+use std::{
+    fs::{self, File},
+    io::Write as _,
+    path::{Component, Path, PathBuf},
+};
+
+use baton_model::lint::normalize_path;
+use clap::Args;
+use serde_json::json;
+
+use super::{CliSession, check};
+use crate::{
+    exit::CliExitStatus,
+    failure::{CliError, code},
+    output::text,
+};
+
+/// Print a group file and its runbooks with products, hooks and blocks expanded
+///
+/// The result is what "baton apply" sends to the coordinators. Works offline, without a cluster.
+#[derive(Debug, Args)]
+pub struct ExpandArgs {
+    file: PathBuf,
+    /// Write the files to this directory instead. Existing files are never overwritten
+    #[arg(long, value_name = "DIRECTORY")]
+    to: Option<PathBuf>,
+}
+
+impl ExpandArgs {
+    pub fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
+        let files = check::load_valid_files(session, std::slice::from_ref(&self.file), "nothing was expanded")?.files;
+        if let Some(directory) = &self.to {
+            let paths: Vec<String> = files.iter().map(|(path, _)| normalize_path(path)).collect();
+            let home = paths
+                .first()
+                .and_then(|first| first.rsplit_once('/'))
+                .map_or(String::new(), |(home, _)| format!("{home}/"));
+            let names = paths.iter().map(|path| path.strip_prefix(&home).unwrap_or(path));
+            write_new_files(session, directory, names.zip(files.iter().map(|(_, text)| text.as_str())))?;
+            return Ok(CliExitStatus::Done);
+        }
+        let documents: Vec<_> = files.iter().map(|(path, text)| json!({ "path": path, "text": text })).collect();
+        session.print_result(&json!({ "files": documents }), || {
+            files
+                .iter()
+                .map(|(path, content)| text::printable(&format!("--- # {path}\n{}\n", content.trim_end())))
+                .collect()
+        })?;
+        Ok(CliExitStatus::Done)
+    }
+}
+
+/// Writes files, given by relative path and text, below a directory. Writes nothing if one of them already exists.
+pub fn write_new_files<'a>(
+    session: &CliSession,
+    directory: &Path,
+    files: impl Iterator<Item = (&'a str, &'a str)> + Clone,
+) -> Result<(), CliError> {
+    let cannot_write = |name: &str, reason: &str, remedy: &str| {
+        let message = format!("cannot write {}: {reason}.", directory.join(name).display());
+        CliError::new(CliExitStatus::Usage, code::FILE, message, remedy)
+    };
+    for (name, _) in files.clone() {
+        if !Path::new(name).components().all(|part| matches!(part, Component::Normal(_))) {
+            return Err(cannot_write(name, "it is outside the directory", "Move the runbook next to the group file."));
+        }
+        if directory.join(name).symlink_metadata().is_ok() {
+            return Err(cannot_write(name, "it already exists", "Use an empty directory."));
+        }
+    }
+    let mut written = Vec::new();
+    for (name, content) in files {
+        let path = directory.join(name);
+        let created = fs::create_dir_all(path.parent().unwrap_or(directory)).and_then(|()| File::create_new(&path));
+        created
+            .and_then(|mut file| file.write_all(content.as_bytes()))
+            .map_err(|error| cannot_write(name, &error.to_string(), "Use a directory that you can write to."))?;
+        written.push(path.display().to_string());
+    }
+    session.print_result(&json!({ "files": written }), || {
+        text::printable(&format!("Wrote {} to {}.\n", text::count(written.len(), "file"), directory.display()))
+    })
+}

@@ -1,0 +1,57 @@
+//! Renders the descriptions of built-in products.
+
+use serde_json::Value;
+
+use super::{
+    style::{OutputStyle, TextColor},
+    table::TextTable,
+};
+
+pub fn list(products: &[Value], style: &OutputStyle) -> String {
+    let mut table = TextTable::new(&["PRODUCT", "DESCRIPTION"]);
+    for product in products {
+        table.row(["product", "description"].map(|key| (TextColor::Plain, format_value(&product[key]))));
+    }
+    table.draw(style)
+}
+
+pub fn show(product: &Value, style: &OutputStyle) -> String {
+    let items = |key: &str| product[key].as_array().into_iter().flatten();
+    let mut sections =
+        vec![format!("{}: {}\n", format_value(&product["product"]), format_value(&product["description"]))];
+    let mut settings = TextTable::new(&["SETTING", "TYPE", "DEFAULT", "DESCRIPTION"]);
+    for setting in items("settings") {
+        let name = match setting["on"].as_str() {
+            Some("members") => format!("{} (each member)", format_value(&setting["name"])),
+            Some(role) => format!("{} (each {role} host)", format_value(&setting["name"])),
+            None => format_value(&setting["name"]),
+        };
+        let kind = format_value(if setting["choices"].is_null() { &setting["type"] } else { &setting["choices"] });
+        let default =
+            if setting["required"] == true { "(required)".to_owned() } else { format_value(&setting["default"]) };
+        settings.row([name, kind, default, format_value(&setting["description"])].map(|cell| (TextColor::Plain, cell)));
+    }
+    sections.push(settings.draw(style));
+    if items("runbooks").next().is_some() {
+        let mut runbooks = TextTable::new(&["RUNBOOK", "DESCRIPTION"]);
+        for runbook in items("runbooks") {
+            runbooks.row(["name", "description"].map(|key| (TextColor::Plain, format_value(&runbook[key]))));
+        }
+        sections.push(runbooks.draw(style));
+    }
+    for (key, label) in [("hooks", "Hooks"), ("secrets", "Secrets")] {
+        let names: Vec<String> = items(key).map(format_value).collect();
+        sections.extend((!names.is_empty()).then(|| format!("{label}: {}\n", names.join(", "))));
+    }
+    sections.extend(items("examples").map(|example| format!("Example:\n{}", format_value(example))));
+    sections.join("\n")
+}
+
+fn format_value(value: &Value) -> String {
+    match value {
+        Value::Null => String::new(),
+        Value::String(text) => text.clone(),
+        Value::Array(items) => format!("[{}]", items.iter().map(format_value).collect::<Vec<_>>().join(", ")),
+        other => other.to_string(),
+    }
+}

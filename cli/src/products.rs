@@ -1,0 +1,37 @@
+//! The products that are compiled into `baton`. Their sources are in `deploy/products/NAME/VERSION`.
+
+use baton_planner::expand::BuiltInProduct;
+
+macro_rules! product {
+    ($name:literal, $version:literal, [$($file:literal),+]) => {
+        BuiltInProduct {
+            id: concat!($name, "@", $version),
+            files: &[$(($file, include_str!(concat!("../../deploy/products/", $name, "/", $version, "/", $file)))),+],
+        }
+    };
+}
+
+/// Every version of every product, ordered by name and then by version.
+pub const BUILT_IN: &[BuiltInProduct] = &[
+//LIST
+];
+
+#[cfg(test)]
+mod tests {
+    use std::{collections::BTreeSet, fs, path::Path};
+
+    use super::*;
+
+    #[test]
+    fn every_product_file_in_the_repository_is_compiled_in() {
+        let list =
+            |directory: &Path| fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()).collect::<Vec<_>>();
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/products");
+        let versions = list(&root).into_iter().flat_map(|product| list(&product));
+        let on_disk: BTreeSet<_> = versions.flat_map(|version| list(&version)).collect();
+        let compiled = BUILT_IN.iter().flat_map(|product| {
+            product.files.iter().map(|(file, _)| root.join(product.id.replace('@', "/")).join(file))
+        });
+        assert_eq!(compiled.collect::<BTreeSet<_>>(), on_disk);
+    }
+}

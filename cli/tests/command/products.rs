@@ -1,0 +1,104 @@
+//! Tests `baton product`, `baton expand`, and short group files, using the real binary.
+
+use std::fs;
+
+use serde_json::Value;
+
+use crate::baton::run;
+
+const ORDERS: &str = include_str!("../../../deploy/products/postgresql/1/example.yaml");
+
+fn directory_with(group: impl AsRef<[u8]>) -> tempfile::TempDir {
+    let directory = tempfile::tempdir().unwrap();
+    fs::write(directory.path().join("orders.yaml"), group).unwrap();
+    directory
+}
+
+fn json(directory: &tempfile::TempDir, arguments: &[&str]) -> Value {
+    serde_json::from_str(&run(directory.path(), &[arguments, &["-o", "json"]].concat()).expect(0).stdout).unwrap()
+}
+
+#[test]
+fn every_product_shows_an_example_that_passes_the_check() {
+    let directory = directory_with("");
+    let listed = json(&directory, &["product", "list"]);
+    assert!(run(directory.path(), &["product", "list"]).expect(0).stdout.contains("postgresql@1"));
+    for product in listed.as_array().unwrap() {
+        let id = product["product"].as_str().unwrap();
+        let shown = run(directory.path(), &["product", "show", id]).expect(0).stdout;
+        assert!(!product["examples"][0].is_null(), "{id} has no example");
+        for example in product["examples"].as_array().unwrap().iter().map(|example| example.as_str().unwrap()) {
+            assert!(shown.contains(example), "{shown}");
+            fs::write(directory.path().join("orders.yaml"), example).unwrap();
+            let checked = run(directory.path(), &["check", "orders.yaml"]).expect(0);
+            assert!(checked.stderr.ends_with("no problems found\n"), "{id}: {}", checked.stderr);
+        }
+    }
+    let unknown = run(directory.path(), &["product", "show", "postgres"]).expect(2);
+    assert!(unknown.stderr.contains("Did you mean postgresql?"), "{}", unknown.stderr);
+}
+
+#[test]
+fn exported_product_can_be_edited_and_used() {
+    let directory = directory_with(ORDERS.replace("postgresql@1", "./pg"));
+    run(directory.path(), &["product", "export", "postgresql@1", "--to", "pg"]).expect(0);
+    run(directory.path(), &["check", "orders.yaml", "pg/failover.yaml"]).expect(0);
+
+    let path = directory.path().join("pg/force.yaml");
+    let edited = fs::read_to_string(&path).unwrap().replace("include: repoint_standbys", "include: repoint_standby");
+    fs::write(&path, &edited).unwrap();
+    let invalid = run(directory.path(), &["check", "orders.yaml"]).expect(2);
+    assert!(
+        invalid.stdout.starts_with("pg/force.yaml:") && invalid.stdout.contains("unknown block"),
+        "{}",
+        invalid.stdout
+    );
+
+    let again = run(directory.path(), &["product", "export", "postgresql", "--to", "pg"]).expect(2);
+    assert!(again.stderr.contains("already exists"), "{}", again.stderr);
+    assert_eq!(fs::read_to_string(&path).unwrap(), edited);
+}
+
+#[test]
+fn expanded_files_are_plain_files_that_need_no_product() {
+    let directory = directory_with(ORDERS);
+    run(directory.path(), &["expand", "orders.yaml", "--to", "plain"]).expect(0);
+    let texts = |file: &str| -> Vec<Value> {
+        json(&directory, &["expand", file])["files"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|file| file["text"].clone())
+            .collect()
+    };
+    let (mut short, mut plain) = (texts("orders.yaml"), texts("plain/orders.yaml"));
+    short.sort_by_key(Value::to_string);
+    plain.sort_by_key(Value::to_string);
+    assert_eq!((short.len(), &short), (10, &plain));
+}
+
+/// A change to this output gives every site that uses the product a new revision at its next `baton apply`.
+#[test]
+fn expanded_postgresql_group_matches_snapshot() {
+    insta::assert_snapshot!(
+        "expanded_postgresql",
+        run(directory_with(ORDERS).path(), &["expand", "orders.yaml"]).expect(0).stdout
+    );
+}
+
+#[test]
+fn short_group_file_saved_as_utf16_expands_like_utf8() {
+    let utf16: Vec<u8> =
+        format!("\u{feff}{}", ORDERS.replace('\n', "\r\n")).encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let expand = |directory| json(&directory, &["expand", "orders.yaml"]);
+    assert_eq!(expand(directory_with(utf16)), expand(directory_with(ORDERS)));
+}
+
+#[test]
+fn apply_reports_unplannable_hook_at_its_line_without_contacting_coordinators() {
+    let hook = "hooks:\n  fence: [{ on: database, service.stop: { name: \"${new.databse.name}\" } }]\n";
+    let directory = directory_with(format!("{ORDERS}{hook}"));
+    let refused = run(directory.path(), &["apply", "orders.yaml"]).expect(2);
+    assert!(refused.stdout.lines().all(|line| line.starts_with("orders.yaml:12:49: BTN-0014 ")), "{}", refused.stdout);
+    assert!(refused.stderr.contains("nothing was applied"), "{}", refused.stderr);
+}

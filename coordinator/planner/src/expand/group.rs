@@ -1,0 +1,227 @@
+//! Expands a group file: merges its products into it, and expands all of its runbooks.
+
+use baton_model::{
+    diagnostic::code,
+    expression::ExpressionScope,
+    lint::resolve_runbook_path,
+    yaml::{YamlEntry, YamlNode},
+};
+use serde_json::json;
+
+use super::{
+    ExpansionInputs,
+    hooks::HookSteps,
+    output::{Expansion, format_header},
+    product::{PRODUCT_KEYS, SourceDirectory, UsedProduct, load_products},
+    runbook, settings,
+    source::{ExpandResult, SourceFiles, error, unknown_name},
+    steps::FileScope,
+    substitute::{NamedValues, condition_source, evaluate, resolve_keys},
+    tree,
+    variables::VariableReads,
+};
+
+/// The keys of a group file that only the expansion reads.
+const EXPANSION_KEYS: [&str; 5] = ["use", "hooks", "let", "defaults", "blocks"];
+/// The sections in which several products can each define entries.
+const NAMED_SECTIONS: [&str; 6] = ["components", "samples", "alike", "connections", "windows", "runbooks"];
+
+pub fn needs_expansion(root: &YamlNode) -> bool {
+    EXPANSION_KEYS.iter().any(|key| root.entry(key).is_some())
+}
+
+/// A product or the group file itself, with the scope of its steps.
+struct GroupDefinitionSource {
+    /// Its contribution to the plain group file.
+    definition: YamlNode,
+    scope: FileScope,
+    directory: SourceDirectory,
+}
+
+pub fn expand(
+    sources: &mut SourceFiles,
+    site: &YamlNode,
+    text: &str,
+    inputs: ExpansionInputs<'_>,
+) -> ExpandResult<Expansion> {
+    let path = sources.user_paths().next().unwrap_or_default().to_owned();
+    let beside_site = SourceDirectory::Beside(path.clone());
+    let products = load_products(&path, site, sources, inputs)?;
+    let mut reads = VariableReads::default();
+    reads.add(site);
+    for own in tree::entries_of(site, "runbooks")?.iter().filter(|entry| !entry.node.is_null()) {
+        reads.add(&beside_site.parse(tree::text_of(&own.node, "a runbook path")?, own.node.at, sources, inputs)?);
+    }
+    let mut expansion = Expansion::new(site.at);
+    if !products.is_empty() {
+        expansion.record_settings(tree::entries_of(site, "vars")?);
+    }
+    let site = if products.is_empty() { site.clone() } else { settings::resolve(site, &products, &reads)? };
+    let vars = site.get("vars").map_or_else(|| json!({}), |vars| settings::unescape(&vars.to_json()));
+    let outer = FileScope::with_variables(ExpressionScope::from([("vars".to_owned(), vars)]));
+
+    let (mut hooks, mut parts) = (HookSteps::default(), Vec::new());
+    let of_products = products.iter().map(|product| {
+        (tree::without(&product.manifest, &PRODUCT_KEYS), product.name.as_str(), product.directory.clone())
+    });
+    for (file, owner, directory) in of_products.chain([(site.clone(), "site", beside_site)]) {
+        let scope = outer.for_file(&file)?;
+        hooks.add(&file, &scope, owner)?;
+        parts.push(GroupDefinitionSource { definition: expand_definition(&file, &site, &scope)?, scope, directory });
+    }
+    let mut group = merge_definitions(&parts, &products)?;
+
+    let (mut paths, mut runbooks) = (Vec::new(), Vec::new());
+    for listed in tree::entries_of(&group, "runbooks")? {
+        let lists_it = |part: &&GroupDefinitionSource| {
+            part.definition.get("runbooks").is_some_and(|all| all.get(&listed.key).is_some_and(|file| !file.is_null()))
+        };
+        let Some(owner) = parts.iter().rev().find(lists_it) else { continue };
+        let root =
+            owner.directory.parse(tree::text_of(&listed.node, "a runbook path")?, listed.node.at, sources, inputs)?;
+        let group_name = site.get("group").and_then(YamlNode::scalar).map_or("", |name| &name.raw);
+        let file = format!("{}.runbooks/{}.yaml", file_name(group_name), file_name(&listed.key));
+        runbooks.push((resolve_runbook_path(&path, &file), runbook::expand(&root, &owner.scope, &hooks)?));
+        paths.push(tree::with_value(listed, tree::string(listed.node.at, file)));
+    }
+    if let Some(at) = group.get("runbooks").map(|listed| listed.at) {
+        tree::set(&mut group, "runbooks", tree::map(at, paths));
+    }
+    expansion.add_file(&path, &format_header(text), &group, sources)?;
+    for (path, root) in runbooks {
+        expansion.add_file(&path, "", &root, sources)?;
+    }
+    Ok(expansion)
+}
+
+/// Makes a name safe to use in a path. An invalid name is reported later, by the ordinary checks.
+fn file_name(name: &str) -> String {
+    name.replace(|c: char| !c.is_alphanumeric() && !matches!(c, '-' | '_' | '.'), "_")
+}
+
+/// Expands the keys of a product or group file that become part of the plain group file.
+fn expand_definition(file: &YamlNode, site: &YamlNode, scope: &FileScope) -> ExpandResult<YamlNode> {
+    tree::map_values(&tree::without(file, &EXPANSION_KEYS), |section| {
+        let node = match section.key.as_str() {
+            "vars" | "members" | "hosts" => return Ok(section.node.clone()),
+            _ => scope.names.substitute(&section.node)?,
+        };
+        let keys: Vec<&str> = node.entries().iter().map(|entry| entry.key.as_str()).collect();
+        match section.key.as_str() {
+            "components" | "samples" | "alike" => tree::map_values(&enabled_entries(&node, scope)?, |item| {
+                let item = resolve_keys(&item.node, &["on", "every", "timeout", "exclusive"], &scope.variables)?;
+                tree::map_values(&item, |entry| match entry.key.as_str() {
+                    "stop" | "action" => scope.defaults.apply(&entry.node),
+                    _ => Ok(entry.node.clone()),
+                })
+            }),
+            "connections" => expand_connections(&enabled_entries(&node, scope)?, site),
+            "runbooks" | "automatic" | "lease" => resolve_keys(&node, &keys, &scope.variables),
+            _ => Ok(node),
+        }
+    })
+}
+
+/// Removes the entries whose `when` is false. It can read only `vars`.
+fn enabled_entries(section: &YamlNode, scope: &FileScope) -> ExpandResult<YamlNode> {
+    let mut disabled = Vec::new();
+    for entry in section.entries() {
+        let Some(when) = entry.node.get("when") else { continue };
+        let condition = tree::string(when.at, format!("${{{}}}", condition_source(when)?));
+        match evaluate(&scope.names.substitute(&condition)?, &scope.variables)?.as_bool() {
+            Some(true) => {}
+            Some(false) => disabled.push(entry.key.as_str()),
+            None => return Err(error(when.at, code::WRONG_VALUE, "\"when\" must be true or false", "")),
+        }
+    }
+    tree::map_values(&tree::without(section, &disabled), |entry| Ok(tree::without(&entry.node, &["when"])))
+}
+
+/// Replaces each connection that has `on: ROLE` with one connection per host of that role, named after the host.
+fn expand_connections(connections: &YamlNode, site: &YamlNode) -> ExpandResult<YamlNode> {
+    let roles = settings::hosts_by_role(site);
+    let mut expanded = connections.clone();
+    for connection in connections.entries() {
+        let Some(on) = connection.node.get("on") else { continue };
+        let role = tree::text_of(on, "\"on\"")?;
+        let hosts = roles.get(role).ok_or_else(|| {
+            let message = format!("no host has the host role {role:?}");
+            unknown_name(on.at, code::UNKNOWN_NAME, message, role, roles.keys().map(String::as_str))
+        })?;
+        expanded = tree::without(&expanded, &[&connection.key]);
+        // The ordinary checks report a host that is not defined.
+        for host in hosts.iter().filter_map(|name| site.get("hosts")?.entry(name)) {
+            let mut fields = host.node.clone();
+            tree::set(&mut fields, "name", tree::string(host.at, &host.key));
+            let own = NamedValues::only("host", fields).substitute(&tree::without(&connection.node, &["on"]))?;
+            tree::set(&mut expanded, &host.key, own);
+        }
+    }
+    Ok(expanded)
+}
+
+/// Merges the products in `use` order, and then the group file, which is the last of `parts`.
+fn merge_definitions(parts: &[GroupDefinitionSource], products: &[UsedProduct]) -> ExpandResult<YamlNode> {
+    let (of_products, site) = (&parts[..products.len()], &parts[products.len()].definition);
+    let mut merged = tree::map(site.at, Vec::new());
+    for part in of_products {
+        for entry in part.definition.entries() {
+            let Some(existing) = merged.get(&entry.key) else { continue };
+            let duplicate = match NAMED_SECTIONS.contains(&entry.key.as_str()) {
+                true => entry.node.entries().iter().find(|inner| existing.entry(&inner.key).is_some()),
+                false => Some(entry),
+            };
+            if let Some(YamlEntry { key, at, .. }) = duplicate {
+                return Err(error(
+                    *at,
+                    code::CONTRADICTION,
+                    format!("two products define {key:?}"),
+                    "use only one of them",
+                ));
+            }
+        }
+        merged = merge(&merged, &part.definition)?;
+    }
+    let merged = merge(&merged, site)?;
+    // The site's keys come first, in its own order, because the first key decides the type of a file.
+    let mut entries = merged.entries().to_vec();
+    entries.sort_by_key(|entry| site.entries().iter().position(|own| own.key == entry.key).unwrap_or(usize::MAX));
+    if !products.is_empty() {
+        if let Some(label) = site.entry("product") {
+            return Err(error(
+                label.at,
+                code::CONTRADICTION,
+                "\"product\" cannot be combined with \"use\"",
+                "remove \"product\"",
+            ));
+        }
+        let ids: Vec<&str> = products.iter().map(|product| product.id.as_str()).collect();
+        entries.insert(entries.len().min(1), tree::entry("product", tree::string(site.at, ids.join(", "))));
+    }
+    Ok(tree::map(site.at, entries))
+}
+
+/// Mappings merge, other values replace, and `null` removes. A key with no value at all changes nothing, so that
+/// commenting out a section's last entry does not remove the product's entries.
+fn merge(under: &YamlNode, over: &YamlNode) -> ExpandResult<YamlNode> {
+    if !tree::is_map(under) || !tree::is_map(over) {
+        return Ok(over.clone());
+    }
+    let mut merged = under.clone();
+    for entry in over.entries() {
+        let removes =
+            entry.node.is_null() && entry.node.scalar().is_some_and(|scalar| scalar.raw.eq_ignore_ascii_case("null"));
+        match under.get(&entry.key) {
+            Some(_) if removes => merged = tree::without(&merged, &[&entry.key]),
+            None if removes => {
+                let message = format!("cannot remove {:?}: no product defines it", entry.key);
+                let known = under.entries().iter().map(|entry| entry.key.as_str());
+                return Err(unknown_name(entry.at, code::UNKNOWN_NAME, message, &entry.key, known));
+            }
+            Some(_) if entry.node.is_null() => {}
+            Some(existing) => tree::set(&mut merged, &entry.key, merge(existing, &entry.node)?),
+            None => merged = tree::map(merged.at, [merged.entries(), std::slice::from_ref(entry)].concat()),
+        }
+    }
+    Ok(merged)
+}

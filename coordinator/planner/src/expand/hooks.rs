@@ -1,0 +1,227 @@
+//! Hooks: steps that a site or an add-on writes once, and that are inserted into every runbook that moves the role.
+
+use std::collections::BTreeMap;
+
+use baton_model::{
+    action::loses_data,
+    diagnostic::code,
+    expression::Expression,
+    parse::ROOTS,
+    yaml::{YamlContent, YamlNode},
+};
+use serde_json::json;
+
+use super::{
+    source::{ExpandResult, error, unknown_name},
+    steps::{EXPRESSION_KEYS, FileScope, INHERITED_KEYS, inherit, map_step, single_steps, substitute_step},
+    substitute::{NamedValues, references},
+    tree::{self, SizeBudget},
+};
+
+/// A point in a runbook at which hook steps run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum HookPoint {
+    Precheck,
+    BeforeStop,
+    Fence,
+    AfterPromote,
+}
+
+const HOOK_POINTS: [(&str, HookPoint); 4] = [
+    ("precheck", HookPoint::Precheck),
+    ("before_stop", HookPoint::BeforeStop),
+    ("fence", HookPoint::Fence),
+    ("after_promote", HookPoint::AfterPromote),
+];
+
+fn parse_point(name: &YamlNode) -> ExpandResult<HookPoint> {
+    let text = tree::text_of(name, "the name of a hook")?;
+    HOOK_POINTS.iter().find(|(known, _)| *known == text).map(|(_, point)| *point).ok_or_else(|| {
+        let known = HOOK_POINTS.map(|(known, _)| known);
+        unknown_name(name.at, code::UNKNOWN_KEY, format!("unknown hook {text:?}"), text, known)
+    })
+}
+
+/// An expanded step of a hook.
+#[derive(Debug)]
+struct HookStep {
+    step: YamlNode,
+    /// The only kind of runbook that runs this step, if it is restricted.
+    only: Option<String>,
+}
+
+/// The hook steps of a group file and all of its products.
+#[derive(Debug, Default)]
+pub struct HookSteps(BTreeMap<HookPoint, Vec<HookStep>>);
+
+impl HookSteps {
+    /// Adds the hooks of one file. They run after the existing steps of `after_promote`, and before those of the other
+    /// hooks, so that what was started last is stopped first. `owner` prefixes the names that the steps register.
+    pub fn add(&mut self, file: &YamlNode, scope: &FileScope, owner: &str) -> ExpandResult<()> {
+        let Some(hooks) = file.get("hooks") else { return Ok(()) };
+        let (mut own, mut budget) = (BTreeMap::<HookPoint, Vec<HookStep>>::new(), SizeBudget::default());
+        for hook in tree::entries_of(file, "hooks")? {
+            let steps = own.entry(parse_point(&tree::string(hook.at, &hook.key))?).or_default();
+            for written in tree::items_of(hooks, &hook.key)? {
+                let only = written.get("only").map(parse_only).transpose()?;
+                for step in scope.expand_steps(&[tree::without(written, &["only"])])? {
+                    budget.charge(&step, written.at)?;
+                    steps.push(HookStep { step, only: only.clone() });
+                }
+            }
+        }
+        let prefix = format!("{}_hook_", owner.replace(|c: char| !c.is_ascii_alphanumeric(), "_"));
+        let mut registered = NamedValues::default();
+        for (point, mut steps) in own {
+            for hook in &mut steps {
+                let renamed = map_step(&hook.step, &|step| isolate(step, &registered, &prefix))?;
+                for name in single_steps(&hook.step).iter().filter_map(|step| step.get("register")) {
+                    let text = tree::text_of(name, "\"register\"")?;
+                    if !registered.contains(text) {
+                        registered.define(text, name.at, tree::string(name.at, format!("${{{prefix}{text}}}")))?;
+                    }
+                }
+                hook.step = renamed;
+            }
+            let all = self.0.entry(point).or_default();
+            let place = if point == HookPoint::AfterPromote { all.len() } else { 0 };
+            all.splice(place..place, steps);
+        }
+        Ok(())
+    }
+
+    /// Inserts the hook steps into a runbook's expanded prechecks and steps, and removes the markers.
+    pub fn insert(
+        &self,
+        runbook: &YamlNode,
+        prechecks: &mut Vec<YamlNode>,
+        steps: &mut Vec<YamlNode>,
+    ) -> ExpandResult<()> {
+        let mut marked = Vec::new();
+        for (list, is_precheck) in [(&*prechecks, true), (&*steps, false)] {
+            for marker in list.iter().filter(|step| step.entry("hook").is_some()) {
+                marked.push(check_marker(marker, is_precheck)?);
+            }
+        }
+        let transfer = steps.iter().position(|step| step.entry("role.transfer").is_some());
+        if let Some(transfer) = transfer {
+            // Later positions come first, so that each insertion leaves the remaining positions valid.
+            for (name, point) in HOOK_POINTS.into_iter().rev().filter(|(_, point)| !marked.contains(point)) {
+                let marker = tree::from_json(runbook.at, &json!({ "hook": name }));
+                match point {
+                    HookPoint::AfterPromote => steps.push(marker),
+                    HookPoint::Fence => steps.insert(transfer, marker),
+                    HookPoint::BeforeStop => steps.insert(0, marker),
+                    HookPoint::Precheck => prechecks.push(marker),
+                }
+            }
+        }
+        let inferred = if transfer.is_some() { "planned" } else { "maintenance" };
+        let kind = runbook.get("kind").and_then(YamlNode::text).unwrap_or(inferred);
+        let mut budget = SizeBudget::default();
+        for list in [prechecks, steps] {
+            for step in std::mem::take(list) {
+                let Some(point) = step.get("hook").map(parse_point).transpose()? else {
+                    list.push(step);
+                    continue;
+                };
+                let hooks = self.0.get(&point).into_iter().flatten();
+                for hook in hooks.filter(|hook| hook.only.as_ref().is_none_or(|only| only == kind)) {
+                    let adapted = map_step(&inherit(&hook.step, &step)?, &|own| match (transfer, kind) {
+                        (None, _) => retarget_to_primary(own),
+                        (Some(_), "forced") => tolerate_failed_hosts(own, point),
+                        (Some(_), _) => Ok(own.clone()),
+                    })?;
+                    budget.charge(&adapted, step.at)?;
+                    list.push(adapted);
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn parse_only(only: &YamlNode) -> ExpandResult<String> {
+    match only.text() {
+        Some(kind @ ("planned" | "forced")) => Ok(kind.to_owned()),
+        _ => Err(error(
+            only.at,
+            code::WRONG_VALUE,
+            format!("invalid value {} for \"only\"", only.to_json()),
+            "use planned or forced",
+        )),
+    }
+}
+
+fn check_marker(marker: &YamlNode, is_precheck: bool) -> ExpandResult<HookPoint> {
+    tree::check_keys(marker, &[&["hook"], &INHERITED_KEYS[..]].concat(), "a hook marker")?;
+    let point = parse_point(marker.get("hook").unwrap_or(marker))?;
+    if (point == HookPoint::Precheck) != is_precheck {
+        let remedy = "put the precheck hook under \"prechecks\", and the other hooks under \"steps\"";
+        return Err(error(marker.at, code::CONTRADICTION, "this hook marker is in the wrong list", remedy));
+    }
+    Ok(point)
+}
+
+/// Keeps a hook step independent of the runbooks that it is inserted into. It may not change the role or the group's
+/// facts, and sees only the results that earlier hook steps of its own file registered.
+fn isolate(step: &YamlNode, registered: &NamedValues, prefix: &str) -> ExpandResult<YamlNode> {
+    let is_forbidden =
+        |key: &str| key.starts_with("role.") || matches!(key, "automatic.rearm" | "keep" | "hook") || loses_data(key);
+    if let Some(entry) = step.entries().iter().find(|entry| is_forbidden(&entry.key)) {
+        let message = format!("a hook cannot use {:?}", entry.key);
+        return Err(error(entry.at, code::CONTRADICTION, message, "put this step into a runbook of your own"));
+    }
+    let mut names = registered.clone();
+    let mut renamed_result = None;
+    if let Some((name, at)) = step.get("register").and_then(|node| Some((node.text()?, node.at))) {
+        renamed_result = Some(tree::string(at, format!("{prefix}{name}")));
+        // The step's own undo may read its result.
+        if !names.contains(name) {
+            names.define(name, at, tree::string(at, format!("${{{prefix}{name}}}")))?;
+        }
+    }
+    let bare = EXPRESSION_KEYS.iter().filter_map(|key| step.get(key)).filter_map(|node| {
+        Some(Expression::parse(node.text()?).ok()?.references().into_iter().map(|name| (name, node.at)))
+    });
+    let is_visible = |name: &str| name != "input" && (ROOTS.contains(&name) || names.contains(name));
+    if let Some((name, at)) = references(step).into_iter().chain(bare.flatten()).find(|(name, _)| !is_visible(name)) {
+        let remedy = "a hook can read group, old, new, host, vars, facts, item, and the results of earlier hook steps";
+        return Err(error(at, code::UNKNOWN_NAME, format!("{name:?} is not defined in a hook"), remedy));
+    }
+    let mut isolated = substitute_step(step, &names)?;
+    if let Some(name) = renamed_result {
+        tree::set(&mut isolated, "register", name);
+    }
+    Ok(isolated)
+}
+
+/// In a runbook that does not move the role, such as `start`, `new` in a hook means the current primary.
+fn retarget_to_primary(step: &YamlNode) -> ExpandResult<YamlNode> {
+    let retarget = |selector: &YamlNode| match selector.text().and_then(|text| text.strip_prefix("new.")) {
+        Some(role) => tree::string(selector.at, format!("old.{role}")),
+        None => selector.clone(),
+    };
+    let step = substitute_step(step, &NamedValues::only("new", tree::string(step.at, "${old}")))?;
+    tree::map_values(&step, |entry| {
+        Ok(match (entry.key.as_str(), &entry.node.content) {
+            ("on", YamlContent::List(selectors)) => tree::list(entry.node.at, selectors.iter().map(retarget).collect()),
+            ("on", _) => retarget(&entry.node),
+            _ => entry.node.clone(),
+        })
+    })
+}
+
+/// A failover must not be blocked by the hosts that have failed. Fencing is the exception: only an unreachable old
+/// primary is skipped, because its lease expires, and any other failure halts the run.
+fn tolerate_failed_hosts(step: &YamlNode, point: HookPoint) -> ExpandResult<YamlNode> {
+    let Some(on) = step.get("on") else { return Ok(step.clone()) };
+    let is_on_old_primary = tree::strings(on).iter().all(|(selector, _)| selector.starts_with("old."));
+    let options = match point {
+        HookPoint::Precheck if step.entry("refuse").is_some() => json!({ "unreachable": "skip" }),
+        HookPoint::Precheck | HookPoint::BeforeStop => json!({ "unreachable": "skip", "on_failure": "continue" }),
+        HookPoint::Fence if is_on_old_primary => json!({ "unreachable": "skip" }),
+        HookPoint::Fence | HookPoint::AfterPromote => return Ok(step.clone()),
+    };
+    inherit(step, &tree::from_json(step.at, &options))
+}

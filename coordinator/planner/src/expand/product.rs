@@ -1,0 +1,190 @@
+//! Finds the products that a group file uses, and reads their files.
+//!
+//! A product is a directory with runbooks and a `product.yaml`: a group file without members and hosts, plus `settings`.
+
+use std::collections::BTreeSet;
+
+use baton_model::{
+    diagnostic::{ConfigDiagnostic, code},
+    expression::StringTemplate,
+    lint::resolve_runbook_path,
+    yaml::{SourcePosition, YamlContent, YamlNode},
+};
+use serde_json::{Value, json};
+
+use super::{
+    ExpansionInputs,
+    settings::describe_settings,
+    source::{ExpandResult, SourceFiles, error, unknown_name},
+    tree,
+};
+
+const MANIFEST: &str = "product.yaml";
+/// The keys of `product.yaml` that describe the product and do not become part of the group.
+pub const PRODUCT_KEYS: [&str; 4] = ["product", "version", "description", "settings"];
+/// The keys that only a site can know.
+const SITE_KEYS: [&str; 7] = ["group", "use", "primary", "members", "roles", "hosts", "vars"];
+
+/// A product that is compiled into `baton`.
+#[derive(Debug, Clone, Copy)]
+pub struct BuiltInProduct {
+    /// The name and version, as in `postgresql@1`.
+    pub id: &'static str,
+    /// The name and text of each file.
+    pub files: &'static [(&'static str, &'static str)],
+}
+
+/// The directory against which a file's runbook paths are resolved.
+#[derive(Debug, Clone)]
+pub enum SourceDirectory {
+    BuiltIn(BuiltInProduct),
+    /// The directory of the user's file at this path.
+    Beside(String),
+}
+
+impl SourceDirectory {
+    /// Reads and parses a file. `at` is the position that refers to it.
+    pub fn parse(
+        &self,
+        file: &str,
+        at: SourcePosition,
+        sources: &mut SourceFiles,
+        inputs: ExpansionInputs<'_>,
+    ) -> ExpandResult<YamlNode> {
+        match self {
+            Self::BuiltIn(product) => match product.files.iter().find(|(name, _)| *name == file) {
+                Some((_, text)) => sources.parse_built_in_file(&format!("{}/{file}", product.id), text),
+                None => Err(error(at, code::UNKNOWN_NAME, format!("product {} has no file {file:?}", product.id), "")),
+            },
+            Self::Beside(referrer) => {
+                let path = resolve_runbook_path(referrer, file);
+                let text = (inputs.read_file)(&path).map_err(|reason| {
+                    let remedy = "a path is relative to the file that contains it";
+                    error(at, code::UNKNOWN_NAME, format!("cannot read {path}: {reason}"), remedy)
+                })?;
+                sources.parse_user_file(&path, &text)
+            }
+        }
+    }
+}
+
+/// A product that a group file uses.
+#[derive(Debug)]
+pub struct UsedProduct {
+    pub name: String,
+    /// The name and version, as in `postgresql@1`.
+    pub id: String,
+    /// The parsed `product.yaml`.
+    pub manifest: YamlNode,
+    pub directory: SourceDirectory,
+}
+
+/// Loads the products under the `use` key of the group file at `path`.
+pub fn load_products(
+    path: &str,
+    group: &YamlNode,
+    sources: &mut SourceFiles,
+    inputs: ExpansionInputs<'_>,
+) -> ExpandResult<Vec<UsedProduct>> {
+    let Some(used) = group.get("use") else { return Ok(Vec::new()) };
+    let references = match &used.content {
+        YamlContent::List(items) if !items.is_empty() => items.as_slice(),
+        _ => std::slice::from_ref(used),
+    };
+    let mut products: Vec<UsedProduct> = Vec::new();
+    for reference in references {
+        let product = load_product(path, reference, sources, inputs)?;
+        if products.iter().any(|other| other.name == product.name) {
+            let message = format!("product {} is used twice", product.name);
+            return Err(error(reference.at, code::CONTRADICTION, message, "remove one of them"));
+        }
+        products.push(product);
+    }
+    Ok(products)
+}
+
+fn load_product(
+    group_path: &str,
+    reference: &YamlNode,
+    sources: &mut SourceFiles,
+    inputs: ExpansionInputs<'_>,
+) -> ExpandResult<UsedProduct> {
+    let written = tree::text_of(reference, "a product under \"use\"")?;
+    let directory = if written.starts_with("./") || written.starts_with("../") {
+        SourceDirectory::Beside(resolve_runbook_path(group_path, &format!("{written}/{MANIFEST}")))
+    } else {
+        let product = find_built_in(written, reference.at, inputs.built_in)?;
+        sources.record_product_use(product.id, reference.at);
+        SourceDirectory::BuiltIn(product)
+    };
+    let manifest = directory.parse(MANIFEST, reference.at, sources, inputs)?;
+    let name = manifest.get("product").and_then(YamlNode::text);
+    let version = manifest.get("version").and_then(|version| version.to_json().as_u64());
+    let (Some(name), Some(version)) = (name, version) else {
+        let remedy = "start the file with product: NAME and version: NUMBER";
+        return Err(error(manifest.at, code::MISSING_KEY, "the product has no name or no version", remedy));
+    };
+    if let Some(entry) = SITE_KEYS.iter().find_map(|key| manifest.entry(key)) {
+        let remedy = "move it to the group file; a product declares its variables under \"settings\"";
+        return Err(error(
+            entry.at,
+            code::UNKNOWN_KEY,
+            format!("a product cannot have the key {:?}", entry.key),
+            remedy,
+        ));
+    }
+    Ok(UsedProduct { name: name.to_owned(), id: format!("{name}@{version}"), manifest, directory })
+}
+
+fn find_built_in(written: &str, at: SourcePosition, built_in: &[BuiltInProduct]) -> ExpandResult<BuiltInProduct> {
+    if let Some(product) = built_in.iter().find(|product| product.id == written) {
+        return Ok(*product);
+    }
+    let name_of = |id: &str| id.split('@').next().unwrap_or_default().to_owned();
+    Err(match built_in.iter().rfind(|product| name_of(product.id) == name_of(written)) {
+        Some(latest) if written.contains('@') => {
+            let remedy = format!("upgrade baton, or use {}", latest.id);
+            error(at, code::UNKNOWN_NAME, format!("this baton does not have {written}"), remedy)
+        }
+        Some(latest) => {
+            let remedy = format!("write {}, so that a newer baton does not change the group", latest.id);
+            error(at, code::WRONG_VALUE, format!("product {written} needs a version"), remedy)
+        }
+        None => {
+            let message = format!("unknown product {written:?} (a directory starts with ./)");
+            unknown_name(at, code::UNKNOWN_NAME, message, written, built_in.iter().map(|product| product.id))
+        }
+    })
+}
+
+/// Describes a built-in product's settings, runbooks, hooks and secrets, for `baton product show`.
+pub fn describe_product(product: BuiltInProduct) -> Result<Value, Vec<ConfigDiagnostic>> {
+    let mut sources = SourceFiles::default();
+    describe(product, &mut sources).map_err(|errors| sources.diagnostics(errors))
+}
+
+fn describe(product: BuiltInProduct, sources: &mut SourceFiles) -> ExpandResult<Value> {
+    let mut files = Vec::new();
+    for (name, text) in product.files.iter().filter(|(name, _)| name.ends_with(".yaml")) {
+        files.push((*name, sources.parse_built_in_file(&format!("{}/{name}", product.id), text)?));
+    }
+    let file = |wanted: &str| files.iter().find(|(name, _)| *name == wanted).map(|(_, root)| root);
+    let description = |root: Option<&YamlNode>| Some(root?.get("description")?.text()?.to_owned());
+    let empty = tree::map(SourcePosition { line: 1, column: 1 }, Vec::new());
+    let manifest = file(MANIFEST).unwrap_or(&empty);
+    let runbooks = tree::entries_of(manifest, "runbooks")?.iter().map(|runbook| {
+        json!({ "name": runbook.key, "description": description(runbook.node.text().and_then(file)).unwrap_or_default() })
+    });
+    let templates =
+        files.iter().flat_map(|(_, root)| tree::strings(root)).filter_map(|(text, _)| StringTemplate::parse(text).ok());
+    let secrets: BTreeSet<String> =
+        templates.flat_map(|template| template.secrets().map(str::to_owned).collect::<Vec<_>>()).collect();
+    Ok(json!({
+        "product": product.id,
+        "description": description(Some(manifest)).unwrap_or_default(),
+        "settings": describe_settings(manifest)?,
+        "runbooks": runbooks.collect::<Vec<_>>(),
+        "hooks": tree::entries_of(manifest, "hooks")?.iter().map(|hook| hook.key.as_str()).collect::<Vec<_>>(),
+        "secrets": secrets,
+    }))
+}

@@ -1,0 +1,315 @@
+//! Checks a group's `vars` against the settings that its products declare, and fills in their defaults.
+//!
+//! A variable that nothing declares or reads is an error, because a misspelled setting would silently disable a check.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use baton_model::{
+    diagnostic::code,
+    expression::{ExpressionScope, escape},
+    yaml::{SourcePosition, YamlContent, YamlEntry, YamlNode},
+};
+use serde_json::{Value, json};
+
+use super::{
+    product::UsedProduct,
+    source::{ExpandResult, ExpansionError, error, unknown_name},
+    substitute::evaluate,
+    tree,
+    variables::VariableReads,
+};
+
+const DECLARATION_KEYS: [&str; 8] = ["type", "required", "default", "choices", "description", "fields", "map_of", "on"];
+const TYPES: [&str; 6] = ["string", "integer", "boolean", "list", "choice", "any"];
+/// The value of `on` for a setting of each member. Any other value is a host role.
+const ON_MEMBERS: &str = "members";
+
+/// Returns the group file with the complete `vars` of the group, its members and its hosts. `reads` has the variables
+/// that the site's own steps use, which need no declaration.
+pub fn resolve(group: &YamlNode, products: &[UsedProduct], reads: &VariableReads) -> ExpandResult<YamlNode> {
+    let declared = collect_declarations(products)?;
+    let roles = hosts_by_role(group);
+    let name_of = |key: &str| group.get(key).map_or(Value::Null, YamlNode::to_json);
+    let scope = ExpressionScope::from([
+        ("group".to_owned(), json!({ "name": name_of("group"), "primary": name_of("primary") })),
+        ("roles".to_owned(), json!(roles)),
+        ("vars".to_owned(), json!({})),
+    ]);
+    let mut resolver = SettingResolver { scope, errors: Vec::new() };
+    let select = |wanted: &dyn Fn(Option<&str>) -> bool| -> Vec<&YamlEntry> {
+        declared.iter().copied().filter(|setting| wanted(setting.node.get("on").and_then(YamlNode::text))).collect()
+    };
+    let mut resolved =
+        resolver.resolve_owner(group, &select(&|on| on.is_none()), "vars", &|name| reads.of_group(name))?;
+    for section in ["members", "hosts"] {
+        let Some(owners) = group.get(section) else { continue };
+        let owners = tree::map_values(owners, |owner| {
+            let has_role = |role: &str| roles.get(role).is_some_and(|hosts| hosts.contains(&owner.key));
+            let settings = select(&|on| match section {
+                "members" => on == Some(ON_MEMBERS),
+                _ => on.is_some_and(has_role),
+            });
+            let address = owner.node.get("address").map_or(Value::Null, YamlNode::to_json);
+            resolver.scope.insert("host".to_owned(), json!({ "name": owner.key, "address": address }));
+            let path = format!("{section}.{}.vars", owner.key);
+            resolver.resolve_owner(&owner.node, &settings, &path, &|name| reads.of_host_or_member(name))
+        })?;
+        tree::set(&mut resolved, section, owners);
+    }
+    if resolver.errors.is_empty() { Ok(resolved) } else { Err(resolver.errors) }
+}
+
+/// Returns the hosts of each role, across all members and the shared roles.
+pub fn hosts_by_role(group: &YamlNode) -> BTreeMap<String, Vec<String>> {
+    let members =
+        group.get("members").into_iter().flat_map(YamlNode::entries).filter_map(|member| member.node.get("hosts"));
+    let mut roles: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for role in members.chain(group.get("roles")).flat_map(YamlNode::entries) {
+        let hosts = roles.entry(role.key.clone()).or_default();
+        let listed = if role.node.scalar().is_some() { std::slice::from_ref(&role.node) } else { role.node.items() };
+        for host in listed.iter().filter_map(YamlNode::scalar) {
+            if !hosts.contains(&host.raw) {
+                hosts.push(host.raw.clone());
+            }
+        }
+    }
+    roles
+}
+
+/// Returns a variable's value as expressions see it. In `vars`, a literal `${` is written `$${`.
+pub fn unescape(value: &Value) -> Value {
+    match value {
+        Value::String(text) => Value::String(text.replace("$${", "${")),
+        Value::Array(items) => items.iter().map(unescape).collect(),
+        Value::Object(fields) => fields.iter().map(|(key, field)| (key.clone(), unescape(field))).collect(),
+        Value::Null | Value::Bool(_) | Value::Number(_) => value.clone(),
+    }
+}
+
+fn collect_declarations(products: &[UsedProduct]) -> ExpandResult<Vec<&YamlEntry>> {
+    let (mut declared, mut names) = (Vec::new(), BTreeSet::new());
+    for product in products {
+        for setting in tree::entries_of(&product.manifest, "settings")? {
+            check_declaration(setting, true)?;
+            if !names.insert((&setting.key, setting.node.entry("on").is_some())) {
+                let message = format!("two products declare the setting {:?}", setting.key);
+                return Err(error(setting.at, code::CONTRADICTION, message, "use only one of them"));
+            }
+            declared.push(setting);
+        }
+    }
+    Ok(declared)
+}
+
+fn check_declaration(setting: &YamlEntry, is_top_level: bool) -> ExpandResult<()> {
+    let (declaration, subject) = (&setting.node, format!("setting {:?}", setting.key));
+    tree::check_keys(declaration, &DECLARATION_KEYS[..DECLARATION_KEYS.len() - usize::from(!is_top_level)], &subject)?;
+    if let Some(kind) = declaration.get("type") {
+        let name = tree::text_of(kind, "\"type\"")?;
+        if !TYPES.contains(&name) {
+            return Err(unknown_name(
+                kind.at,
+                code::WRONG_VALUE,
+                format!("unknown type {name:?} of {subject}"),
+                name,
+                TYPES,
+            ));
+        }
+    }
+    if let Some(required) = declaration.get("required").filter(|required| !required.to_json().is_boolean()) {
+        return Err(error(required.at, code::WRONG_VALUE, "\"required\" must be true or false", ""));
+    }
+    declaration.get("on").map(|on| tree::text_of(on, "\"on\"")).transpose()?;
+    if tree::items_of(declaration, "choices")?.is_empty() == (type_of(declaration) == "choice") {
+        let remedy = "use type: choice together with a list of choices";
+        return Err(error(
+            setting.at,
+            code::CONTRADICTION,
+            format!("the type and choices of {subject} do not match"),
+            remedy,
+        ));
+    }
+    let inner = tree::entries_of(declaration, "fields")?.iter().chain(declaration.entry("map_of"));
+    inner.into_iter().try_for_each(|inner| check_declaration(inner, false))
+}
+
+fn type_of(declaration: &YamlNode) -> &str {
+    match declaration.entry("fields").or(declaration.entry("map_of")) {
+        Some(_) => "mapping",
+        None => declaration.get("type").and_then(YamlNode::text).unwrap_or("string"),
+    }
+}
+
+fn is_required(declaration: &YamlNode) -> bool {
+    declaration.get("required").is_some_and(|required| required.to_json() == true)
+}
+
+/// Resolves settings, and collects all errors so that the user can fix them in one go.
+struct SettingResolver {
+    /// What a default can read: `group`, `roles`, `host`, and the `vars` resolved so far.
+    scope: ExpressionScope,
+    errors: Vec<ExpansionError>,
+}
+
+impl SettingResolver {
+    /// Returns the group, a member or a host with its complete `vars`.
+    fn resolve_owner(
+        &mut self,
+        owner: &YamlNode,
+        settings: &[&YamlEntry],
+        path: &str,
+        is_read_by_site: &dyn Fn(&str) -> bool,
+    ) -> ExpandResult<YamlNode> {
+        let at = owner.entry("vars").or(owner.entry("use")).map_or(owner.at, |entry| entry.at);
+        let given = tree::map(at, tree::entries_of(owner, "vars")?.to_vec());
+        let vars = self.resolve_fields(&given, settings, path, is_read_by_site);
+        let mut resolved = owner.clone();
+        if !vars.entries().is_empty() {
+            tree::set(&mut resolved, "vars", vars);
+        }
+        Ok(resolved)
+    }
+
+    fn resolve_fields(
+        &mut self,
+        given: &YamlNode,
+        settings: &[&YamlEntry],
+        path: &str,
+        is_read_by_site: &dyn Fn(&str) -> bool,
+    ) -> YamlNode {
+        let known = || settings.iter().map(|setting| setting.key.as_str());
+        for entry in given
+            .entries()
+            .iter()
+            .filter(|entry| !known().any(|name| name == entry.key) && !is_read_by_site(&entry.key))
+        {
+            let message = format!("unknown setting {path}.{}", entry.key);
+            self.errors.extend(unknown_name(entry.at, code::UNKNOWN_KEY, message, &entry.key, known()));
+        }
+        let mut resolved = given.clone();
+        for setting in settings {
+            let value = self.resolve_value(
+                given.get(&setting.key),
+                &setting.node,
+                &format!("{path}.{}", setting.key),
+                given.at,
+            );
+            if let Some(Value::Object(vars)) = self.scope.get_mut("vars").filter(|_| path == "vars") {
+                vars.insert(setting.key.clone(), unescape(&value.to_json()));
+            }
+            tree::set(&mut resolved, &setting.key, value);
+        }
+        resolved
+    }
+
+    /// Returns the value of one setting: the given one, its default, or null. `at` is where the user would set it.
+    fn resolve_value(
+        &mut self,
+        given: Option<&YamlNode>,
+        declaration: &YamlNode,
+        path: &str,
+        at: SourcePosition,
+    ) -> YamlNode {
+        let fields: Vec<&YamlEntry> = declaration.get("fields").map_or(&[][..], YamlNode::entries).iter().collect();
+        let value = match (given.filter(|given| !given.is_null()), declaration.get("default")) {
+            (Some(given), _) => given.clone(),
+            (None, Some(default)) => match evaluate(default, &self.scope) {
+                Ok(value) => tree::from_json(default.at, &escape(&value)),
+                Err(errors) => {
+                    // A default that depends on an invalid setting fails too, which is not worth reporting.
+                    if self.errors.is_empty() {
+                        self.errors = errors;
+                    }
+                    tree::from_json(at, &Value::Null)
+                }
+            },
+            // A mapping whose fields are all optional always exists, so that steps can test each field for null.
+            (None, None)
+                if type_of(declaration) == "mapping"
+                    && !is_required(declaration)
+                    && !fields.iter().any(|field| is_required(&field.node)) =>
+            {
+                tree::map(at, Vec::new())
+            }
+            (None, None) => {
+                if is_required(declaration) {
+                    let description = declaration.get("description").and_then(YamlNode::text);
+                    let remedy = description.map(|text| format!("it is {text}")).unwrap_or_default();
+                    self.errors.extend(error(at, code::MISSING_KEY, format!("the setting {path} is required"), remedy));
+                }
+                tree::from_json(at, &Value::Null)
+            }
+        };
+        if value.is_null() {
+            return value;
+        }
+        if let Some(expected) = expected_type(&value, declaration) {
+            let is_text = type_of(declaration) == "string";
+            let remedy = value.scalar().filter(|_| is_text).map(|scalar| format!("quote it: {:?}", scalar.raw));
+            let message = format!("the setting {path} must be {expected}, not {}", value.to_json());
+            self.errors.extend(error(value.at, code::WRONG_VALUE, message, remedy.unwrap_or_default()));
+            return value;
+        }
+        if let Some(item) = declaration.get("map_of") {
+            let entries = value.entries().iter().map(|entry| {
+                tree::with_value(
+                    entry,
+                    self.resolve_value(Some(&entry.node), item, &format!("{path}.{}", entry.key), entry.at),
+                )
+            });
+            return tree::map(value.at, entries.collect());
+        }
+        if fields.is_empty() { value } else { self.resolve_fields(&value, &fields, path, &|_| false) }
+    }
+}
+
+/// Describes the type that the value should have, or returns `None` if it has it.
+fn expected_type(value: &YamlNode, declaration: &YamlNode) -> Option<String> {
+    let json = value.to_json();
+    let (is_valid, expected) = match type_of(declaration) {
+        "string" => (json.is_string(), "a string".to_owned()),
+        "integer" => (json.is_i64(), "an integer".to_owned()),
+        "boolean" => (json.is_boolean(), "true or false".to_owned()),
+        "list" => (matches!(value.content, YamlContent::List(_)), "a list".to_owned()),
+        "mapping" => (tree::is_map(value), "a mapping (key: value)".to_owned()),
+        "choice" => {
+            let choices = declaration.get("choices")?;
+            (choices.items().iter().any(|choice| choice.to_json() == json), format!("one of {}", choices.to_json()))
+        }
+        _ => return None,
+    };
+    (!is_valid).then_some(expected)
+}
+
+/// Lists a product's settings, with the fields of a mapping as `name.field`.
+pub fn describe_settings(manifest: &YamlNode) -> ExpandResult<Vec<Value>> {
+    fn describe(name: &str, declaration: &YamlNode, on: &Value, rows: &mut Vec<Value>) {
+        let field = |key: &str| declaration.get(key).map_or(Value::Null, YamlNode::to_json);
+        rows.push(json!({
+            "name": name,
+            "type": type_of(declaration),
+            "required": is_required(declaration),
+            "default": field("default"),
+            "choices": field("choices"),
+            "on": on,
+            "description": field("description"),
+        }));
+        for inner in declaration.get("fields").map_or(&[][..], YamlNode::entries) {
+            describe(&format!("{name}.{}", inner.key), &inner.node, on, rows);
+        }
+        if let Some(item) = declaration.get("map_of") {
+            describe(&format!("{name}.NAME"), item, on, rows);
+        }
+    }
+    let mut rows = Vec::new();
+    for setting in tree::entries_of(manifest, "settings")? {
+        check_declaration(setting, true)?;
+        describe(
+            &setting.key,
+            &setting.node,
+            &setting.node.get("on").map_or(Value::Null, YamlNode::to_json),
+            &mut rows,
+        );
+    }
+    Ok(rows)
+}

@@ -1,0 +1,86 @@
+//! Finds the variables that files read, in order to report those that nothing reads.
+
+use std::collections::BTreeSet;
+
+use baton_model::{
+    diagnostic::{ConfigDiagnostic, closest_name, code},
+    lint::{normalize_path, resolve_runbook_path},
+    yaml::{self, YamlNode},
+};
+
+use super::tree;
+
+/// Stands for every name, when an expression uses `vars` as a whole or computes the name.
+const ANY_NAME: &str = "*";
+
+/// The names of the variables that some files read.
+#[derive(Debug, Default)]
+pub struct VariableReads {
+    group: BTreeSet<String>,
+    host_or_member: BTreeSet<String>,
+}
+
+impl VariableReads {
+    /// Adds the variables that a file reads. This searches the text of its strings, because expressions appear both
+    /// inside and outside `${…}`. A mention in a message therefore counts as a read.
+    pub fn add(&mut self, file: &YamlNode) {
+        let is_word = |c: char| c.is_ascii_alphanumeric() || c == '_';
+        for (text, _) in tree::strings(file) {
+            for (start, word) in text.match_indices("vars") {
+                let (before, after) = (&text[..start], &text[start + word.len()..]);
+                if before.ends_with(is_word) || after.starts_with(is_word) {
+                    continue;
+                }
+                let name = match (after.strip_prefix('.'), after.strip_prefix("['").or(after.strip_prefix("[\""))) {
+                    (Some(rest), _) => {
+                        rest.split(|c| !is_word(c)).next().filter(|name| !rest[name.len()..].starts_with('('))
+                    }
+                    (_, Some(rest)) => {
+                        rest.split(['\'', '"']).next().filter(|name| rest[name.len()..].get(1..2) == Some("]"))
+                    }
+                    (None, None) => None,
+                };
+                let reads = if before.ends_with('.') { &mut self.host_or_member } else { &mut self.group };
+                reads.insert(name.unwrap_or(ANY_NAME).to_owned());
+            }
+        }
+    }
+
+    pub fn of_group(&self, name: &str) -> bool {
+        self.group.contains(name) || self.group.contains(ANY_NAME)
+    }
+
+    pub fn of_host_or_member(&self, name: &str) -> bool {
+        self.host_or_member.contains(name) || self.host_or_member.contains(ANY_NAME)
+    }
+}
+
+/// Warns about each variable of the group file at `path` that neither it nor its runbooks read. Such a variable is often
+/// misspelled, so that the steps that it should enable are skipped. `files` must contain the runbooks.
+pub fn unused_variable_warnings(path: &str, files: &[(String, String)]) -> Vec<ConfigDiagnostic> {
+    let parse = |wanted: &str| {
+        let (path, text) = files.iter().find(|(path, _)| normalize_path(path) == normalize_path(wanted))?;
+        yaml::parse(path, text).ok()
+    };
+    let Some(group) = parse(path).filter(|root| root.entry("members").is_some()) else { return Vec::new() };
+    let listed = group.get("runbooks").map_or(&[][..], YamlNode::entries);
+    let runbooks: Option<Vec<YamlNode>> =
+        listed.iter().map(|entry| parse(&resolve_runbook_path(path, entry.node.text()?))).collect();
+    let Some(runbooks) = runbooks.filter(|runbooks| !runbooks.is_empty()) else { return Vec::new() };
+    let mut reads = VariableReads::default();
+    runbooks.iter().chain([&group]).for_each(|file| reads.add(file));
+    let variables = group.get("vars").map_or(&[][..], YamlNode::entries);
+    let unused = variables.iter().filter(|variable| !reads.of_group(&variable.key));
+    let warnings = unused.map(|variable| ConfigDiagnostic {
+        file: path.to_owned(),
+        line: variable.at.line,
+        column: variable.at.column,
+        code: code::NO_EFFECT,
+        message: format!("nothing reads vars.{}", variable.key),
+        remedy: match closest_name(&variable.key, reads.group.iter().map(String::as_str)) {
+            Some(name) => format!("did you mean {name:?}?"),
+            None => "remove it".to_owned(),
+        },
+    });
+    warnings.collect()
+}

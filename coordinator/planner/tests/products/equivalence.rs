@@ -1,0 +1,322 @@
+//! Checks that each product behaves exactly like the plain runbooks in `deploy/runbooks`.
+//!
+//! Every runbook is planned from both, for each direction, input and set of facts. `cases/PRODUCT.yaml` lists further
+//! facts, values for required inputs, and variants of the group file. A variant is merged into the product's example
+//! (`short`), the plain group file (`plain`), or `both`.
+
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+};
+
+use baton_model::{
+    assignment::HostRole,
+    expression::{Expression, StringTemplate, TemplatePart},
+    group::Group,
+    ids::Epoch,
+    parse::{parse_group, parse_runbook},
+    runbook::Runbook,
+    time::Moment,
+    yaml,
+};
+use baton_planner::{GroupPlanningState, PlanRequest, assign::assignments, plan, sample::sample_queries};
+use serde_json::{Value, json};
+
+use crate::{expand, repository_path};
+
+/// The maximum length of a site's group file, without comments.
+const EXAMPLE_LINES_MAX: usize = 30;
+
+#[test]
+fn postgresql_product_plans_equal_plain_runbooks() {
+    assert_equivalent("postgresql", "");
+}
+
+#[test]
+fn avaya_pom_product_plans_equal_plain_runbooks() {
+    assert_equivalent("avaya-pom", "");
+}
+
+#[test]
+fn genesys_framework_product_plans_equal_plain_runbooks() {
+    assert_equivalent("genesys-framework", "");
+}
+
+#[test]
+fn horizon_daas_provider_plans_equal_plain_runbooks() {
+    assert_equivalent("horizon-daas", "-provider");
+}
+
+#[test]
+fn horizon_daas_tenant_plans_equal_plain_runbooks() {
+    assert_equivalent("horizon-daas", "-tenant");
+}
+
+#[test]
+fn persistent_chat_product_plans_equal_plain_runbooks() {
+    assert_equivalent("persistent-chat", "");
+}
+
+#[test]
+fn teradata_data_mover_product_plans_equal_plain_runbooks() {
+    assert_equivalent("teradata-data-mover", "");
+}
+
+fn read(path: &str) -> String {
+    std::fs::read_to_string(repository_path(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
+}
+
+fn to_json(text: &str) -> Value {
+    yaml::parse("file", text).unwrap_or_else(|errors| panic!("{errors:#?}")).to_json()
+}
+
+/// A group with its runbooks by name.
+struct Definition {
+    group: Group,
+    runbooks: BTreeMap<String, Runbook>,
+}
+
+impl Definition {
+    fn parse(text: &str, read_runbook: impl Fn(&str) -> String) -> Self {
+        let group = parse_group("group", text).unwrap_or_else(|errors| panic!("{errors:#?}"));
+        let parse =
+            |file: &String| parse_runbook(file, &read_runbook(file)).unwrap_or_else(|errors| panic!("{errors:#?}"));
+        let runbooks = group.runbooks.iter().map(|(name, file)| (name.to_string(), parse(file))).collect();
+        Self { group, runbooks }
+    }
+}
+
+/// `suffix` selects one of several group files, as in `example-tenant.yaml` and `group-tenant.yaml`.
+fn assert_equivalent(product: &str, suffix: &str) {
+    let example = read(&format!("deploy/products/{product}/1/example{suffix}.yaml"));
+    assert!(example.lines().filter(|line| !line.trim_start().starts_with('#')).count() <= EXAMPLE_LINES_MAX);
+    let plain_group = read(&format!("deploy/runbooks/{product}/group{suffix}.yaml"));
+    let cases = to_json(&read(&format!("coordinator/planner/tests/products/cases/{product}{suffix}.yaml")));
+    let list =
+        |key: &str, first: Value| std::iter::once(first).chain(cases[key].as_array().cloned().unwrap_or_default());
+    let mut planned = BTreeSet::new();
+    for (number, variant) in list("variants", json!({})).enumerate() {
+        let patched = |text: &str, side: &str| match number {
+            0 => text.to_owned(),
+            _ => patch(patch(to_json(text), &variant["both"]), &variant[side]).to_string(),
+        };
+        let expansion = expand(&[("example.yaml", &patched(&example, "short"))])
+            .unwrap_or_else(|errors| panic!("variant {number}:\n{errors}"));
+        let short = Definition::parse(&expansion.files[0].1, |file| {
+            expansion.files.iter().find(|(path, _)| path == file).expect("an expanded runbook").1.clone()
+        });
+        let plain = Definition::parse(&patched(&plain_group, "plain"), |file| {
+            read(&format!("deploy/runbooks/{product}/{file}"))
+        });
+        assert_same(&format!("variant {number}"), &describe_group(&plain), &describe_group(&short));
+        let members = || plain.group.members.keys().cloned();
+        for (name, runbook) in &plain.runbooks {
+            for (primary, facts) in
+                members().flat_map(|primary| list("facts", json!({})).map(move |facts| (primary.clone(), facts)))
+            {
+                let facts = serde_json::from_value(facts).expect("facts are a mapping");
+                let state = GroupPlanningState {
+                    primary,
+                    epoch: Epoch(4),
+                    revision: 1,
+                    facts,
+                    member_statuses: BTreeMap::new(),
+                };
+                let targets: Vec<_> = match runbook.has_transfer() {
+                    true => members().filter(|member| *member != state.primary).map(Some).collect(),
+                    false => vec![None],
+                };
+                for (to, inputs) in targets.iter().flat_map(|to| {
+                    input_combinations(&plain.group, runbook, &cases["inputs"])
+                        .into_iter()
+                        .map(move |inputs| (to, inputs))
+                }) {
+                    let request = PlanRequest {
+                        runbook: name.parse().expect("a name"),
+                        to: to.clone(),
+                        inputs,
+                        reason: "a test".to_owned(),
+                        overrides: runbook.window.iter().map(|_| ("window".to_owned(), "a test".to_owned())).collect(),
+                        accepted_data_loss: true,
+                        now: Moment(1_790_000_000_000),
+                    };
+                    let [expected, actual] = [&plain, &short].map(|side| describe_plan(side, name, &state, &request));
+                    let case = format!(
+                        "variant {number}, {name}, from {} to {to:?}, {:?}, facts {:?}",
+                        state.primary, request.inputs, state.facts
+                    );
+                    assert_same(&case, &expected, &actual);
+                    planned.extend(expected.get("stages").map(|_| name.clone()));
+                }
+            }
+        }
+    }
+    let listed: BTreeSet<String> =
+        to_json(&plain_group)["runbooks"].as_object().expect("runbooks").keys().cloned().collect();
+    assert_eq!(planned, listed, "every runbook must be planned successfully at least once");
+}
+
+/// Merges mappings, and removes the keys whose patch is null.
+fn patch(target: Value, changes: &Value) -> Value {
+    match (target, changes) {
+        (target, Value::Null) => target,
+        (Value::Object(mut fields), Value::Object(changes)) => {
+            for (key, change) in changes {
+                let old = fields.remove(key).unwrap_or(Value::Null);
+                fields.extend((!change.is_null()).then(|| (key.clone(), patch(old, change))));
+            }
+            Value::Object(fields)
+        }
+        (_, replacement) => replacement.clone(),
+    }
+}
+
+fn input_combinations(group: &Group, runbook: &Runbook, given: &Value) -> Vec<BTreeMap<String, String>> {
+    let mut combinations = vec![BTreeMap::new()];
+    for (name, input) in &runbook.inputs {
+        let mut values: Vec<Option<String>> = match json!(input.kind).as_str() {
+            Some("boolean") => vec![Some("true".to_owned()), Some("false".to_owned())],
+            Some("choice") => input.choices.iter().map(|choice| Some(choice.clone())).collect(),
+            Some("member") => group.members.keys().map(|member| Some(member.to_string())).collect(),
+            _ => given[name].as_array().into_iter().flatten().map(|value| value.as_str().map(str::to_owned)).collect(),
+        };
+        if values.is_empty() || (!input.required && input.default.is_none()) {
+            values.push(None);
+        }
+        let extend = |inputs: &BTreeMap<String, String>, value: &Option<String>| {
+            inputs.clone().into_iter().chain(value.clone().map(|value| (name.clone(), value))).collect()
+        };
+        combinations =
+            combinations.iter().flat_map(|inputs| values.iter().map(|value| extend(inputs, value))).collect();
+    }
+    combinations
+}
+
+/// Returns what agents and coordinators do with a group apart from runs: probes, stop actions, samples and policies.
+fn describe_group(definition: &Definition) -> Value {
+    let Definition { group, runbooks } = definition;
+    let state = GroupPlanningState {
+        primary: group.primary.clone(),
+        epoch: Epoch(1),
+        revision: 1,
+        facts: BTreeMap::new(),
+        member_statuses: BTreeMap::new(),
+    };
+    let samples = sample_queries(group, &state).into_iter().map(|query| {
+        let action = query.action.expect("the sample is valid");
+        let rules = [query.role, query.follows].map(|rule| rule.map(|rule| rule.to_string()));
+        json!([
+            query.sample,
+            query.host,
+            query.every,
+            action.action,
+            action.params,
+            rules,
+            format!("{:?}", query.replication)
+        ])
+    });
+    let headers = runbooks.iter().map(|(name, runbook)| {
+        let rules = runbook.target.iter().chain(&runbook.require).map(|rule| &rule.guard);
+        let header = json!([
+            runbook.name,
+            format!("{:?}", runbook.inputs),
+            runbook.tried_with,
+            runbook.window,
+            rules.collect::<Vec<_>>()
+        ]);
+        (name.clone(), header)
+    });
+    json!({
+        "assignments": assignments(group, &state, |_| HostRole::Primary),
+        "without_alert": baton_planner::assign::components_without_alert(group, &state),
+        "samples": samples.collect::<Vec<_>>(),
+        "runbooks": headers.collect::<BTreeMap<_, _>>(),
+        "policies": [json!(group.automatic), json!(group.lease), json!(group.windows), json!(group.alike), json!(group.members.keys().collect::<Vec<_>>())],
+    })
+}
+
+/// Returns a plan, or its error, in a form that does not depend on how its expressions are spelled.
+fn describe_plan(definition: &Definition, runbook: &str, state: &GroupPlanningState, request: &PlanRequest) -> Value {
+    let mut plan = match plan(&definition.group, &definition.runbooks[runbook], state, request) {
+        Ok(plan) => json!(plan),
+        Err(fault) => return json!([fault.code, fault.message]),
+    };
+    let fields = plan.as_object_mut().expect("a plan is an object");
+    fields.remove("runbook_digest");
+    let scope = fields.remove("scope").expect("a plan has a scope");
+    normalize(&mut plan, &scope);
+    plan
+}
+
+fn normalize(value: &mut Value, scope: &Value) {
+    match value {
+        Value::Object(fields) if fields.get("condition") == Some(&json!("never")) => drop(fields.remove("expression")),
+        Value::Object(fields) if fields.get("condition") == Some(&json!("deferred")) => {
+            let source = fields["expression"].as_str().expect("an expression");
+            *value = describe_expression(&Expression::parse(source).expect("a valid expression"), scope);
+        }
+        Value::Object(fields) => fields.values_mut().for_each(|field| normalize(field, scope)),
+        Value::Array(items) => items.iter_mut().for_each(|item| normalize(item, scope)),
+        Value::String(text) => {
+            let Some(template) = StringTemplate::parse(text).ok().filter(|template| template.expressions().count() > 0)
+            else {
+                return;
+            };
+            let parts = template.parts.iter().map(|part| match part {
+                TemplatePart::Expression(expression) => describe_expression(expression, scope),
+                other => json!(format!("{other:?}")),
+            });
+            *value = parts.collect();
+        }
+        Value::Null | Value::Bool(_) | Value::Number(_) => {}
+    }
+}
+
+/// Describes an expression that is evaluated during the run: its source, and the values that it will read.
+fn describe_expression(expression: &Expression, scope: &Value) -> Value {
+    let values = expression.paths().into_iter().filter(|path| path[0] == "vars").map(|path| {
+        (path.join("."), json!(scope.pointer(&format!("/{}", path.join("/"))).into_iter().collect::<Vec<_>>()))
+    });
+    json!({ "source": expression.source(), "reads": values.collect::<BTreeMap<_, _>>() })
+}
+
+/// Returns an expression's syntax tree without node ids, so that whitespace and redundant parentheses do not matter.
+fn syntax_tree(source: &Value) -> String {
+    thread_local!(static TREES: RefCell<BTreeMap<String, String>> = RefCell::default());
+    let source = source.as_str().unwrap_or_default();
+    let parse = || {
+        let tree = format!("{:?}", cel::parser::Parser::new().parse(source));
+        tree.split("id: ").map(|part| part.trim_start_matches(|c: char| c.is_ascii_digit())).collect()
+    };
+    TREES.with_borrow_mut(|trees| trees.entry(source.to_owned()).or_insert_with(parse).clone())
+}
+
+/// Panics with the path of the first difference.
+fn assert_same(place: &str, plain: &Value, short: &Value) {
+    match (plain, short) {
+        _ if plain == short => {}
+        (Value::Object(expected), Value::Object(actual)) if expected.contains_key("reads") => assert!(
+            expected.get("reads") == actual.get("reads")
+                && (plain["source"] == short["source"]
+                    || syntax_tree(&plain["source"]) == syntax_tree(&short["source"])),
+            "{place}:\nplain: {} with {}\nshort: {} with {}",
+            plain["source"],
+            plain["reads"],
+            short["source"],
+            short["reads"]
+        ),
+        (Value::Object(expected), Value::Object(actual)) => {
+            let step = expected.get("id").map(|id| format!(" (step {id}: {})", plain["name"])).unwrap_or_default();
+            for key in expected.keys().chain(actual.keys()).collect::<BTreeSet<_>>() {
+                assert_same(&format!("{place}{step}.{key}"), &plain[key], &short[key]);
+            }
+        }
+        (Value::Array(expected), Value::Array(actual)) => {
+            for index in 0..expected.len().max(actual.len()) {
+                assert_same(&format!("{place}[{index}]"), &plain[index], &short[index]);
+            }
+            assert_eq!(expected.len(), actual.len(), "{place}: different lengths");
+        }
+        _ => panic!("{place}:\nplain: {plain}\nshort: {short}"),
+    }
+}

@@ -1,0 +1,97 @@
+//! Tests where hook steps are inserted, and what they may do.
+
+use serde_json::{Value, json};
+
+use crate::{SITE, expand, expanded_file};
+
+const HOOKS: &str = "hooks:
+  precheck: [{ name: H precheck, on: app, service.running: { name: shop } }]
+  before_stop: [{ name: H stop, on: app, service.stop: { name: shop }, register: stopped }]
+  fence: [{ name: H fence, on: old.database, service.stop: { name: ip } }]
+  after_promote:
+    - { name: H start, on: new.database, service.start: { name: \"${new.name}\" } }
+    - { name: H planned, only: planned, when: stopped != null, on: app, service.start: { name: shop } }
+";
+
+fn postgresql_runbook(products: &str, name: &str) -> Value {
+    let group = format!("{SITE}use: {products}\nvars: {{ version: 15 }}\n{HOOKS}");
+    expanded_file(&expand(&[("orders.yaml", &group)]).unwrap_or_else(|errors| panic!("{errors}")), name)
+}
+
+/// Returns the first two words of each step's name.
+fn outline(steps: &Value) -> Vec<String> {
+    let names = steps.as_array().expect("steps").iter().map(|step| step["name"].as_str().unwrap_or("transfer"));
+    names.map(|name| name.split(' ').take(2).collect::<Vec<_>>().join(" ")).collect()
+}
+
+#[test]
+fn site_hooks_stop_before_add_ons_and_start_after_them() {
+    let runbook = postgresql_runbook("[postgresql@1, pgbouncer@1]", "switchover");
+    assert_eq!(outline(&runbook["prechecks"]), ["Check that", "H precheck"]);
+    let expected = "H stop|Pause PgBouncer|Stop the|Check that|H fence|transfer|Promote the|Point PgBouncer|Reload and|H start|H planned|Point the";
+    assert_eq!(outline(&runbook["steps"])[..12].join("|"), expected);
+}
+
+#[test]
+fn hook_results_do_not_overwrite_results_of_the_runbook() {
+    let steps = &postgresql_runbook("postgresql@1", "switchover")["steps"];
+    assert_eq!([&steps[0]["register"], &steps[1]["register"]], ["site_hook_stopped", "stopped"]);
+    assert_eq!(steps[7]["when"], "site_hook_stopped != null");
+}
+
+#[test]
+fn forced_runbook_tolerates_failed_hosts_but_not_failed_fencing() {
+    let runbook = postgresql_runbook("postgresql@1", "force");
+    assert_eq!(
+        outline(&runbook["steps"]),
+        ["H stop", "Stop the", "H fence", "transfer", "Promote the", "H start", "Point the"]
+    );
+    let options = |step: &Value| json!([step["unreachable"], step["on_failure"]]);
+    assert_eq!(options(&runbook["steps"][0]), json!(["skip", "continue"]));
+    assert_eq!(options(&runbook["steps"][2]), json!(["skip", null]));
+    assert_eq!(options(&runbook["steps"][5]), json!([null, null]));
+}
+
+#[test]
+fn runbook_without_transfer_runs_marked_hook_on_current_primary() {
+    let steps = postgresql_runbook("postgresql@1", "start")["steps"].clone();
+    let hooks: Vec<&Value> =
+        steps.as_array().expect("steps").iter().filter(|step| step["name"].to_string().starts_with("\"H ")).collect();
+    assert_eq!(
+        hooks,
+        [&json!({ "name": "H start", "on": "old.database", "service.start": { "name": "${old.name}" } })]
+    );
+}
+
+#[test]
+fn hooks_are_inserted_into_a_sites_own_plain_runbook() {
+    let group = format!("{SITE}runbooks: {{ move: move.yaml }}\n{HOOKS}");
+    let runbook = "runbook: move\ndefaults: { service.stop: { manager: sysv } }\nsteps: [role.transfer: {}]";
+    let expansion = expand(&[("orders.yaml", &group), ("move.yaml", runbook)]).expect("valid");
+    let steps = &expanded_file(&expansion, "move")["steps"];
+    assert_eq!(outline(steps), ["H stop", "H fence", "transfer", "H start", "H planned"]);
+    assert_eq!(steps[0]["service.stop"], json!({ "name": "shop" }), "a hook does not see the runbook's defaults");
+}
+
+#[test]
+fn error_in_hook_is_reported_once_at_its_line_in_the_group_file() {
+    for (hook, expected) in [
+        ("after_promte: []", "11:3: BTN-0003 unknown hook \"after_promte\"; did you mean \"after_promote\"?"),
+        (
+            "fence: [{ on: ap, service.stop: { name: a } }]",
+            "11:17: BTN-0007 no host in group \"orders\" has the host role \"ap\"; did you mean \"app\"?",
+        ),
+        ("fence: [{ on: app, service.stop: { name: a, nmae: b } }]", "11:47: BTN-0003 unknown key \"nmae\""),
+        ("fence: [role.transfer: {}]", "11:11: BTN-0009 a hook cannot use \"role.transfer\""),
+        ("fence: [{ on: app, pg.state: {}, keep: waited }]", "11:36: BTN-0009 a hook cannot use \"keep\""),
+        ("fence: [{ when: stopped != null, confirm: x }]", "11:19: BTN-0007 \"stopped\" is not defined in a hook"),
+        ("fence: [{ only: planed, confirm: x }]", "11:19: BTN-0005 invalid value \"planed\" for \"only\""),
+    ] {
+        let group = format!("{SITE}use: postgresql@1\nvars: {{ version: 15 }}\nhooks:\n  {hook}\n");
+        let errors = expand(&[("orders.yaml", &group)]).expect_err(hook);
+        assert!(
+            errors.starts_with(&format!("orders.yaml:{expected}")) && errors.lines().count() == 1,
+            "{hook}\n{errors}"
+        );
+    }
+}

@@ -1,0 +1,82 @@
+//! Tests the expansion of short group files, and the products in `deploy/products`.
+
+use std::path::PathBuf;
+
+use baton_model::{diagnostic::ConfigDiagnostic, lint::check_files};
+use baton_planner::{
+    expand::{BuiltInProduct, Expansion, ExpansionInputs, expand_group},
+    validate::validate_files,
+};
+
+mod equivalence;
+mod hooks;
+mod language;
+mod properties;
+mod settings;
+
+fn repository_path(path: &str) -> PathBuf {
+    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)
+}
+
+/// Reads the shipped products from disk, so that a change to one needs no rebuild.
+fn shipped_products() -> &'static [BuiltInProduct] {
+    static PRODUCTS: std::sync::OnceLock<Vec<BuiltInProduct>> = std::sync::OnceLock::new();
+    let list = |directory: PathBuf| {
+        let entries = std::fs::read_dir(directory).expect("a directory").map(|entry| entry.expect("an entry"));
+        entries.map(|entry| (entry.file_name().into_string().expect("a name"), entry.path())).collect::<Vec<_>>()
+    };
+    PRODUCTS.get_or_init(|| {
+        let mut products = Vec::new();
+        for (name, directory) in list(repository_path("deploy/products")) {
+            for (version, directory) in list(directory) {
+                let read = |(name, path): (String, PathBuf)| {
+                    (&*name.leak(), &*std::fs::read_to_string(path).expect("text").leak())
+                };
+                let files: Vec<_> = list(directory).into_iter().map(read).collect();
+                products.push(BuiltInProduct { id: format!("{name}@{version}").leak(), files: files.leak() });
+            }
+        }
+        products
+    })
+}
+
+/// Expands the first file as a group file, and validates the result as `baton check` does. Errors are one per line.
+fn expand(files: &[(&str, &str)]) -> Result<Expansion, String> {
+    let read_file = |path: &str| {
+        files
+            .iter()
+            .find(|(name, _)| *name == path)
+            .map(|(_, text)| (*text).to_owned())
+            .ok_or("no such file".to_owned())
+    };
+    let format = |errors: Vec<ConfigDiagnostic>| errors.iter().map(|error| format!("{error}\n")).collect::<String>();
+    let inputs = ExpansionInputs { read_file: &read_file, built_in: shipped_products() };
+    let expansion = expand_group(files[0].0, files[0].1, inputs).map_err(format)?.expect("the file needs expansion");
+    let mut errors = check_files(&expansion.files);
+    if errors.is_empty() {
+        let fatal = validate_files(&expansion.files).into_iter().filter(|finding| finding.is_fatal);
+        errors.extend(fatal.map(|finding| finding.diagnostic));
+    }
+    let located = errors.iter().map(|error| expansion.locate(error).expect("the error is in an expanded file"));
+    match baton_model::diagnostic::sort_and_limit(located.collect()) {
+        errors if errors.is_empty() => Ok(expansion),
+        errors => Err(format(errors)),
+    }
+}
+
+/// Returns an expanded file as JSON. `name` is a runbook's name, or empty for the group file.
+fn expanded_file(expansion: &Expansion, name: &str) -> serde_json::Value {
+    let suffix = if name.is_empty() { String::new() } else { format!("/{name}.yaml") };
+    let (path, text) = expansion.files.iter().find(|(path, _)| path.ends_with(&suffix)).expect("an expanded file");
+    baton_model::yaml::parse(path, text).expect("valid YAML").to_json()
+}
+
+/// The first seven lines of a group file, without products or runbooks.
+const SITE: &str = "group: orders
+primary: a1
+members:
+  a1: { site: east, hosts: { database: pg1 } }
+  a2: { site: west, hosts: { database: pg2 } }
+roles: { app: [app1], pgbouncer: [app1] }
+hosts: { pg1: { address: 10.0.0.11 }, pg2: { address: 10.0.0.12 }, app1: { address: 10.0.0.21 } }
+";

@@ -1,0 +1,105 @@
+//! Tests `use`, typed settings, and how a group file is merged with its products.
+
+use serde_json::json;
+
+use crate::{SITE, expand, expanded_file};
+
+const PRODUCT: &str = "product: ours
+version: 3
+settings:
+  port: { type: integer, default: 80 }
+  url: { default: \"http://${group.name}:${vars.port}/\" }
+  servers: { type: list, default: \"${roles.database}\" }
+  checks: { fields: { status: { fields: { command: { type: list, required: true } } } } }
+  instance: { on: database, default: \"${host.name.size()}-${host.name}\" }
+connections:
+  sql: { on: database, host: \"${host.address}\", database: \"${host.vars.instance}\", user: baton }
+components:
+  web: { when: vars.port != 0, on: app, probe: { tcp: { host: localhost, port: \"${vars.port}\" } } }
+";
+
+fn use_own_product(rest: &str) -> Result<serde_json::Value, String> {
+    let group = format!("{SITE}use: ./ours\n{rest}");
+    expand(&[("site/orders.yaml", &group), ("site/ours/product.yaml", PRODUCT)])
+        .map(|expansion| expanded_file(&expansion, ""))
+}
+
+#[test]
+fn setting_defaults_follow_earlier_settings_and_hosts() {
+    let group = use_own_product("vars: { port: 81 }").expect("valid");
+    let expected =
+        json!({ "port": 81, "url": "http://orders:81/", "servers": ["pg1", "pg2"], "checks": { "status": null } });
+    assert_eq!((&group["vars"], &group["product"]), (&expected, &json!("ours@3")));
+    assert_eq!(group["connections"]["pg2"], json!({ "host": "10.0.0.12", "database": "3-pg2", "user": "baton" }));
+    assert_eq!(group["hosts"]["app1"], json!({ "address": "10.0.0.21" }));
+}
+
+#[test]
+fn component_is_omitted_when_its_condition_is_false() {
+    assert_eq!(use_own_product("vars: { port: 0 }").expect("valid")["components"], json!({}));
+}
+
+#[test]
+fn misspelled_and_mistyped_settings_are_all_reported() {
+    let errors =
+        use_own_product("vars:\n  prot: 1\n  url: 15\n  checks: { status: { comand: [x] } }").expect_err("invalid");
+    let expected = "site/orders.yaml:10:3: BTN-0003 unknown setting vars.prot; did you mean \"port\"?
+site/orders.yaml:11:8: BTN-0005 the setting vars.url must be a string, not 15; quote it: \"15\"
+site/orders.yaml:12:21: BTN-0004 the setting vars.checks.status.command is required
+site/orders.yaml:12:23: BTN-0003 unknown setting vars.checks.status.comand; did you mean \"command\"?
+";
+    assert_eq!(errors, expected);
+}
+
+#[test]
+fn undeclared_variable_is_accepted_if_the_sites_steps_read_it() {
+    let hook = "hooks: { fence: [{ on: app, service.stop: { name: \"${vars.shop}\" } }] }";
+    assert_eq!(use_own_product(&format!("vars: {{ shop: x }}\n{hook}")).expect("valid")["vars"]["shop"], "x");
+}
+
+#[test]
+fn group_file_overrides_and_removes_parts_of_a_product() {
+    let rest = "use: postgresql@1\nvars: { version: 15 }\nautomatic: { mode: on }\ncomponents:\nrunbooks: { patch: null, force: mine.yaml }";
+    let own = "runbook: mine\nkind: forced\nsteps: [role.transfer: {}]";
+    let expansion = expand(&[("orders.yaml", &format!("{SITE}{rest}")), ("mine.yaml", own)]).expect("valid");
+    let group = expanded_file(&expansion, "");
+    assert_eq!([&group["automatic"]["mode"], &group["automatic"]["runbook"]], ["on", "failover"]);
+    assert!(group["components"]["writes"].is_object(), "an empty section removes nothing");
+    assert!(group["runbooks"].get("patch").is_none());
+    assert_eq!(expanded_file(&expansion, "force")["runbook"], "mine");
+}
+
+#[test]
+fn errors_about_products_point_into_the_group_file() {
+    for (rest, expected) in [
+        ("use: postgresql", "8:6: BTN-0005 product postgresql needs a version; write postgresql@1"),
+        ("use: postgresql@9", "8:6: BTN-0007 this baton does not have postgresql@9"),
+        (
+            "use: postgres@1",
+            "8:6: BTN-0007 unknown product \"postgres@1\" (a directory starts with ./); did you mean \"postgresql@1\"?",
+        ),
+        ("use: postgresql@1", "8:1: BTN-0004 the setting vars.version is required; it is the major version"),
+        ("use: ./missing", "8:6: BTN-0007 cannot read missing/product.yaml"),
+        (
+            "use: postgresql@1\nvars: { version: 15 }\nrunbooks: { pach: null }",
+            "10:13: BTN-0007 cannot remove \"pach\": no product defines it; did you mean \"patch\"?",
+        ),
+        ("use: postgresql@1\nvars:\n  version: 15\n  port: 99999", "11:9: BTN-0014 "),
+    ] {
+        let errors = expand(&[("orders.yaml", &format!("{SITE}{rest}"))]).expect_err(rest);
+        assert!(errors.lines().all(|error| error.starts_with("orders.yaml:")), "{errors}");
+        assert!(errors.contains(&format!("orders.yaml:{expected}")), "{rest}\n{errors}");
+    }
+}
+
+#[test]
+fn line_endings_and_directory_do_not_change_the_expanded_text() {
+    let group = format!("# A comment\n{SITE}use: postgresql@1\nvars: {{ version: 15 }}\n");
+    let texts = |path: &str, text: &str| -> Vec<String> {
+        expand(&[(path, text)]).expect("valid").files.into_iter().map(|(_, text)| text).collect()
+    };
+    assert_eq!(
+        texts("orders.yaml", &group),
+        texts("a/b/orders.yaml", &format!("\u{feff}{}", group.replace('\n', "\r\n")))
+    );
+}
