@@ -1,0 +1,114 @@
+product: avaya-pom
+version: 1
+description: Avaya POM with an AlwaysOn availability group in one data centre
+settings:
+  ag: { required: true, description: the availability group }
+  replicas: { type: list, default: "${roles.database}", description: the connections of all replicas }
+  listener:
+    description: the listener that POM connects to
+    fields: { host: { required: true }, port: { type: integer, default: 1433 } }
+  login: { description: "POM's SQL login; omit it for a Windows group" }
+  needs:
+    description: "endpoints needed to start POM: the primary EPM (if on another server), the licence server"
+    map_of: { fields: { host: { required: true }, port: { type: integer, required: true } } }
+  service: { default: POM, description: the service that stops and starts POM }
+  primary_services: { type: list, required: true, description: the primary POM server's services }
+  aux_services: { type: list, required: true, description: each auxiliary POM server's services }
+  processes:
+    description: selects POM's processes, and none that keeps running when POM is stopped (compare "ps -ef")
+    fields: { arguments_contain: {}, user: {} }
+  # A query needs a connection to POM's database: add one, and allow it in the agents' policies.
+  checks:
+    description: queries (connection, sql, expect) or commands that replace the operator's confirmations
+    fields:
+      agentless: { description: no agent-less campaign is running, fields: { connection: {}, sql: {}, expect: {}, command: { type: list } } }
+      agents: { description: all agents are logged off, fields: { connection: {}, sql: {}, expect: {}, command: { type: list } } }
+      campaigns: { description: all campaigns are stopped, fields: { connection: {}, sql: {}, expect: {}, command: { type: list } } }
+      status:
+        description: exits 0 on the primary POM server while POM Manager shows each service as MASTER, DORMANT or RUNNING
+        fields: { command: { type: list, required: true } }
+  instance: { on: database, required: true, description: the result of SELECT @@SERVERNAME }
+  sql_host: { on: database, default: "${host.address}", description: the host name in the SQL Server certificate }
+  connection: { on: database, default: "${host.name}", description: the connection to this replica }
+# A self-signed certificate cannot be verified: install one signed by your CA (with ca_file if the hosts do not trust
+# that CA), or set tls: trust under connections.HOST.
+connections:
+  replica:
+    on: database
+    kind: sqlserver
+    host: "${host.vars.sql_host}"
+    database: master
+    user: baton
+    password: "${secret('pom-sql')}"
+    tls: verify
+    server_name: "${host.vars.instance}"
+# The replication state, for "baton status", alerts and the check before a switchover.
+samples:
+  ag: { on: database, every: 10s, action: { mssql.ag.sample: {} } }
+runbooks: { switchover: switchover.yaml, resume-data-movement: resume-data-movement.yaml, stop: stop.yaml, start: start.yaml }
+automatic:
+  manual_only: 'Avaya: "POM supports manual failover of the database within the same Data Center. Automatic failover of the database is not supported."'
+defaults:
+  mssql.ag.*: { group: "${vars.ag}", connection: "${host.vars.connection}" }
+  service.*: { name: "${vars.service}" }
+  process.running: { arguments_contain: "${vars.processes.arguments_contain}", user: "${vars.processes.user}" }
+let:
+  pom_servers: [pom-primary, pom-aux]
+  has_process_selector: "${vars.processes.arguments_contain != null || vars.processes.user != null}"
+  primary_ready: { ready: { services: "${vars.primary_services}", within: 15m } }
+  aux_ready: { ready: { services: "${vars.aux_services}", within: 15m } }
+blocks:
+  check_stopped:
+    optional: { hint: null, guard: null }
+    steps:
+      - { name: Check that POM is stopped on every POM server, on: "${pom_servers}", service.stopped: {}, refuse: "${hint}", guard: "${guard}" }
+  # An operator may have started a POM service individually. Retry, because POM's own scripts also match briefly.
+  check_no_process:
+    steps:
+      - name: Check that no POM process remains on any POM server
+        when: has_process_selector
+        on: "${pom_servers}"
+        process.running: { running: false }
+        retry: { attempts: 10, delay: 3s }
+  stop_pom:
+    steps:
+      - hook: before_stop
+      # An abort undoes these in reverse order, so the primary POM server starts first, as Avaya requires.
+      - timeout: 10m
+        together:
+          - { name: Stop the POM services on the auxiliary POM servers, on: pom-aux, service.stop: {}, undo: { service.start: "${aux_ready}" } }
+          - { name: Stop the POM services on the primary POM server, on: pom-primary, service.stop: {}, undo: { service.start: "${primary_ready}" } }
+      - together: [{ include: check_stopped }, { include: check_no_process }]
+  start_primary:
+    steps:
+      - { name: Start the primary POM server and wait till all its services are in running status, on: pom-primary, service.start: "${primary_ready}", timeout: 20m }
+  start_auxiliary:
+    steps:
+      - { name: Start the auxiliary POM servers, on: pom-aux, service.start: "${aux_ready}", timeout: 20m }
+  check_services:
+    params: [title, status_title]
+    optional: { guard: null, primary_hint: null, aux_hint: null, status_hint: null, status_timeout: 10m }
+    steps:
+      - name: ${title} on the primary POM server
+        on: pom-primary
+        service.running: { ready: { services: "${vars.primary_services}" } }
+        refuse: ${primary_hint}
+        guard: ${guard}
+      - name: ${title} on the auxiliary POM servers
+        on: pom-aux
+        service.running: { ready: { services: "${vars.aux_services}" } }
+        refuse: ${aux_hint}
+        guard: ${guard}
+      - name: ${status_title}
+        when: vars.checks.status != null
+        on: pom-primary
+        wait.until: { argv: "${vars.checks.status.command}" }
+        timeout: ${status_timeout}
+        refuse: ${status_hint}
+  start_pom:
+    steps:
+      - include: start_primary
+      - include: start_auxiliary
+      - include: check_services
+        with: { title: Check that all services are running, status_title: Check the service status with the group's status command }
+      - hook: after_promote

@@ -1,0 +1,184 @@
+# "Database failover within the same Data Center" (last updated Oct 31, 2025).
+runbook: switchover
+description: Switch POM's database to the other server in the same data centre; POM is down during the run
+on_failure: rollback
+window: maintenance
+inputs:
+  pom_runs: { type: boolean, default: true, description: "set to false if POM was stopped on purpose; skips the service prechecks" }
+  resume: { type: boolean, default: false, description: "resume the previous primary's data movement before POM starts, if its server stays up" }
+target:
+  - expect: candidate.site == old.site
+    because: the database moves inside one data centre; ${candidate.name} is in ${candidate.site}, ${old.name} in ${old.site}
+let:
+  old_instance: ${old.database.vars.instance}
+  old_replica: replicas['${old_instance}']
+  old_connection: ${old.database.vars.connection}
+  start_hint: >-
+    Start POM ("baton run ${group.name} start"). If POM is running, start the stopped services in POM Manager.
+    Or correct the services in the group file.
+  stopped_hint: If POM was stopped on purpose, add -i pom_runs=false
+defaults:
+  mssql.ag.*: { replicas: "${vars.replicas}" }
+  sql.query: { connection: "${host.vars.connection}", expect: size(rows) == 1 }
+blocks:
+  check_listener:
+    params: [title]
+    optional: { hint: null }
+    steps:
+      - { name: "${title}", when: vars.listener != null, on: "${pom_servers}", wait.tcp: { host: "${vars.listener.host}", port: "${vars.listener.port}" }, refuse: "${hint}" }
+  # A query without "expect" proves nothing.
+  ask_operator:
+    params: [check, title, prompt]
+    steps:
+      - { name: "Confirm that ${title}", when: check.command == null && (check.sql == null || check.expect == null), confirm: "${prompt}" }
+  run_check:
+    params: [check, title]
+    steps:
+      - name: Check by query that ${title}
+        when: check.sql != null
+        on: old.database
+        sql.query: { connection: "${check.connection}", sql: "${check.sql}", expect: "${check.expect}" }
+      - { name: "Check by command that ${title}", when: check.command != null, on: pom-primary, wait.until: { argv: "${check.command}" }, timeout: 1m }
+  resume_old_primary:
+    steps:
+      - { name: "Resume data movement to ${item}, the previous primary", mssql.ag.resume: {} }
+      - { name: "Wait up to 10 minutes for ${item} to synchronize", mssql.ag.synchronized: { wait: true }, timeout: 10m, register: caught_up }
+      - { name: "Pause data movement to ${item} again if it has not caught up", when: caught_up == null, mssql.ag.suspend: {} }
+prechecks:
+  # Check the services that are awaited after the failover while POM still runs, so that a wrong name causes no outage.
+  - include: check_services
+    when: input.pom_runs
+    with:
+      title: Check that all POM services are running
+      guard: pom-services
+      primary_hint: ${start_hint} ${stopped_hint}
+      aux_hint: ${start_hint} If a server is powered off, remove it from the pom-aux role until it is back. ${stopped_hint}
+      status_title: Check the service status with the configured command
+      status_hint: Check the service status in POM Manager, or correct the command in the group file
+      status_timeout: 1m
+  - name: Check that vars.processes matches running POM processes
+    when: input.pom_runs && has_process_selector
+    on: ${pom_servers}
+    process.running: {}
+    refuse: Correct vars.processes in the group file. POM is running, but no process matches
+  - include: check_listener
+    timeout: 1m
+    with:
+      title: Check that every POM server can reach the database listener
+      hint: Correct vars.listener in the group file, or allow connections from the POM servers to the listener
+  - name: Check that the primary POM server can reach its dependency ${item}
+    for: "${vars.needs.map(name, name)}"
+    on: pom-primary
+    wait.tcp: { host: "${vars.needs[item].host}", port: "${vars.needs[item].port}" }
+    timeout: 1m
+    refuse: Start ${item}, or correct vars.needs in the group file
+  # SQL Server does not replicate logins. A login with the same name but a different SID has no access to POM's database.
+  - name: Check that POM's login exists on the new primary
+    when: vars.login != null
+    on: new.database
+    sql.query:
+      sql: select convert(varchar(170), sid, 2) as sid from sys.server_principals where name = @P1 and is_disabled = 0
+      params: ["${vars.login}"]
+    register: login
+    refuse: >-
+      Create the login ${vars.login} on ${new.database.vars.instance}, with the SID that it has on ${old_instance}.
+      Remove vars.login from the group file if POM logs in through a Windows group
+  - name: Check that POM's login has the same SID on both database servers
+    when: vars.login != null
+    on: old.database
+    sql.query:
+      sql: select name from sys.server_principals where name = @P1 and convert(varchar(170), sid, 2) = @P2
+      params: ["${vars.login}", "${login.rows[0].sid}"]
+  # If the target is already primary, it was promoted outside Baton, and the run only updates the recorded primary.
+  - name: Check that the availability group supports failover without data loss
+    on: new.database
+    mssql.ag.role:
+      expect: cluster_type == 'WSFC' || primary == '${host.vars.instance}'
+    refuse: >-
+      Put ${vars.ag} in a Windows cluster: CLUSTER_TYPE = NONE does not support failover without data loss.
+      Under Pacemaker (EXTERNAL) stop POM with "baton run ${group.name} stop" and let Pacemaker move the role ("pcs resource move");
+      then start this again with -i pom_runs=false --override moved=REASON
+  - name: Check that the previous primary has no writes that the new one lacks
+    when: input.resume
+    on: new.database
+    mssql.ag.role:
+      expect: "!paused.exists(copy, copy.replica == '${old_instance}' && has(copy.diverged) && copy.diverged)"
+    refuse: >-
+      A forced failover has left writes that only ${old.name} has, and resuming would discard them.
+      Omit -i resume=true, and run resume-data-movement after you have saved them
+  # Avaya does not support automatic failover: patching a server would move the database while POM is running. A failed
+  # check is only recorded, because a planned failover still works.
+  - name: Check that automatic failover is disabled on every replica
+    on: new.database
+    on_failure: continue
+    mssql.ag.role:
+      expect: replicas.all(name, has(replicas[name].error) || replicas[name].failover_mode != 'AUTOMATIC')
+  - { name: Check that every database is synchronized on the new primary, on: new.database, mssql.ag.synchronized: {}, timeout: 2m }
+
+  # These checks come last, so that little can change before POM stops.
+  - include: ask_operator
+    with:
+      check: ${vars.checks.agentless}
+      title: agent-less campaigns (email, SMS, notifications) are not running
+      prompt: Agent-less campaigns (email, SMS, notifications) are not running
+  - include: ask_operator
+    with: { check: "${vars.checks.agents}", title: all agents are logged off from the system, prompt: All agents are logged off from the system }
+  - include: ask_operator
+    with: { check: "${vars.checks.campaigns}", title: all campaigns are stopped, prompt: "All campaigns are stopped, and none is scheduled to start before POM is up again" }
+  - { include: run_check, with: { check: "${vars.checks.agentless}", title: agent-less campaigns are not running } }
+  - { include: run_check, with: { check: "${vars.checks.agents}", title: all agents are logged off } }
+  - { include: run_check, with: { check: "${vars.checks.campaigns}", title: all campaigns are stopped } }
+steps:
+  - include: stop_pom
+  # Equivalent to the Failover Wizard. Sends FAILOVER, never FORCE.
+  - name: Fail over to the secondary database server of the same data centre
+    on: new.database
+    mssql.ag.failover: {}
+    timeout: 15m
+    # Fail back before POM starts. Resume first, because the failover may have paused data movement to the old primary.
+    undo:
+      - mssql.ag.resume: { connection: "${old_connection}" }
+      - mssql.ag.synchronized: { connection: "${old_connection}", wait: true }
+      - mssql.ag.failover: { connection: "${old_connection}" }
+  - name: Check that the selected database node is Primary
+    on: new.database
+    mssql.ag.role: { is: primary, expect: "replicas[primary].databases.all(name, replicas[primary].databases[name].state == 'ONLINE')", wait: true }
+    timeout: 2m
+    register: dashboard
+  # Check before the point of no return: POM cannot work without the listener.
+  - { include: check_listener, with: { title: Check that every POM server can reach the database through the listener } }
+  - role.transfer: {}
+
+  # Record this now, in case POM fails to start. An unknown state counts as paused until a later step sees data moving.
+  - name: Record that data movement to the previous primary is paused
+    role.detached:
+      member: ${old.name}
+      because: >-
+        data movement paused on ${old.database.name}${has(dashboard.replicas[old_instance].error)
+        ? ', as far as is known: it could not be asked'
+        : dashboard.paused.exists(copy, copy.replica == old_instance) ? '' : ', as far as is known'}
+  # Resuming while POM is stopped avoids resume-data-movement and its second outage. With no writes, there is little to
+  # send. If the server is already down for patching, POM still starts and the group stays limited.
+  - { include: resume_old_primary, for: "${input.resume ? [old.name] : []}", on: old.database, unreachable: skip, on_failure: continue }
+
+  # Start POM as soon as its database is online, and check the previous primary in parallel.
+  - together:
+      - include: start_primary
+      - name: Check data movement to the previous primary
+        on: new.database
+        mssql.ag.role:
+          # Right after a failover, a database may briefly be neither paused nor synchronizing.
+          expect: >-
+            has(${old_replica}.error) || paused.exists(copy, copy.replica == '${old_instance}')
+            || size(${old_replica}.databases) > 0 && ${old_replica}.databases.all(name,
+            ${old_replica}.databases[name].synchronization_state != 'NOT SYNCHRONIZING')
+          wait: true
+        timeout: 1m
+        on_failure: continue
+        register: copies
+  - name: Mark the previous primary as rejoined
+    when: copies != null && !has(copies.replicas[old_instance].error) && !copies.paused.exists(copy, copy.replica == old_instance)
+    role.rejoined: { member: "${old.name}" }
+  - include: start_auxiliary
+  - include: check_services
+    with: { title: Verify that all services started, status_title: Verify the service status again with the configured command }
