@@ -1,0 +1,162 @@
+# The active daemon, REST service, repository, ActiveMQ, or all agents are unavailable. Baton starts this runbook
+# automatically, and it has no prompts. To start it manually: baton failover GROUP --reason "…".
+# Unreachable servers are skipped: their agents stop exclusive components when the lease expires, and the role moves
+# only after that. Unreplicated data stays in the old repository, and switchback saves it.
+runbook: failover
+description: Stop Data Mover on the primary servers and start it on the secondary ones
+kind: forced
+let:
+  primary: { member: old, title: primary }
+  secondary: { member: new, title: secondary }
+  wait_for_repository: { connection: repository, sql: "${ping.sql}", expect: "${ping.expect}", wait: true }
+prechecks:
+  # Accepting data loss overrides the readiness check of the secondary repository. In these two states it could not
+  # serve at all.
+  - name: Check that the secondary repository is running
+    when: accepted_data_loss
+    on: new.repository
+    unreachable: skip
+    sql.query: "${wait_for_repository}"
+    timeout: 1m
+    refuse: The repository on ${new.repository.name} does not respond. Start it first, or restart it if it hangs
+    guard: repository
+  - name: Check that no lock blocks the subscription
+    when: replicates && accepted_data_loss
+    on: new.repository
+    unreachable: skip
+    sql.query:
+      sql: select unnest(pg_blocking_pids(pid)) as blocking_pid from pg_stat_subscription where subname = $1
+      params: ["${subscription}"]
+      expect: size(rows) == 0
+      wait: true
+    timeout: 1m
+    refuse: >-
+      End the session that holds the lock on ${new.repository.name} first:
+      select pg_terminate_backend(unnest(pg_blocking_pids(pid))) from pg_stat_subscription
+    guard: lock
+  # Do not stop the primary side if the secondary cannot start.
+  - name: Check that the repository responds on the secondary server
+    on: new.repository
+    sql.query: "${wait_for_repository}"
+    timeout: 1m
+  - name: Check that Baton may disable the subscription
+    when: replicates
+    on: new.repository
+    sql.query:
+      sql: >-
+        select pg_has_role(subowner, 'USAGE') as allowed from pg_subscription
+        where subname = $1 and subdbid = (select oid from pg_database where datname = current_database())
+      params: ["${subscription}"]
+      expect: rows.all(row, row.allowed)
+  # The group's replication sample decides whether the secondary repository is ready. The remaining prechecks detect
+  # less, and are the only protection for a group without that sample.
+  - name: Check that the subscription is enabled and its initial copy is complete
+    when: replicates && !accepted_data_loss
+    on: new.repository
+    sql.query:
+      sql: >-
+        select subenabled as enabled,
+        (select count(*) from pg_subscription_rel where srsubid = one.oid and srsubstate <> 'r') as copying
+        from pg_subscription one where subname = $1 and subdbid = (select oid from pg_database where datname = current_database())
+      params: ["${subscription}"]
+      expect: size(rows) == 1 && rows[0].enabled && rows[0].copying == 0
+  - name: Read the replication lag, if the primary repository responds
+    when: replicates
+    on: old.repository
+    unreachable: skip
+    on_failure: continue
+    timeout: 10s
+    sql.query:
+      sql: >-
+        select coalesce(max(pg_wal_lsn_diff(pg_current_wal_lsn(), confirmed_flush_lsn)), -1)::bigint as behind,
+        coalesce(bool_or(active), false) as active from pg_replication_slots where slot_name = $1
+      params: ["${slot}"]
+    register: unsent
+  - name: Check that the replication lag is at most behind_max
+    when: unsent != null && !accepted_data_loss
+    on: new.repository
+    sql.query:
+      connection: repository
+      sql: select $1::bigint as behind
+      params: ["${unsent.rows[0].behind}"]
+      expect: rows[0].behind >= 0 && rows[0].behind <= ${vars.replication.behind_max}
+steps:
+  - { include: stop_data_mover, with: { side: "${primary}" }, unreachable: skip, timeout: 1m, retry: "${stop_retry}" }
+  # Minimises data loss. If no subscriber is connected, there is nothing to wait for.
+  - name: Wait for the secondary repository to apply the remaining changes
+    when: unsent != null && unsent.rows[0].active
+    on: old.repository
+    unreachable: skip
+    on_failure: continue
+    timeout: 10s
+    sql.query:
+      sql: select pg_wal_lsn_diff(pg_current_wal_lsn(), confirmed_flush_lsn)::bigint as behind from pg_replication_slots where slot_name = $1
+      params: ["${slot}"]
+      expect: size(rows) == 1 && rows[0].behind <= 0
+      wait: true
+  # From here on, changes in the old repository must not be replicated to the new one.
+  - together:
+      - include: stop
+        with: { service: "${sync}", side: "${primary}", title: Stop the synchronization service }
+        unreachable: skip
+        timeout: 1m
+        retry: "${stop_retry}"
+      - include: disable_subscription
+        on: new.repository
+        with:
+          undo:
+            sql.exec:
+              statements: ["${enable_statement}"]
+              unless: { sql: select not exists (select 1 from pg_subscription where subname = $1 and not subenabled), params: ["${subscription}"] }
+  # A disabled subscription still finishes the transaction that it is applying, which may add keys.
+  - name: Wait for the apply worker to exit
+    when: replicates
+    on: new.repository
+    on_failure: continue
+    timeout: 10s
+    sql.query:
+      sql: select pid from pg_stat_subscription where subname = $1 and pid is not null
+      params: ["${subscription}"]
+      expect: size(rows) == 0
+      wait: true
+  # Logical replication does not carry sequences, so the first insert would reuse a key. This moves each sequence to the last key of
+  # every numeric column that owns it or uses it as its default, and never backwards.
+  - name: Advance the sequences of the secondary repository past the existing keys
+    when: replicates
+    on: new.repository
+    timeout: 10m
+    retry: "${stop_retry}"
+    sql.exec:
+      statements:
+        - sql: >-
+            do $do$ declare used record; begin
+            for used in select seqrelid::regclass as seq, seqincrement > 0 as ascends, seqmin, seqmax, attrelid::regclass as rel, attname
+            from (select objid, refobjid, refobjsubid from pg_depend
+            where classid = 'pg_class'::regclass and refclassid = 'pg_class'::regclass and deptype in ('a', 'i')
+            union select refobjid, adrelid, adnum from pg_depend join pg_attrdef d on d.oid = objid
+            where classid = 'pg_attrdef'::regclass and refclassid = 'pg_class'::regclass) link (seq, rel, col)
+            join pg_sequence on seqrelid = link.seq join pg_class c on c.oid = link.rel
+            join pg_attribute on attrelid = link.rel and attnum = link.col join pg_type t on t.oid = atttypid
+            where relkind in ('r', 'p') and relpersistence <> 't'
+            and coalesce(nullif(typbasetype, 0), t.oid) = any ('{int2,int4,int8,numeric}'::regtype[]) loop
+            execute format('select setval(%s, last_key) from (select %s(%I)::bigint as last_key from %s where %I between %s and %s) keys,
+            %s where last_key %s last_value', used.seq::oid, case when used.ascends then 'max' else 'min' end, used.attname, used.rel,
+            used.attname, used.seqmin, used.seqmax, used.seq, case when used.ascends then '>=' else '<=' end);
+            end loop; end $do$
+      repeatable: true
+  - { include: record_standby, with: { side: "${primary}" }, unreachable: skip }
+  # In a group with a lease, this waits until the old side has released the lease or it has expired.
+  - role.transfer:
+      detach_old: true
+      because: >-
+        failed over from ${old.name}: repositories are no longer synchronized until switchback${vars.dsa ? ', and DSA jobs fail until
+        the client handlers of source and target systems have the broker ' + new.activemq.name : ''}
+  - { include: record_active, with: { side: "${secondary}" } }
+  - { include: start_data_mover, with: { side: "${secondary}" } }
+  # Like ensure_all_running, except that synchronization stays off.
+  - together:
+      - { include: start, with: { service: "${activemq}", side: "${secondary}", title: Ensure that ActiveMQ is still running } }
+      - { include: start, with: { service: "${dsa}", side: "${secondary}", title: Ensure that the bundled DSA is still running, ready: null }, when: vars.dsa }
+      - { include: start_agents, with: { side: "${secondary}", title: Ensure that the agents are still running } }
+      - { include: start, with: { service: "${daemon}", side: "${secondary}", title: Ensure that the Data Mover daemon is still running } }
+      - { include: start, with: { service: "${rest}", side: "${secondary}", title: Ensure that the REST service is still running } }

@@ -1,0 +1,302 @@
+# Follows the vendor's "Failover Process" (Data Mover User Guide 20.01).
+product: teradata-data-mover
+version: 1
+description: Teradata Data Mover on primary and secondary servers, with automatic failover
+settings:
+  home: { default: "${group.primary}", description: "the originally active member, which is the target of switchback" }
+  services:
+    required: true
+    description: the service names in each host's service manager
+    fields:
+      daemon: { required: true, description: the service of the Data Mover daemon }
+      rest: { required: true, description: the REST service }
+      agent: { required: true, description: the service of a Data Mover agent }
+      activemq: { required: true, description: the service of ActiveMQ }
+      dsa: { description: "the service of the bundled DSA, if it is used" }
+      sync: { required: true, description: the service that monitors repository synchronization on the active side }
+  dsa: { type: boolean, default: "${vars.services.dsa != null}", description: whether the bundled DSA is used }
+  shared_agents: { type: boolean, default: true, description: "whether the agents of both sides serve whichever daemon is active, as in the vendor's setup" }
+  managers:
+    description: how services are started, stopped and queried; see "manager" of service.start
+    fields:
+      components: { type: any, default: auto, description: the manager of all services except sync }
+      sync: { type: any, default: auto, description: the manager of the sync service }
+  ports:
+    description: the TCP ports of the components
+    fields:
+      daemon: { type: integer, default: 25168, description: the daemon's port }
+      rest: { type: integer, default: 1443, description: the REST service's port }
+      agent: { type: integer, default: 25268, description: the agents' port }
+      activemq: { type: integer, default: 61616, description: ActiveMQ's port }
+      repository: { type: integer, default: 5432, description: PostgreSQL's port }
+  repository:
+    description: the repository's PostgreSQL database
+    fields:
+      database: { default: datamover, description: the database name }
+      user: { default: datamover, description: the owner of its tables }
+      sslmode: { default: verify-ca, description: PGSSLMODE of pg_dump and pg_restore }
+      ca_file: { default: /etc/baton/repository-ca.pem, description: the CA of the repositories' certificates }
+  replication:
+    required: true
+    description: the logical replication between the repositories, as set up by dmcluster. With empty names, only the sync service is used
+    fields:
+      subscription: { required: true, description: subname in pg_subscription of the secondary repository }
+      slot: { required: true, description: subslotname in pg_subscription }
+      publication: { required: true, description: the name in subpublications of pg_subscription }
+      user: { default: postgres, description: the owner of the subscription and the publication }
+      connection: { default: replication, description: the connection that alters replication }
+      behind_max: { type: integer, default: 33554432, description: "the maximum lag, in bytes of WAL, at which a failover starts without an operator" }
+      ignore_tables: { type: list, default: [], description: "deliberately unpublished tables, as schema.table. Any other makes the secondary not ready" }
+  brokers: { type: list, default: "${roles.activemq}", description: both brokers as named in broker.url of the daemon and agents }
+  settings:
+    description: the files that contain broker.url
+    fields:
+      daemon: { default: /etc/opt/teradata/datamover/daemon.properties, description: the daemon's file }
+      agent: { default: /etc/opt/teradata/datamover/agent.properties, description: the agents' file }
+  monitors: { type: list, default: [], description: "other servers on which dmcluster's monitor could run, if they have a Baton agent. List them under hosts too" }
+  # Data Mover lists jobs at https://localhost:1443/datamover/executingJobs, for example with
+  #   [/usr/bin/curl, --silent, --fail, --insecure, --header, "Accept: application/vnd.com.teradata.datamover-v1.0+json", URL]
+  jobs:
+    description: how to detect running jobs. Without it, a planned stop does not check for jobs
+    fields:
+      argv: { type: list, required: true, description: a command on the daemon's host that lists running jobs }
+      expect: { required: true, description: the condition that means none are running }
+  programs:
+    description: the programs with which switchback copies the repository
+    fields:
+      pg_dump: { default: /usr/bin/pg_dump, description: the path of pg_dump }
+      pg_restore: { default: /usr/bin/pg_restore, description: the path of pg_restore }
+  copies: { default: /var/lib/baton/data-mover, description: the directory for switchback's dumps on the repository's host }
+  daemon_properties: { description: a file in which the mode and epoch are recorded for the site's own use. Data Mover does not read it }
+  local_copies: { on: repository, default: "${vars.copies}", description: "this host's copies, if it differs" }
+  local_daemon_properties: { on: daemon, default: "${vars.daemon_properties}", description: "this host's daemon_properties, if that is set and differs" }
+  local_daemon_settings: { on: daemon, default: "${vars.settings.daemon}", description: "this host's settings.daemon, if it differs" }
+  local_agent_settings: { on: agent, default: "${vars.settings.agent}", description: "this host's settings.agent, if it differs" }
+connections:
+  repository:
+    host: "${host.address}"
+    port: "${vars.ports.repository}"
+    database: "${vars.repository.database}"
+    user: "${vars.repository.user}"
+    password: "${secret('data-mover-repository')}"
+    tls: verify
+    ca_file: "${vars.repository.ca_file}"
+  replication:
+    host: "${host.address}"
+    port: "${vars.ports.repository}"
+    database: "${vars.repository.database}"
+    user: "${vars.replication.user}"
+    password: "${secret('data-mover-replication')}"
+    tls: verify
+    ca_file: "${vars.repository.ca_file}"
+let:
+  manager: "${vars.managers.components}"
+  rest: { title: the REST service, role: rest, port: "${vars.ports.rest}", unit: { name: "${vars.services.rest}", manager: "${manager}" } }
+  daemon: { title: the Data Mover daemon, role: daemon, port: "${vars.ports.daemon}", unit: { name: "${vars.services.daemon}", manager: "${manager}" } }
+  agents: { title: the agents, role: agent, port: "${vars.ports.agent}", unit: { name: "${vars.services.agent}", manager: "${manager}" } }
+  activemq: { title: ActiveMQ, role: activemq, port: "${vars.ports.activemq}", unit: { name: "${vars.services.activemq}", manager: "${manager}" } }
+  dsa: { title: the bundled DSA, role: daemon, unit: { name: "${vars.services.dsa}", manager: "${manager}" } }
+  sync: { title: synchronization, role: repository, unit: { name: "${vars.services.sync}", manager: "${vars.managers.sync}" } }
+  subscription: "${vars.replication.subscription}"
+  slot: "${vars.replication.slot}"
+  publication: "${vars.replication.publication}"
+  replicates: "${subscription != ''}"
+  ping: { connection: repository, sql: select 1 as one, expect: "rows[0].one == 1" }
+  enable_statement: { sql: 'alter subscription "${subscription}" enable' }
+  start_retry: { attempts: 5, delay: 2s }
+  stop_retry: { attempts: 3, delay: 1s }
+defaults:
+  sql.*: { connection: "${vars.replication.connection}" }
+  file.*: { path: "${host.vars.local_daemon_properties}" }
+# An exclusive component must not run on the inactive side: the Baton agent there stops it, even if it was started
+# manually or the network is down. The repository runs on both sides.
+components:
+  daemon: { on: daemon, exclusive: true, probe: { service: "${daemon.unit}" } }
+  rest: { on: rest, exclusive: true, probe: { tcp: { host: "${host.address}", port: "${rest.port}" } }, stop: { service.stop: "${rest.unit}" } }
+  repository: { on: repository, probe: { sql: "${ping}" } }
+  activemq: { on: activemq, exclusive: true, probe: { tcp: { host: "${host.address}", port: "${activemq.port}" } }, stop: { service.stop: "${activemq.unit}" } }
+  agents: { on: agent, exclusive: "${!vars.shared_agents}", probe: { service: "${agents.unit}" } }
+  dsa: { when: vars.dsa, on: daemon, exclusive: true, probe: { service: "${dsa.unit}" } }
+  # The vendor's procedure leaves it off after a failover.
+  sync: { on: repository, exclusive: true, probe: { service: "${sync.unit}" }, alert_when: group.primary == vars.home }
+# Baton fails over automatically only if this sample shows that the secondary repository is ready.
+samples:
+  replication:
+    when: replicates
+    on: repository
+    every: 10s
+    action:
+      pg.logical.state:
+        connection: "${vars.replication.connection}"
+        publication: "${publication}"
+        subscription: "${subscription}"
+        slot: "${slot}"
+        ignore_tables: "${vars.replication.ignore_tables}"
+# The vendor's failover condition: any main component fails, or all agents do.
+automatic: { mode: observe, any: [daemon, rest, repository, activemq], all: [agents], for: 30s, grace: 1m, cooldown: 10m, runbook: failover }
+lease: { lasts: 15s, stop_within: 15s }
+runbooks: { configure: configure.yaml, failover: failover.yaml, switchback: switchback.yaml }
+# A "side" is a mapping: "member" is old, new or others, and "title" is the side's name in step names.
+blocks:
+  check_repository:
+    params: [side, server]
+    steps:
+      - name: Check that the repository responds on the ${side.title} server
+        on: "${side.member}.repository"
+        sql.query: "${ping}"
+        refuse: Start the repository on ${server}, then start this again
+  check_replication_privileges:
+    params: [publisher, subscriber]
+    steps:
+      - name: Check that Baton may alter the secondary repository's subscription
+        when: replicates
+        on: "${subscriber}"
+        sql.query:
+          sql: >-
+            select pg_has_role(subowner, 'USAGE') as allowed, subslotname = $2 and $3 = any(subpublications) as named from pg_subscription
+            where subname = $1 and subdbid = (select oid from pg_database where datname = current_database())
+          params: ["${subscription}", "${slot}", "${publication}"]
+          expect: size(rows) == 1 && rows[0].allowed && rows[0].named
+        refuse: >-
+          Set vars.replication to the result of "select subname, subslotname, subpublications from pg_subscription" in the secondary
+          repository, and make its connection log in as the subscription's owner
+      - name: Check that Baton may alter the primary repository's publication
+        when: replicates
+        on: "${publisher}"
+        sql.query:
+          sql: >-
+            select (select rolsuper or rolreplication from pg_roles where rolname = current_user) as allowed,
+            exists (select 1 from pg_publication where pubname = $1 and pg_has_role(pubowner, 'USAGE')) as published
+          params: ["${publication}"]
+          expect: rows[0].allowed && rows[0].published
+        refuse: >-
+          Make the vars.replication connection log in as the publication's owner, with the REPLICATION attribute. If the publication is missing,
+          set up replication again with dmcluster
+  check_jobs:
+    steps:
+      - name: Check that no job is running
+        when: vars.jobs != null
+        on: old.daemon
+        exec.check: { argv: "${vars.jobs.argv}", expect: "${vars.jobs.expect}" }
+        refuse: Wait for the jobs to finish, or stop them. Stopping the agents would terminate them
+        guard: jobs
+
+  # An abort starts the service again, unless undo is null.
+  stop:
+    params: [service, side]
+    optional: { title: "Stop ${service.title} on the ${side.title} server", undo: { service.start: "${service.unit}" } }
+    steps:
+      - { name: "${title}", on: "${side.member}.${service.role}", service.stop: "${service.unit}", undo: "${undo}" }
+  stop_agents:
+    params: [side]
+    optional: { undo: { service.start: "${agents.unit}" } }
+    steps:
+      - { include: stop, with: { service: "${agents}", side: "${side}", title: "Stop the agents on the ${side.title} servers", undo: "${undo}" }, unreachable: skip }
+  # An abort undoes steps in reverse order, so each service starts after its dependencies.
+  stop_data_mover:
+    params: [side]
+    steps:
+      - together:
+          - { include: stop, with: { service: "${rest}", side: "${side}" } }
+          - { include: stop, with: { service: "${daemon}", side: "${side}" } }
+          - { include: stop_agents, with: { side: "${side}" } }
+          - { include: stop, with: { service: "${dsa}", side: "${side}" }, when: vars.dsa }
+          - { include: stop, with: { service: "${activemq}", side: "${side}" } }
+
+  # Starts are retried: if no coordinator responds right after the role transfer, the Baton agent stops components that
+  # it may not run yet.
+  start:
+    params: [service, side]
+    optional:
+      title: Start ${service.title} on the ${side.title} server
+      ready: { probe: { tcp: { host: "${host.address}", port: "${service.port}" } }, within: 2m }
+    steps:
+      - name: "${title}"
+        on: "${side.member}.${service.role}"
+        retry: "${start_retry}"
+        service.start: { name: "${service.unit.name}", manager: "${service.unit.manager}", ready: "${ready}" }
+  # A failed agent does not block the start: the daemon uses the others, and the run records the failure.
+  start_agents:
+    params: [side, title]
+    steps:
+      - { include: start, with: { service: "${agents}", side: "${side}", title: "${title}" }, unreachable: skip, on_failure: continue }
+  # The daemon and agents need ActiveMQ at startup, and the REST service needs the daemon.
+  start_data_mover:
+    params: [side]
+    steps:
+      - { include: start, with: { service: "${activemq}", side: "${side}" } }
+      - together:
+          - { include: start, with: { service: "${dsa}", side: "${side}", ready: null }, when: vars.dsa }
+          - { include: start_agents, with: { side: "${side}", title: "Start the agents on the ${side.title} servers" } }
+          - { include: start, with: { service: "${daemon}", side: "${side}" } }
+      - { include: start, with: { service: "${rest}", side: "${side}" } }
+      - hook: after_promote
+  # The services may have been stopped since their start: a restarted Baton agent that reaches no coordinator within a
+  # second stops exclusive components. Services that are still running are not affected.
+  ensure_all_running:
+    params: [side]
+    steps:
+      - together:
+          - { include: start, with: { service: "${activemq}", side: "${side}", title: Ensure that ActiveMQ is still running } }
+          - { include: start, with: { service: "${dsa}", side: "${side}", title: Ensure that the bundled DSA is still running, ready: null }, when: vars.dsa }
+          - { include: start_agents, with: { side: "${side}", title: Ensure that the agents are still running } }
+          - { include: start, with: { service: "${daemon}", side: "${side}", title: Ensure that the Data Mover daemon is still running } }
+          - { include: start, with: { service: "${rest}", side: "${side}", title: Ensure that the REST service is still running } }
+          - { include: start, with: { service: "${sync}", side: "${side}", title: Ensure that synchronization is still running, ready: null } }
+
+  record_standby:
+    params: [side]
+    optional: { undo: { file.restore: {} } }
+    steps:
+      - name: Record that the ${side.title} server is standby
+        when: vars.daemon_properties != null
+        on: "${side.member}.daemon"
+        file.properties: { set: { cluster.mode: standby } }
+        undo: "${undo}"
+  record_active:
+    params: [side]
+    # The default is the epoch that the role transfer creates.
+    optional: { epoch: "${group.epoch + 1}" }
+    steps:
+      - name: Record the epoch and that the ${side.title} server is active
+        when: vars.daemon_properties != null
+        on: "${side.member}.daemon"
+        file.properties: { set: { cluster.mode: active, cluster.epoch: "${string(epoch)}" } }
+
+  disable_subscription:
+    optional: { undo: null }
+    steps:
+      - name: Disable the secondary repository's subscription
+        when: replicates
+        retry: "${stop_retry}"
+        sql.exec:
+          statements: [{ sql: 'alter subscription "${subscription}" disable' }]
+          unless: { sql: select not exists (select 1 from pg_subscription where subname = $1 and subenabled), params: ["${subscription}"] }
+        undo: "${undo}"
+  synchronize:
+    params: [side, subscriber, verb]
+    optional: { publisher: "${side.member}.repository" }
+    steps:
+      - { include: start, with: { service: "${sync}", side: "${side}", title: "${verb} synchronization from the primary server to the secondary", ready: null } }
+      - name: Enable the secondary repository's subscription
+        when: replicates
+        on: "${subscriber}"
+        retry: "${start_retry}"
+        sql.exec:
+          statements: ["${enable_statement}"]
+          unless: { sql: select exists (select 1 from pg_subscription where subname = $1 and subenabled), params: ["${subscription}"] }
+      - name: Read the WAL position of the primary repository
+        when: replicates
+        on: "${publisher}"
+        sql.query: { sql: "select pg_current_wal_flush_lsn()::text as lsn" }
+        register: written
+      # An active slot proves nothing: an apply worker that fails on a conflict connects again and again.
+      - name: Wait for the secondary repository to confirm that position
+        when: replicates
+        on: "${publisher}"
+        timeout: 10m
+        sql.query:
+          sql: select active, confirmed_flush_lsn >= $2::text::pg_lsn as confirmed from pg_replication_slots where slot_name = $1
+          params: ["${slot}", "${written.rows[0].lsn}"]
+          expect: size(rows) == 1 && rows[0].active && rows[0].confirmed
+          wait: true
