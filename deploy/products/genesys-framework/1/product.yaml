@@ -1,0 +1,256 @@
+# docs/products/genesys-framework.md maps every sentence of the vendor's page to a step.
+product: genesys-framework
+version: 1
+description: Genesys Framework on two sites, with its databases in an availability group
+settings:
+  ag: { required: true, description: the name of the availability group }
+  databases: { type: list, required: true, description: the Configuration database and the Log Message Server databases of both sites }
+  logins: { type: list, default: [], description: "the database logins of Genesys servers; each must exist at both nodes with the same SID" }
+  share: { required: true, description: "a directory that both instances can access, with a trailing separator; for reseed and add-database" }
+  nodes: { type: list, default: "${roles.database}", description: the connections to the replicas }
+  sql_user: { default: baton, description: Baton's SQL login }
+  ca_file: { description: "the CA that signed the instances' certificates, if the hosts do not trust it" }
+  services:
+    required: true
+    description: the service names in each host's service manager
+    fields:
+      sql: { default: MSSQLSERVER, description: SQL Server }
+      config: { required: true, description: the primary Master Configuration Server }
+      config-backup: { required: true, description: the backup Master Configuration Server }
+      scs: { required: true, description: the Master Solution Control Server }
+      message-server: { required: true, description: the Message Server }
+      site-scs: { required: true, description: each site's Solution Control Server }
+      config-proxy: { required: true, description: the Configuration Server Proxy }
+  programs:
+    required: true
+    description: the executable of each master service
+    fields: { config: { required: true }, scs: { required: true }, message-server: { required: true } }
+  ports:
+    required: true
+    description: the TCP port of each service
+    fields:
+      sql: { type: integer, default: 1433 }
+      config: { type: integer, required: true }
+      scs: { type: integer, required: true }
+      message-server: { type: integer, required: true }
+      config-proxy: { type: integer, required: true }
+  components: { type: list, required: true, description: "the services that a site's Solution Control Server controls, in start order" }
+  managers:
+    description: auto for the host's service manager, or your own commands (see "manager" of service.start in docs/actions.md)
+    fields:
+      sql: { type: any, default: person, description: "for SQL Server; person asks an operator to start it" }
+      site: { type: any, default: auto, description: for the master services and Solution Control Server }
+      controlled: { type: any, default: auto, description: "for the proxies and components, which Solution Control Server may start" }
+  names:
+    description: the DNS names shared by both sites' Configuration Server pairs; omit them if the proxies know the addresses of both pairs
+    fields: { config: {}, config-backup: {} }
+  point_name: { description: "a program that takes a name and an address and updates the DNS record; without it, an operator is asked" }
+  lookup: { default: /usr/bin/getent, description: getent on the proxy hosts }
+  proxy_connected: { default: /usr/local/lib/baton/proxy-connected, description: a program that exits 0 while the proxy at $1 is connected to the server at $2 }
+  licence_server:
+    on: members
+    description: the licence server that a failover to this site checks
+    fields: { host: { required: true }, port: { type: integer, required: true } }
+  dns_name: { on: database, required: true, description: the host name in the instance's certificate }
+  instance: { on: database, required: true, description: the result of SELECT @@SERVERNAME }
+  backups: { on: database, required: true, description: "a directory that the instance can write to, with a trailing separator" }
+  local_point_name: { on: config, default: "${vars.point_name}", description: "this host's point_name, if it differs" }
+  local_lookup: { on: config-proxy, default: "${vars.lookup}", description: "this host's lookup, if it differs" }
+  local_proxy_connected: { on: config-proxy, default: "${vars.proxy_connected}", description: "this host's proxy_connected, if it differs" }
+connections:
+  node:
+    on: database
+    kind: sqlserver
+    host: "${host.vars.dns_name}"
+    # The default port is left unset.
+    port: "${vars.ports.sql == 1433 ? null : vars.ports.sql}"
+    database: master
+    user: "${vars.sql_user}"
+    password: "${secret('sql')}"
+    tls: verify
+    ca_file: "${vars.ca_file}"
+    server_name: "${host.vars.instance}"
+defaults:
+  sql.query: { connection: "${host.name}" }
+  mssql.*: { connection: "${host.name}" }
+  # No "replicas" here: a step cannot remove a default, and the sample and two checks of failover query one node only.
+  mssql.ag.*: { group: "${vars.ag}" }
+  service.*: { manager: "${vars.managers.site}" }
+# These may run only at the primary site. Solution Control Server can start them outside the service manager, so they are
+# probed by process: a component is not stopped while a process remains, and the agent stops it at the other site. If
+# other services use the same executable (a proxy is also a Configuration Server), add arguments_contain to the probe.
+components:
+  confserv:
+    on: config
+    exclusive: true
+    probe: { process: { program: "${vars.programs.config}" } }
+    stop: { service.stop: { name: "${vars.services.config}" } }
+  confserv-backup:
+    on: config-backup
+    exclusive: true
+    probe: { process: { program: "${vars.programs.config}" } }
+    stop: { service.stop: { name: "${vars.services['config-backup']}" } }
+  scs-master:
+    on: scs
+    exclusive: true
+    probe: { process: { program: "${vars.programs.scs}" } }
+    stop: { service.stop: { name: "${vars.services.scs}" } }
+  message-server:
+    on: message-server
+    exclusive: true
+    probe: { process: { program: "${vars.programs['message-server']}" } }
+    stop: { service.stop: { name: "${vars.services['message-server']}" } }
+# For "baton status", alerts and the data-loss estimate of a failover.
+samples:
+  ag: { on: database, every: 10s, action: { mssql.ag.sample: {} } }
+runbooks: { start: start.yaml, failover: failover.yaml, switchback: switchback.yaml, reseed: reseed.yaml, add-database: add-database.yaml }
+automatic: { manual_only: "the vendor's procedure requires an operator's decision and may lose data" }
+let:
+  # Parts of the "expect" of mssql.ag.role.
+  others_secondary: replicas.all(r, has(replicas[r].role) && (r == primary || replicas[r].role == 'SECONDARY'))
+  all_present: size(replicas[primary].databases) == ${size(vars.databases)}
+  all_online: replicas[primary].databases.all(d, replicas[primary].databases[d].state == 'ONLINE')
+  is_synchronized: replicas[primary].databases[d].synchronization_state in ['SYNCHRONIZED', 'SYNCHRONIZING']
+  all_synchronized: replicas[primary].databases.all(d, ${is_synchronized})
+  normal_mode: ${others_secondary} && ${all_present} && ${all_synchronized}
+  is_damaged: replicas[r].databases[d].state in ['SUSPECT', 'EMERGENCY', 'OFFLINE']
+  new_instance: ${new.database.vars.instance}
+  new_databases: replicas['${new_instance}'].databases
+  # The host roles that have a shared DNS name, and the lookup of one such name.
+  named_roles: ${vars.names.filter(role, vars.names[role] != null)}
+  lookup_command: ["${host.vars.local_lookup}", ahosts, "${vars.names[item]}"]
+  is_old_address: line.startsWith('${old[item].address} ')
+  is_new_address: line.startsWith('${new[item].address} ')
+  backup_name: ${input.label}-${group.epoch}-${clock.rows[0].utc}-${item}
+  full_backup: ${vars.share}${backup_name}.bak
+  log_backup: ${vars.share}${backup_name}.trn
+blocks:
+  launch:
+    params: [role, title]
+    optional: { manager: "${vars.managers.site}", within: 5m, limit: 6m }
+    steps:
+      - name: ${title}
+        timeout: ${limit}
+        service.start:
+          name: ${vars.services[role]}
+          manager: ${manager}
+          ready: { probe: { tcp: { host: "${host.address}", port: "${vars.ports[role]}" } }, within: "${within}" }
+  # Launch the pair's primary first, so that the other server finds it and stays the backup. The backup accepts no
+  # clients until it takes over, so its port cannot be probed. The service works without it.
+  launch_backup:
+    params: [title]
+    steps:
+      - { name: "${title}", on_failure: continue, service.start: { name: "${vars.services['config-backup']}" } }
+  stop:
+    params: [role, title]
+    optional: { undo: null }
+    steps:
+      - { name: "${title}", timeout: 2m, service.stop: { name: "${vars.services[role]}" }, undo: "${undo}" }
+  launch_masters_and_point_names:
+    params: [rank, site]
+    optional: { where: "" }
+    steps:
+      - { include: launch, on: new.config, with: { role: config, title: "Launch the ${rank} live Master Configuration Server, primary${where}" } }
+      - together:
+          - { include: launch_backup, on: new.config-backup, with: { title: "Launch the ${rank} live Master Configuration Server, backup${where}" } }
+          - { include: launch, on: new.scs, with: { role: scs, title: "Launch the ${rank} live Master Solution Control Server${where}" } }
+          - { include: launch, on: new.message-server, with: { role: message-server, title: "Launch the ${rank} Message Server${where}" } }
+          - name: Point ${vars.names[item]} to ${site} with the configured command
+            when: vars.point_name != null
+            on: new.config
+            for: ${named_roles}
+            timeout: 2m
+            exec.run: { argv: ["${host.vars.local_point_name}", "${vars.names[item]}", "${new[item].address}"], repeatable: true }
+          - name: Ask the operator to point the DNS names to ${site}
+            when: size(named_roles) > 0 && vars.point_name == null
+            confirm: "Point these names to ${site}, in the name service that the proxy hosts use: ${named_roles.map(role, vars.names[role] + ' to ' + new[role].address)}"
+  check_names:
+    optional: { where: on the proxy hosts, matches: "${is_old_address} || ${is_new_address}" }
+    steps:
+      - name: Check that ${vars.names[item]} resolves ${where}
+        on: config-proxy
+        for: ${named_roles}
+        unreachable: skip
+        exec.check: { argv: "${lookup_command}", expect: "lines.exists(line, ${matches})" }
+  wait_for_names:
+    params: [site]
+    steps:
+      - name: Wait until ${vars.names[item]} resolves to ${site} on the proxy hosts
+        on: config-proxy
+        for: ${named_roles}
+        unreachable: skip
+        timeout: 15m
+        wait.until: { argv: "${lookup_command}", expect: "lines.exists(line, ${is_new_address}) && !lines.exists(line, ${is_old_address})" }
+  # Services at both sites. Include this so that a failed host does not block the others: the checks below report any
+  # service that is not running.
+  start_site_services:
+    steps:
+      - { name: Launch Solution Control Server at Sites 1 and 2, on: site-scs, service.start: { name: "${vars.services['site-scs']}" } }
+      - include: launch
+        on: config-proxy
+        with: { role: config-proxy, manager: "${vars.managers.controlled}", title: Start the Configuration Server Proxy pair at Sites 1 and 2 }
+      - name: Start the Framework site component ${item}
+        on: components
+        for: ${vars.components}
+        service.start: { name: "${item}", manager: "${vars.managers.controlled}" }
+  wait_for_proxies:
+    params: [live]
+    optional: { action: connect to the live }
+    steps:
+      - name: Wait until the Configuration Server Proxies ${action} Master Configuration Server
+        on: config-proxy
+        unreachable: skip
+        timeout: 5m
+        wait.until:
+          argv: ["${host.vars.local_proxy_connected}", "${host.address}", "${live.config.address}:${vars.ports.config}"]
+          environment: { BACKUP: "${live['config-backup'].address}:${vars.ports.config}", PROXY_PORT: "${string(vars.ports['config-proxy'])}" }
+  check_site_scs:
+    steps:
+      - name: Check that Solution Control Server is running at Sites 1 and 2
+        on: site-scs
+        unreachable: skip
+        service.running: { name: "${vars.services['site-scs']}" }
+  check_components:
+    steps:
+      - name: Check that the Framework site component ${item} is running
+        on: components
+        for: ${vars.components}
+        unreachable: skip
+        service.running: { name: "${item}", manager: "${vars.managers.controlled}" }
+  check_logins:
+    params: [where]
+    steps:
+      - name: Check that the login ${item} exists at ${where}
+        for: ${vars.logins}
+        sql.query: { sql: select name from sys.server_principals where name = @P1 and is_disabled = 0, params: ["${item}"], expect: size(rows) == 1 }
+  start_sql_server:
+    params: [node]
+    optional: { instance: "${node}" }
+    steps:
+      - name: Ask the operator to start MS SQL Server at ${node}
+        when: vars.managers.sql == 'person'
+        confirm: Start MS SQL Server at ${instance} if it is not running
+      - include: launch
+        when: vars.managers.sql != 'person'
+        with: { role: sql, manager: "${vars.managers.sql}", within: 10m, limit: 11m, title: "Start MS SQL Server at ${node}" }
+  # Backup files are never overwritten, so each run needs its own names.
+  read_clock:
+    steps:
+      - name: Read the time for the backup file names
+        on: old.database
+        sql.query: { sql: "select replace(replace(left(convert(varchar(23), getutcdate(), 126), 19), '-', ''), ':', '') as utc" }
+        register: clock
+  back_up_log:
+    steps:
+      - name: Back up the transaction log of ${item} at the Primary node
+        on: old.database
+        mssql.backup: { database: "${item}", kind: log, path: "${log_backup}", copy_only: true }
+  join:
+    steps:
+      - name: Join ${item} to the availability group at the secondary node
+        on: others.database
+        mssql.ag.join: { replicas: "${vars.nodes}", database: "${item}" }
+  wait_for_synchronizing:
+    optional: { title: Wait until the databases at the secondary node are Synchronizing }
+    steps:
+      - { name: "${title}", mssql.ag.synchronized: { replicas: "${vars.nodes}", state: synchronizing, wait: true } }

@@ -1,0 +1,150 @@
+# "Switching Back to Normal Operating Mode": Node 1 is repaired and its databases are there, with old data. If they are
+# lost, run reseed first. The run discards the writes that Node 1 had not sent before the failover. Unlike on the
+# vendor's page, Site 2 keeps serving until Node 1 has caught up, which can take hours.
+runbook: switchback
+description: Switch back to the recovered site once its node is repaired; the current primary loses no data
+kind: planned
+on_failure: rollback
+inputs:
+  label: { type: string, default: switchback, description: prefix of the backup file names }
+blocks:
+  stop_with_undo:
+    params: [role, title]
+    steps:
+      - { include: stop, with: { role: "${role}", title: "${title}", undo: { service.start: { name: "${vars.services[role]}" } } } }
+defaults:
+  mssql.ag.*: { replicas: "${vars.nodes}" }
+prechecks:
+  - name: Check that Node 2 is Primary with every database online
+    on: old.database
+    mssql.ag.role: { is: primary, expect: "${all_present} && ${all_online}" }
+  - name: Check that the availability group supports failover without data loss
+    on: old.database
+    mssql.ag.role: { expect: cluster_type == 'WSFC' }
+    refuse: "Put the group in a Windows cluster: CLUSTER_TYPE = NONE does not support failover without data loss, and with EXTERNAL only Pacemaker can move the role"
+  - include: check_names
+  # Uses the same service names and probes that later stop Site 2 and start Site 1.
+  - name: Check that ${vars.services[item]} is running at Site 2
+    on: host:${old[item].name}
+    for: [config, scs, message-server]
+    timeout: 2m
+    service.running:
+      name: ${vars.services[item]}
+      ready: { probe: { tcp: { host: "${host.address}", port: "${vars.ports[item]}" } }, within: 1m }
+    refuse: Start the service with its service manager, or correct vars.services, vars.managers and vars.ports; if the backup Configuration Server has taken over, switch the pair back
+    guard: site-serves
+  # Node 1 may still be down: the run starts it, and checks again then.
+  - name: Check that Node 1 has an undamaged copy of every database, if it is running
+    on: old.database
+    mssql.ag.role:
+      expect: >-
+        replicas.all(r, !has(replicas[r].role) || replicas[r].role != 'SECONDARY'
+        || size(replicas[r].databases) >= ${size(vars.databases)} && replicas[r].databases.all(d, !(${is_damaged})))
+    refuse: A database on ${new_instance} is damaged or has not joined. Run "baton run ${group.name} reseed" first
+  - include: read_clock
+steps:
+  # Not in the vendor's procedure: stop services that started automatically with Site 1, so that both sites are never
+  # active.
+  - { include: stop, on: new.message-server, with: { role: message-server, title: Stop the Message Server at Site 1 } }
+  - { include: stop, on: new.scs, with: { role: scs, title: Stop the Master Solution Control Server at Site 1 } }
+  - { include: stop, on: new.config, with: { role: config, title: "Stop the Master Configuration Server at Site 1, primary" } }
+  - { include: stop, on: new.config-backup, with: { role: config-backup, title: "Stop the Master Configuration Server at Site 1, backup" } }
+
+  - { include: start_sql_server, on: new.database, with: { node: Node 1, instance: "${new_instance}" } }
+  # A database that an earlier attempt resumed is already replicating. This runbook does not restore missing databases.
+  - name: Check that Node 1 is Secondary and Not Synchronizing, and Node 2 is Synchronized
+    on: new.database
+    timeout: 5m
+    mssql.ag.role:
+      is: secondary
+      expect: >-
+        primary == '${old.database.vars.instance}' && replicas[primary].databases.all(d, ${is_synchronized} && d in ${new_databases}
+        && (${new_databases}[d].synchronization_state == 'NOT SYNCHRONIZING' || !${new_databases}[d].suspended))
+      wait: true
+    register: before
+  # This rolls back the writes that Node 2 never received. SQL Server cannot back up a suspended copy first.
+  - name: Resume data movement of ${item} at Node 1
+    overwrites_data: true
+    on: new.database
+    for: ${vars.databases}
+    mssql.ag.resume: { databases: ["${item}"] }
+  - { include: wait_for_synchronizing, on: new.database, timeout: 4h, with: { title: Wait until Node 2 is Synchronized and Node 1 is Synchronizing } }
+  # Back up late, so that the backup is recent. Later writes at Site 2 are replicated to Node 1.
+  - name: Back up ${item} at Node 2
+    on: old.database
+    for: ${vars.databases}
+    mssql.backup: { database: "${item}", path: "${host.vars.backups}${backup_name}.bak", copy_only: true }
+  # Runs on Site 2's agent, like every step that an abort undoes, because Site 1 may be lost again by then.
+  - name: Change the Availability Mode of Node 1 to Synchronous
+    on: old.database
+    mssql.ag.set_mode: { replica: "${new_instance}", availability: synchronous }
+    undo: { mssql.ag.set_mode: { replica: "${new_instance}", availability: asynchronous } }
+  - name: Change the Availability Mode of Node 2 to Synchronous
+    on: old.database
+    mssql.ag.set_mode: { availability: synchronous }
+    undo: { mssql.ag.set_mode: { availability: asynchronous } }
+  # Both agents query Node 1, because both run the failover to it.
+  - name: Wait until Node 1 is Synchronized with Node 2
+    on: [old.database, new.database]
+    timeout: 4h
+    mssql.ag.synchronized: { connection: "${new.database.name}", wait: true }
+  - { name: Mark Node 1 as rejoined, role.rejoined: { member: "${new.name}" } }
+
+  - hook: before_stop
+  # The configuration cannot be changed from here until the Configuration Server at Site 1 is running.
+  - { include: stop_with_undo, on: old.message-server, with: { role: message-server, title: Stop the secondary Message Server at Site 2 } }
+  - { include: stop_with_undo, on: old.scs, with: { role: scs, title: Stop the secondary live Master Solution Control Server at Site 2 } }
+  # Stop the backup first, or it would take over from the stopped primary.
+  - { include: stop_with_undo, on: old.config-backup, with: { role: config-backup, title: "Stop the secondary live Master Configuration Server at Site 2, backup" } }
+  - include: stop
+    on: old.config
+    with:
+      role: config
+      title: Stop the secondary live Master Configuration Server at Site 2, primary
+      # Wait for readiness: an abort starts the backup next, which would take over from a primary that is not ready.
+      undo:
+        service.start: { name: "${vars.services.config}", ready: { probe: { tcp: { host: "${host.address}", port: "${vars.ports.config}" } }, within: 5m } }
+  - hook: fence
+  # Equivalent to the Failover wizard connected to Node 1. SQL Server refuses it if data would be lost. Site 2's agent
+  # sends it, and can undo it if Site 1 is lost. Site 1's agent then has nothing to do. If Site 2 is lost, skip its
+  # host, and Site 1's agent sends it.
+  - name: Fail over to Node 1
+    on: [old.database, new.database]
+    parallel: 1
+    timeout: 10m
+    mssql.ag.failover: { connection: "${new.database.name}" }
+    # Fail back. Resume first, because the failover may have paused data movement to the old primary.
+    undo:
+      - mssql.ag.resume: { connection: "${old.database.name}" }
+      - mssql.ag.synchronized: { connection: "${old.database.name}", wait: true }
+      - mssql.ag.failover: { connection: "${old.database.name}" }
+  # Tolerate an unreachable Node 2, or neither site would have a master.
+  - name: Check that Node 1 is Primary and Node 2 is Secondary
+    on: new.database
+    timeout: 2m
+    mssql.ag.role:
+      is: primary
+      expect: replicas.all(r, r == primary || !has(replicas[r].role) || replicas[r].role == 'SECONDARY') && ${all_online}
+      wait: true
+  - role.transfer: { detach_old: false }
+
+  # Start the system in normal operating mode.
+  - { include: launch_masters_and_point_names, with: { rank: main, site: Site 1 } }
+  - { include: wait_for_names, on_failure: continue, with: { site: Site 1 } }
+  - { include: start_site_services, unreachable: skip, on_failure: continue }
+  - hook: after_promote
+
+  # The outage is over at this point.
+  - { name: Change the Availability Mode of Node 1 back to Asynchronous, on: new.database, mssql.ag.set_mode: { availability: asynchronous } }
+  - { name: Change the Availability Mode of Node 2 back to Asynchronous, on: old.database, mssql.ag.set_mode: { availability: asynchronous } }
+  # Not in the vendor's procedure: the failover may have left data movement to Node 2 suspended.
+  - { name: Resume data movement to Node 2, on: old.database, mssql.ag.resume: {} }
+  - together:
+      - { include: wait_for_synchronizing, on: old.database, timeout: 1h, with: { title: Wait until the databases at Node 2 are Synchronizing } }
+      - { include: wait_for_proxies, with: { live: "${new}" } }
+      - include: check_site_scs
+      - include: check_components
+  - name: Check that Node 1 is Primary with every database Synchronized
+    on: new.database
+    timeout: 5m
+    mssql.ag.role: { is: primary, expect: "${normal_mode}", wait: true }
