@@ -2,6 +2,10 @@
 
 use baton_planner::expand::BuiltInProduct;
 
+mod unsafe_copies;
+
+pub use unsafe_copies::unsafe_copy_warnings;
+
 macro_rules! product {
     ($name:literal, $version:literal, [$($file:literal),+]) => {
         BuiltInProduct {
@@ -13,7 +17,62 @@ macro_rules! product {
 
 /// Every version of every product, ordered by name and then by version.
 pub const BUILT_IN: &[BuiltInProduct] = &[
-//LIST
+    product!(
+        "avaya-pom",
+        "1",
+        ["example.yaml", "product.yaml", "resume-data-movement.yaml", "start.yaml", "stop.yaml", "switchover.yaml"]
+    ),
+    product!(
+        "genesys-framework",
+        "1",
+        [
+            "add-database.yaml",
+            "example.yaml",
+            "failover.yaml",
+            "product.yaml",
+            "reseed.yaml",
+            "start.yaml",
+            "switchback.yaml"
+        ]
+    ),
+    product!(
+        "horizon-daas",
+        "1",
+        [
+            "enable-writes.yaml",
+            "example-provider.yaml",
+            "example-tenant.yaml",
+            "product.yaml",
+            "promote-provider.yaml",
+            "promote-tenant.yaml",
+            "rejoin.yaml",
+            "switchover.yaml"
+        ]
+    ),
+    product!("persistent-chat", "1", ["example.yaml", "failback.yaml", "failover.yaml", "product.yaml"]),
+    product!("pgbouncer", "1", ["example.yaml", "product.yaml"]),
+    product!(
+        "postgresql",
+        "1",
+        [
+            "example.yaml",
+            "failover.yaml",
+            "force.yaml",
+            "patch.yaml",
+            "product.yaml",
+            "rejoin.yaml",
+            "return.yaml",
+            "start.yaml",
+            "switch-site.yaml",
+            "switchover.yaml",
+            "synchronous.yaml"
+        ]
+    ),
+    product!(
+        "teradata-data-mover",
+        "1",
+        ["configure.yaml", "example.yaml", "failover.yaml", "product.yaml", "switchback.yaml"]
+    ),
 ];
 
 #[cfg(test)]

@@ -7,7 +7,9 @@ use baton_proto::v1::{ApplyRequest, SourceFile};
 use clap::Args;
 
 use super::{CliSession, check};
-use crate::{exit::CliExitStatus, failure::CliError, output::groups, values::OutputFormat};
+use crate::{
+    exit::CliExitStatus, failure::CliError, output::groups, products::unsafe_copy_warnings, values::OutputFormat,
+};
 
 /// Create or update groups, access rules or notification channels
 #[derive(Debug, Args)]
@@ -25,6 +27,9 @@ pub struct ApplyArgs {
 impl ApplyArgs {
     pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         let loaded_files = check::load_valid_files(session, &self.files, "nothing was applied")?;
+        for warning in unsafe_copy_warnings(&loaded_files.files) {
+            session.print_message(format!("warning: {warning}"))?;
+        }
         let mut client = session.client()?;
         let request = ApplyRequest {
             request_id: client.request_id(),

@@ -16,6 +16,7 @@ use crate::{
     failure::{CliError, code},
     files,
     output::text,
+    products::unsafe_copy_warnings,
     terminal::StdOutputStream,
     values::OutputFormat,
 };
@@ -38,6 +39,7 @@ impl CheckConfigArgs {
         warnings.extend(check_stop_verification(&loaded.files));
         warnings.extend(check_warnings(&loaded.files));
         warnings.extend(check_values(&loaded.files));
+        warnings.extend(unsafe_copy_warnings(&loaded.files));
         // Validate the files further only if they loaded without errors, because a file with errors cannot be planned.
         if loaded.diagnostics.is_empty() {
             let mut errors = Vec::new();

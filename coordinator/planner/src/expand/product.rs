@@ -173,7 +173,11 @@ fn describe(product: BuiltInProduct, sources: &mut SourceFiles) -> ExpandResult<
     let empty = tree::map(SourcePosition { line: 1, column: 1 }, Vec::new());
     let manifest = file(MANIFEST).unwrap_or(&empty);
     let runbooks = tree::entries_of(manifest, "runbooks")?.iter().map(|runbook| {
-        json!({ "name": runbook.key, "description": description(runbook.node.text().and_then(file)).unwrap_or_default() })
+        // A path that depends on a setting, as in `promote-${vars.kind}.yaml`, can select several files.
+        let prefix = runbook.node.text().and_then(|path| path.split("${").next()).unwrap_or_default();
+        let selected = files.iter().filter(|(name, _)| name.starts_with(prefix));
+        let descriptions: Vec<String> = selected.filter_map(|(_, root)| description(Some(root))).collect();
+        json!({ "name": runbook.key, "description": descriptions.join("; or: ") })
     });
     let templates =
         files.iter().flat_map(|(_, root)| tree::strings(root)).filter_map(|(text, _)| StringTemplate::parse(text).ok());

@@ -13,8 +13,10 @@ use baton_model::{
     assignment::HostRole,
     expression::{Expression, StringTemplate, TemplatePart},
     group::Group,
-    ids::Epoch,
+    ids::{Epoch, MemberName},
+    outcome::Fault,
     parse::{parse_group, parse_runbook},
+    plan::RunbookKind,
     runbook::Runbook,
     time::Moment,
     yaml,
@@ -26,6 +28,7 @@ use crate::{expand, repository_path};
 
 /// The maximum length of a site's group file, without comments.
 const EXAMPLE_LINES_MAX: usize = 30;
+const RULE_NOT_MET: &str = "BTN-0139";
 
 #[test]
 fn postgresql_product_plans_equal_plain_runbooks() {
@@ -92,10 +95,8 @@ fn assert_equivalent(product: &str, suffix: &str) {
     assert!(example.lines().filter(|line| !line.trim_start().starts_with('#')).count() <= EXAMPLE_LINES_MAX);
     let plain_group = read(&format!("deploy/runbooks/{product}/group{suffix}.yaml"));
     let cases = to_json(&read(&format!("coordinator/planner/tests/products/cases/{product}{suffix}.yaml")));
-    let list =
-        |key: &str, first: Value| std::iter::once(first).chain(cases[key].as_array().cloned().unwrap_or_default());
     let mut planned = BTreeSet::new();
-    for (number, variant) in list("variants", json!({})).enumerate() {
+    for (number, variant) in after_empty(&cases["variants"]).enumerate() {
         let patched = |text: &str, side: &str| match number {
             0 => text.to_owned(),
             _ => patch(patch(to_json(text), &variant["both"]), &variant[side]).to_string(),
@@ -109,51 +110,62 @@ fn assert_equivalent(product: &str, suffix: &str) {
             read(&format!("deploy/runbooks/{product}/{file}"))
         });
         assert_same(&format!("variant {number}"), &describe_group(&plain), &describe_group(&short));
-        let members = || plain.group.members.keys().cloned();
         for (name, runbook) in &plain.runbooks {
-            for (primary, facts) in
-                members().flat_map(|primary| list("facts", json!({})).map(move |facts| (primary.clone(), facts)))
-            {
-                let facts = serde_json::from_value(facts).expect("facts are a mapping");
-                let state = GroupPlanningState {
-                    primary,
-                    epoch: Epoch(4),
-                    revision: 1,
-                    facts,
-                    member_statuses: BTreeMap::new(),
-                };
-                let targets: Vec<_> = match runbook.has_transfer() {
-                    true => members().filter(|member| *member != state.primary).map(Some).collect(),
-                    false => vec![None],
-                };
-                for (to, inputs) in targets.iter().flat_map(|to| {
-                    input_combinations(&plain.group, runbook, &cases["inputs"])
-                        .into_iter()
-                        .map(move |inputs| (to, inputs))
-                }) {
-                    let request = PlanRequest {
-                        runbook: name.parse().expect("a name"),
-                        to: to.clone(),
-                        inputs,
-                        reason: "a test".to_owned(),
-                        overrides: runbook.window.iter().map(|_| ("window".to_owned(), "a test".to_owned())).collect(),
-                        accepted_data_loss: true,
-                        now: Moment(1_790_000_000_000),
-                    };
-                    let [expected, actual] = [&plain, &short].map(|side| describe_plan(side, name, &state, &request));
-                    let case = format!(
-                        "variant {number}, {name}, from {} to {to:?}, {:?}, facts {:?}",
-                        state.primary, request.inputs, state.facts
-                    );
-                    assert_same(&case, &expected, &actual);
-                    planned.extend(expected.get("stages").map(|_| name.clone()));
+            for (state, request) in scenarios(&plain.group, name, runbook, &cases) {
+                let [expected, actual] = [&plain, &short].map(|side| describe_plan(side, name, &state, &request));
+                if expected != actual {
+                    assert_same(&format!("variant {number}, {state:?}, {request:?}: plan"), &expected, &actual);
                 }
+                planned.extend(expected.get("stages").map(|_| name.clone()));
             }
         }
     }
     let listed: BTreeSet<String> =
         to_json(&plain_group)["runbooks"].as_object().expect("runbooks").keys().cloned().collect();
     assert_eq!(planned, listed, "every runbook must be planned successfully at least once");
+}
+
+/// Returns an empty mapping, followed by the items of a list.
+fn after_empty(list: &Value) -> impl Iterator<Item = Value> {
+    std::iter::once(json!({})).chain(list.as_array().cloned().unwrap_or_default())
+}
+
+/// Returns every combination of primary, facts, target, inputs and acceptance of data loss.
+fn scenarios(group: &Group, name: &str, runbook: &Runbook, cases: &Value) -> Vec<(GroupPlanningState, PlanRequest)> {
+    let acceptances: &[bool] = if runbook.kind == RunbookKind::Forced { &[true, false] } else { &[true] };
+    let mut all = Vec::new();
+    for primary in group.members.keys() {
+        let targets: Vec<_> = match runbook.has_transfer() {
+            true => group.members.keys().filter(|member| *member != primary).cloned().map(Some).collect(),
+            false => vec![None],
+        };
+        for inputs in input_combinations(group, runbook, &cases["inputs"]) {
+            for (to, accepted) in targets.iter().flat_map(|to| acceptances.iter().map(move |accepted| (to, accepted))) {
+                let request = PlanRequest {
+                    runbook: name.parse().expect("a name"),
+                    to: to.clone(),
+                    inputs: inputs.clone(),
+                    reason: "a test".to_owned(),
+                    overrides: runbook.window.iter().map(|_| ("window".to_owned(), "a test".to_owned())).collect(),
+                    accepted_data_loss: *accepted,
+                    now: Moment(1_790_000_000_000),
+                };
+                all.extend(after_empty(&cases["facts"]).map(|facts| (group_state(primary, facts), request.clone())));
+            }
+        }
+    }
+    all
+}
+
+fn group_state(primary: &MemberName, facts: Value) -> GroupPlanningState {
+    let facts = serde_json::from_value(facts).expect("facts are a mapping");
+    GroupPlanningState {
+        primary: primary.clone(),
+        epoch: Epoch(4),
+        revision: 1,
+        facts,
+        member_statuses: BTreeMap::new(),
+    }
 }
 
 /// Merges mappings, and removes the keys whose patch is null.
@@ -195,13 +207,7 @@ fn input_combinations(group: &Group, runbook: &Runbook, given: &Value) -> Vec<BT
 /// Returns what agents and coordinators do with a group apart from runs: probes, stop actions, samples and policies.
 fn describe_group(definition: &Definition) -> Value {
     let Definition { group, runbooks } = definition;
-    let state = GroupPlanningState {
-        primary: group.primary.clone(),
-        epoch: Epoch(1),
-        revision: 1,
-        facts: BTreeMap::new(),
-        member_statuses: BTreeMap::new(),
-    };
+    let state = group_state(&group.primary, json!({}));
     let samples = sample_queries(group, &state).into_iter().map(|query| {
         let action = query.action.expect("the sample is valid");
         let rules = [query.role, query.follows].map(|rule| rule.map(|rule| rule.to_string()));
@@ -239,13 +245,20 @@ fn describe_group(definition: &Definition) -> Value {
 fn describe_plan(definition: &Definition, runbook: &str, state: &GroupPlanningState, request: &PlanRequest) -> Value {
     let mut plan = match plan(&definition.group, &definition.runbooks[runbook], state, request) {
         Ok(plan) => json!(plan),
-        Err(fault) => return json!([fault.code, fault.message]),
+        Err(fault) => return describe_refusal(&fault),
     };
     let fields = plan.as_object_mut().expect("a plan is an object");
     fields.remove("runbook_digest");
     let scope = fields.remove("scope").expect("a plan has a scope");
     normalize(&mut plan, &scope);
     plan
+}
+
+/// Drops the parts of a planning error that depend on how the runbook is written: line numbers and the quoted rule.
+fn describe_refusal(fault: &Fault) -> Value {
+    let parts = fault.message.split(", line ").map(|part| part.trim_start_matches(|c: char| c.is_ascii_digit()));
+    let message: String = parts.collect();
+    json!([fault.code, if fault.code == RULE_NOT_MET { message.split(" (").next() } else { Some(message.as_str()) }])
 }
 
 fn normalize(value: &mut Value, scope: &Value) {

@@ -1,0 +1,20 @@
+group: desktone-provider
+description: Service provider appliances of data centre 1
+use: horizon-daas@1
+primary: a
+members:
+  a: { site: dc1, hosts: { appliance: sp-a } }
+  b: { site: dc1, hosts: { appliance: sp-b } }
+# The names must match the agents' certificates and table appliance in fdb.
+hosts:
+  sp-a: { address: 10.0.0.11 }
+  sp-b: { address: 10.0.0.12 }
+vars:
+  kind: provider
+  # Watchdogs stay stopped after a run unless each host has watchdog_scripts.
+  watchdogs: [slon_watchdog]
+  # "baton plan GROUP switchover" tests these ports on the running services.
+  ports: { dtService: 8080, av-manager: 8081, diagnose: 8082 }
+  # With av-setup-once installed on the appliances, a failover resumes automatically after a crash during av-setup:
+  # av_setup: /usr/local/lib/baton/av-setup-once
+  # av_setup_done: /var/lib/baton/av-setup.done

@@ -1,0 +1,321 @@
+product: horizon-daas
+version: 1
+description: VMware Horizon DaaS appliances older than 9.0.0, replicated by Slony-I
+settings:
+  kind: { type: choice, choices: [provider, tenant], required: true, description: "the owner of the appliances: provider or tenant" }
+  provider_hosts: { type: list, default: "${vars.kind == 'tenant' ? roles.provider : []}", description: the service provider appliances of a tenant }
+  databases: { type: list, default: "${vars.kind == 'tenant' ? ['fdb', 'edb', 'avdb'] : ['fdb']}", description: the replicated databases }
+  av_database: { default: "${vars.kind == 'tenant' ? 'avdb' : 'fdb'}", description: the database in the diagnose service's db.jdbc.url }
+  cluster: { default: slony, description: the Slony cluster name }
+  port: { type: integer, default: 5432, description: the PostgreSQL port }
+  slony_user: { default: slony, description: the database superuser that Slony logs in with }
+  watchdogs: { type: list, required: true, description: "the list of programs that restart slon, which are stopped before slon" }
+  services: { type: list, default: [dtService, av-manager, diagnose], description: the services in stop and start order; av-setup runs only if av-manager is listed }
+  ports: { map_of: { type: integer }, required: true, description: "the port of each service's health check, http://ADDRESS:PORT/ with status 200" }
+  pages:
+    description: the health check of each service that uses TLS, another path or another status
+    map_of:
+      fields:
+        scheme: { type: choice, choices: [http, https], required: true }
+        port: { type: integer, required: true }
+        path: { required: true }
+        status: { type: integer, required: true }
+  release: { default: /usr/local/desktone/release/active, description: the directory of the active release }
+  properties:
+    description: the properties file of each database, relative to release
+    fields: { fdb: { default: conf/fdb.properties }, edb: { default: edb.properties }, avdb: { default: avdb.properties } }
+  hosts_key: { default: db.hosts, description: the key that lists the servers in the properties files }
+  diagnose: { default: /usr/local/xmpms/diagnose/config/application.properties, description: the diagnose service's properties file }
+  jdbc_options: { default: ssl=true, description: the query string of the JDBC URLs }
+  av_setup: { default: /usr/local/desktone/scripts/av-setup, description: "the vendor's script, or av-setup-once to resume a failover after a crash" }
+  av_setup_done: { description: the file in which av_setup records that it has run; the vendor's script records nothing }
+  dumps: { default: /var/lib, description: "a directory on the disk of the agent's state, where copy_database writes its dumps" }
+  slon_scripts:
+    on: appliance
+    description: the script that starts the slon of each database
+    map_of: { type: string }
+    default: >-
+      ${vars.kind == 'provider' ? {'fdb': '/usr/local/desktone/scripts/start_slon_fdb.sh'} : {
+      'fdb': '/usr/local/desktone/scripts/start_slon_fdb.sh',
+      'edb': '/usr/local/desktone/scripts/start_slon_edb.sh',
+      'avdb': '/usr/local/desktone/scripts/start_slon_avdb.sh'}}
+  watchdog_scripts: { on: appliance, map_of: { type: string }, description: the script that restarts each watchdog; without one it stays stopped }
+  # For appliances that share a machine, as in a lab.
+  root: { on: appliance, default: "", description: a prefix for the paths of the properties files and av-setup }
+  only: { on: appliance, description: "text in the arguments of this appliance's slons; otherwise every slon on the host is stopped, as the vendor specifies" }
+let:
+  this_server: { name: "${host.name}", address: "${host.address}", port: "${vars.port}", user: "${vars.slony_user}", password: "${secret('slony')}" }
+  old_server: { name: "${old.appliance.name}", address: "${old.appliance.address}", port: "${vars.port}", user: "${vars.slony_user}", password: "${secret('slony')}" }
+  # A connection omits PostgreSQL's default port.
+  connection_port: "${vars.port == 5432 ? null : vars.port}"
+  release_directory: "${host.vars.root}${vars.release}"
+  properties_file: "${release_directory}/${vars.properties[item]}"
+  diagnose_file: "${host.vars.root}${vars.diagnose}"
+  lists_primary: "output.contains('${old.appliance.address}')"
+  page: "${vars.pages[item]}"
+  has_page: "${item in vars.pages}"
+  # In "promote", the vendor's A is the failed appliance, the group's other member. B is the one that is primary now.
+  appliance_a: "${group.others[0].appliance}"
+  appliance_b: "${old.appliance}"
+  # A healthy appliance must not be mistaken for the failed or rejoining one: it would lose its replication schema.
+  not_a_pair: "${group.name} has ${size(group.members)} members, ${group.members.map(name, name)}, but this runbook needs exactly two"
+  pair_for_promote:
+    expect: size(members) == 2
+    because: "${not_a_pair}. Keep only ${group.primary} and the failed appliance in the group file, apply it and try again"
+  # The role of a provider appliance's fdb, read from the catalogue because the Slony schema may be missing. "promoted": a failover
+  # made it writable, and no standby has subscribed since. The capabilities do not show the role: a switchover leaves them unchanged.
+  provider_query: >-
+    select case
+      when exists (select 1 from pg_trigger where tgrelid = 'appliance'::regclass and tgname::text = $1::text || '_denyaccess' and tgenabled <> 'D') then 'subscriber'
+      when exists (select 1 from pg_class c join pg_namespace n on n.oid = relnamespace where nspname::text = $1::text and relname = 'sl_subscribe' and pg_relation_size(c.oid) > 0) then 'origin'
+      when exists (select 1 from pg_trigger where tgrelid = 'appliance'::regclass and tgname::text = $1::text || '_logtrigger') then 'promoted'
+      when exists (select 1 from pg_class c join pg_namespace n on n.oid = relnamespace where nspname = 'baton' and relname = 'sequence_advance') then 'promoted'
+      else 'standalone' end as role,
+    exists (select 1 from pg_stat_activity where datname = current_database() and application_name like 'slon.node%') as has_peer,
+    (select count(*) from appliance where name in ($2, $3) and organization_id <> (select organization_id from appliance where name = $4)) as tenant_appliances
+defaults:
+  service.*: { manager: sysv }
+  service.running:
+    ready:
+      within: 2m
+      probe:
+        http:
+          url: "${has_page ? page.scheme + '://' + host.address + ':' + string(page.port) + page.path : 'http://' + host.address + ':' + string(vars.ports[item]) + '/'}"
+          status: "${has_page ? page.status : 200}"
+          # Accept a self-signed certificate.
+          verify: "${!has_page || page.scheme == 'http'}"
+  slony.*:
+    cluster: "${vars.cluster}"
+    databases: "${vars.databases}"
+    server: "${this_server}"
+    origin: "${this_server}"
+    arguments_contain: "${host.vars.only}"
+  slony.start: { scripts: "${host.vars.slon_scripts}", watchdogs: "${host.vars.watchdog_scripts}" }
+  slony.stop: { watchdogs: "${vars.watchdogs}" }
+connections:
+  fdb: { host: "${host.address}", port: "${connection_port}", database: fdb, user: "${vars.slony_user}", password: "${secret('slony')}" }
+  provider: { when: vars.kind == 'tenant', host: "${host.address}", port: "${connection_port}", database: fdb, user: "${vars.slony_user}", password: "${secret('slony')}" }
+samples:
+  # Role, state and lag in "baton status". A standby that is not ready, and a second primary, raise an alert.
+  replication: { on: appliance, every: 10s, action: { slony.state: {} } }
+components:
+  database: { on: appliance, every: 10s, probe: { sql: { connection: fdb, sql: select 1 as one, expect: "rows[0].one == 1" } } }
+  dtService: { on: appliance, every: 10s, probe: { service: { name: dtService, manager: sysv } } }
+runbooks:
+  failover: enable-writes.yaml
+  promote: promote-${vars.kind}.yaml
+  rejoin: rejoin.yaml
+  switchover: switchover.yaml
+automatic: { manual_only: "the vendor's procedure requires an operator's decision" }
+blocks:
+  # Services
+  stop_services:
+    params: [where]
+    optional: { undo: { service.start: { name: "${item}" } } }
+    steps:
+      - { name: "Stop ${item} on ${where}", for: "${vars.services}", service.stop: { name: "${item}" }, timeout: 2m, undo: "${undo}" }
+  # Start all services before checking any, so that a failed check does not block the others.
+  start_services:
+    params: [where]
+    steps:
+      - { name: "Start ${item} on ${where}", for: "${vars.services}", service.start: { name: "${item}" }, timeout: 10m }
+  check_services:
+    params: [where]
+    optional: { responds: responds, services: "${vars.services}", refuse: null, guard: null }
+    steps:
+      - name: Check that ${item} ${responds} on ${where}
+        for: "${services}"
+        when: has_page || item in vars.ports
+        service.running: { name: "${item}" }
+        timeout: 3m
+        refuse: "${refuse}"
+        guard: "${guard}"
+
+  # Properties files
+  check_properties:
+    params: [title]
+    optional:
+      expect: "${lists_primary}"
+      refuse: Set hosts_key in ${group.name} to the key that lists the servers, or correct the file
+      guard: properties
+    steps:
+      - name: "${title} under ${vars.hosts_key}"
+        for: "${vars.databases}"
+        exec.check: { argv: [/bin/grep, -E, "^[[:space:]]*${vars.hosts_key}[[:space:]=:]", "${properties_file}"], expect: "${expect}" }
+        refuse: "${refuse}"
+        guard: "${guard}"
+  remove_address:
+    optional:
+      title: Remove the failed appliance's address from fdb.properties
+      path: "${release_directory}/${vars.properties.fdb}"
+      failed: "${appliance_a}"
+    steps:
+      - name: "${title}"
+        file.properties: { path: "${path}", remove_from_list: { "*": ["${failed.address}", "${failed.address}:${vars.port}"] } }
+        undo: { file.restore: { path: "${path}" } }
+  reorder_addresses:
+    params: [first, second]
+    optional: { undo: { file.restore: { path: "${properties_file}" } } }
+    steps:
+      - name: Reorder the addresses in ${item}.properties
+        for: "${vars.databases}"
+        file.properties: { path: "${properties_file}", set: "${ {vars.hosts_key: first.address + ',' + second.address} }" }
+        undo: "${undo}"
+  point_diagnose:
+    params: [title, to]
+    optional: { undo: { file.restore: { path: "${diagnose_file}" } } }
+    steps:
+      - name: "${title}"
+        when: "'diagnose' in vars.services"
+        file.properties:
+          path: "${diagnose_file}"
+          set:
+            db.jdbc.url: "jdbc:postgresql://${to.address}:${vars.port}/${vars.av_database}?${vars.jdbc_options}"
+            db.fdb.jdbc.url: "jdbc:postgresql://${to.address}:${vars.port}/fdb?${vars.jdbc_options}"
+        undo: "${undo}"
+
+  # Slony
+  check_origin:
+    params: [refuse]
+    steps:
+      - { name: Check that the primary is the origin of every database, on: old.appliance, slony.origin: {}, refuse: "${refuse}" }
+  stop_slons:
+    params: [title]
+    optional: { undo: { slony.start: {} } }
+    steps:
+      - { name: "${title}", slony.stop: {}, timeout: 2m, undo: "${undo}" }
+  # The vendor starts the slons first and then clicks "reinitialize slony" in the Service Center. The reverse order is faster
+  # and has the same result: a slon that starts before its node exists retries only every ten seconds.
+  reinitialise_slony:
+    optional: { promoted: "${appliance_b}", daemons: slony daemons }
+    steps:
+      - { name: Reinitialise slony with the new primary as node 1, slony.init: { primary: "${promoted.name}" } }
+      - { name: "Start the ${daemons}", slony.start: {} }
+  # Not in the vendor's procedure: the vendor's query also succeeds for an empty set.
+  verify_sets:
+    optional: { title: Verify that the sets contain every table and sequence }
+    steps:
+      - { name: "${title}", slony.verify: {} }
+
+  # Table appliance, in the service provider's fdb
+  check_appliance_names:
+    params: [connection, failed, promoted]
+    optional: { refuse: null }
+    steps:
+      - name: Check that table appliance lists both appliances
+        sql.query:
+          connection: "${connection}"
+          sql: select count(*) as known from appliance where name in ($1, $2)
+          params: ["${failed.name}", "${promoted.name}"]
+          expect: rows[0].known == 2
+        refuse: "${refuse}"
+  check_provider:
+    params: [connection, failed, promoted]
+    steps:
+      - name: Check that ${input.provider} is the provider's primary and knows both appliances
+        on: "host:${input.provider}"
+        sql.query:
+          connection: "${connection}"
+          sql: "${provider_query}"
+          params: ["_${vars.cluster}", "${failed.name}", "${promoted.name}", "${host.name}"]
+          expect: "rows[0].role in ['origin', 'promoted'] && rows[0].tenant_appliances == 2"
+        register: provider_state
+        refuse: 'Specify the provider''s current primary with -i provider=HOST: "baton status" shows it. Hosts must be named as in table appliance'
+        guard: provider
+  # A former primary that has returned is an origin too. It would accept the update, and lose it when it rejoins.
+  check_provider_not_replaced:
+    params: [connection, failed, promoted]
+    steps:
+      - name: Check that no failover has replaced ${input.provider}
+        when: "provider_state != null && provider_state.rows[0].role == 'origin' && !provider_state.rows[0].has_peer"
+        unreachable: skip
+        sql.query:
+          connection: "${connection}"
+          sql: "${provider_query}"
+          params: ["_${vars.cluster}", "${failed.name}", "${promoted.name}", "${host.name}"]
+          expect: "rows[0].role != 'promoted' || '${host.name}' == '${input.provider}'"
+  move_capabilities:
+    params: [connection, failed, promoted]
+    steps:
+      - name: Move the primary capabilities from the failed appliance to the new primary
+        sql.exec:
+          connection: "${connection}"
+          statements:
+            - { sql: "update appliance set capabilities = (capabilities & 65343) where name = $1", params: ["${failed.name}"], rows: 1 }
+            - { sql: "update appliance set capabilities = (capabilities | 192) where name = $1", params: ["${promoted.name}"], rows: 1 }
+          unless:
+            sql: >-
+              select (select count(*) from appliance where name = $1 and capabilities & 192 = 0) = 1
+              and (select count(*) from appliance where name = $2 and capabilities & 192 = 192) = 1
+            params: ["${failed.name}", "${promoted.name}"]
+          repeatable: true
+  # Not in the vendor's procedure: a wrong name would update no row and raise no error.
+  verify_capabilities:
+    params: [connection]
+    steps:
+      - name: Verify that exactly one appliance of the organisation has the primary capabilities
+        sql.query:
+          connection: "${connection}"
+          sql: select name from appliance where capabilities & 192 = 192 and organization_id = (select organization_id from appliance where name = $1)
+          params: ["${appliance_b.name}"]
+          expect: "size(rows) == 1 && rows[0].name == '${appliance_b.name}'"
+
+  # The other steps that both "promote" runbooks share
+  # The slon of a former primary keeps trying to connect. That does not count as replication if this database has no Slony schema.
+  check_no_replication:
+    steps:
+      - name: Check that no other appliance replicates from the primary
+        on: old.appliance
+        holds: later
+        sql.query:
+          connection: fdb
+          sql: >-
+            select count(*) as others from pg_stat_activity where application_name like 'slon.node%'
+            and exists (select 1 from pg_namespace where nspname = '_${vars.cluster}')
+          expect: rows[0].others == 0
+        refuse: '${group.name} is a healthy pair, with nothing to promote. To move the primary role, run "baton switchover ${group.name}"'
+        guard: replicates
+  # An abort must not start dtService on the failed appliance, whose databases may accept writes.
+  stop_dtservice:
+    params: [owner]
+    steps:
+      - timeout: 2m
+        together:
+          - name: Stop dtService on the primary ${owner} appliance
+            on: old.appliance
+            service.stop: { name: dtService }
+            undo: { service.start: { name: dtService } }
+          - { name: "Stop dtService on the failed ${owner} appliance", on: others.appliance, unreachable: skip, service.stop: { name: dtService } }
+  start_dtservice:
+    params: [title]
+    steps:
+      - { name: "${title}", on: old.appliance, service.start: { name: dtService }, timeout: 10m }
+  check_dtservice:
+    steps:
+      - { include: check_services, with: { where: the new primary, services: [dtService] }, on: old.appliance }
+  drop_schemas:
+    steps:
+      # Not in the vendor's procedure: list the failed appliance's unreplicated rows before its schema is dropped.
+      - name: List the rows that only the failed appliance has
+        on: others.appliance
+        unreachable: skip
+        slony.lost_rows: { evidence: "${facts.evidence}" }
+        register: lost
+      - { name: Drop the replication schema on the primary appliance, on: old.appliance, slony.drop: {} }
+      - name: Drop the replication schema on the failed appliance, once its rows are listed
+        on: others.appliance
+        unreachable: skip
+        when: lost != null
+        slony.drop: { evidence: "${lost}" }
+  # The queries for a provider and for a tenant differ only in the space before THEN.
+  verify_master:
+    optional: { space: " " }
+    steps:
+      - name: Verify with the vendor's query that the new primary is master of set 1
+        on: old.appliance
+        sql.query:
+          connection: fdb
+          sql: >-
+            SELECT a.set_id, a.set_comment, (SELECT last_value FROM _slony.sl_local_node_id) AS local_id,
+            CASE WHEN a.set_origin = (SELECT last_value FROM _slony.sl_local_node_id)${space}THEN TRUE ELSE FALSE END AS master_node from _slony.sl_set a;
+          expect: "size(rows) == 1 && rows[0].set_id == 1 && rows[0].set_comment == 'All tables and Sequences' && rows[0].local_id == 1 && rows[0].master_node"

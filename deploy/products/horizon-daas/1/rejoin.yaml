@@ -1,0 +1,65 @@
+# The vendor's "Restart the Primary Appliance": the old primary returns as a subscriber.
+# The vendor says "perform a slony reinitialization on both the EDB and AVDB"; a provider has only fdb, a tenant all three.
+runbook: rejoin
+description: Rejoin the old primary appliance as a standby, replacing its data with the new primary's
+inputs:
+  member: { type: member, required: true, description: the member to rejoin }
+let:
+  both: [old.appliance, input.member.appliance]
+  rejoining: "${input.member.appliance}"
+  rejoining_server: { name: "${rejoining.name}", address: "${rejoining.address}", port: "${vars.port}", user: "${vars.slony_user}", password: "${secret('slony')}" }
+require:
+  - expect: size(members) == 2
+    because: "${not_a_pair}. Keep only ${group.primary} and the rejoining appliance in the group file, apply it and try again"
+  - expect: input.member.name != group.primary
+    because: "${input.member.name} is the primary, and its data would be replaced; specify the appliance to rejoin"
+prechecks:
+  - { include: check_origin, with: { refuse: 'Run "baton run ${group.name} promote" first, which makes the primary an origin' } }
+  - { include: check_properties, with: { title: "Check that ${item}.properties on both appliances lists the primary" }, on: "${both}" }
+steps:
+  # The appliance may have started all its services at boot. None of them may write.
+  - { include: stop_services, with: { where: the rejoining appliance, undo: null }, on: input.member.appliance }
+  - { include: stop_slons, with: { title: Stop the slony daemons and their watchdogs on the rejoining appliance, undo: null }, on: input.member.appliance }
+
+  # Not in the vendor's procedure: its replication log is the only record of the lost rows, and the next steps destroy it.
+  - name: List the rows that only the rejoining appliance has
+    on: input.member.appliance
+    when: has(facts.evidence)
+    slony.lost_rows: { evidence: "${facts.evidence}" }
+    register: lost
+  - name: Confirm the list of lost rows
+    when: lost != null && lost.rows > 0
+    confirm: >-
+      ${input.member.name} has rows that were never replicated: see "baton lost-rows RUN". They are saved as SQL and CSV.
+      Its databases are dumped and then replaced.
+  # The group has never failed over, or an operator has skipped the list.
+  - name: Confirm the rejoin without a list of lost rows
+    when: lost == null
+    confirm: There is no list of the rows that only ${input.member.name} has. Its databases are dumped and then replaced.
+  # Only the rows listed above may be discarded.
+  - { name: Drop the old replication schema, on: input.member.appliance, when: lost != null, slony.drop: { evidence: "${lost}" } }
+  - { name: Drop the old replication schema without a list, on: input.member.appliance, when: lost == null, slony.drop: {} }
+
+  # Not in the vendor's procedure: a slon without peers notices a new node only after ten seconds, or after sixty if its
+  # provider failed. Clients can keep writing meanwhile.
+  - { include: stop_slons, with: { title: "Stop the primary's slony daemons too, so that they start with the new paths" }, on: old.appliance }
+  - name: Add the rejoining appliance as node 2 of the new primary's cluster
+    on: old.appliance
+    slony.join: { subscriber: "${rejoining_server}", primary: "${old.appliance.name}" }
+  - { name: Start the slony daemons on both appliances, on: "${both}", slony.start: {} }
+  # The action dumps each database first. It runs on the returning appliance, so that the dumps cannot fill the primary's disk.
+  - name: Subscribe the rejoining appliance and wait for the initial copy
+    on: input.member.appliance
+    overwrites_data: true
+    saved_to: a dump of each database in runs/${group.name}/saved of its agent's state directory
+    slony.subscribe: { origin: "${old_server}", subscriber: "${this_server}", primary: "${old.appliance.name}" }
+    timeout: 30m
+  - { name: Verify replication with a test row, on: old.appliance, slony.verify: { subscriber: "${rejoining_server}" } }
+
+  - { include: reorder_addresses, with: { first: "${old.appliance}", second: "${rejoining}", undo: null }, on: "${both}" }
+  - include: point_diagnose
+    with: { title: Point the rejoining appliance's diagnose service to the primary's databases, to: "${old.appliance}", undo: null }
+    on: input.member.appliance
+  - { include: start_services, with: { where: the rejoining appliance }, on: input.member.appliance }
+  - { include: check_services, with: { where: the rejoining appliance }, on: input.member.appliance }
+  - role.rejoined: { member: "${input.member}" }

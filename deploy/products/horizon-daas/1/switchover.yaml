@@ -1,0 +1,43 @@
+# The vendor has no procedure for a planned switchover, so this uses Slony-I's LOCK SET and MOVE SET.
+runbook: switchover
+description: Move the primary role to the other appliance without data loss; both must be up
+kind: planned
+on_failure: rollback
+let:
+  both: [old.appliance, new.appliance]
+  new_server: { name: "${new.appliance.name}", address: "${new.appliance.address}", port: "${vars.port}", user: "${vars.slony_user}", password: "${secret('slony')}" }
+prechecks:
+  - together:
+      # Run the final health checks in advance, while the services are still up.
+      - include: check_services
+        on: "${both}"
+        with:
+          where: both appliances
+          refuse: Correct ports or pages in ${group.name} if ${item} is healthy, because the same check runs after the switchover. Otherwise repair the service
+          guard: services
+      - include: check_properties
+        on: "${both}"
+        with: { title: "Check that ${item}.properties lists both appliances", expect: "${lists_primary} && output.contains('${new.appliance.address}')" }
+      - { include: check_origin, with: { refuse: Check the replication state. A database can be switched over only from its origin } }
+  # Also fails for a table or sequence outside the set, and for a column that the standby lacks.
+  - { name: Check that the standby has caught up, on: old.appliance, slony.caught_up: { subscriber: "${new_server}" } }
+steps:
+  - { include: stop_services, with: { where: both appliances }, on: "${both}" }
+  # A missing file fails here, while the run can still be rolled back. The files are written in parallel to shorten the outage.
+  - on: "${both}"
+    together:
+      - { include: reorder_addresses, with: { first: "${new.appliance}", second: "${old.appliance}" } }
+      - { include: point_diagnose, with: { title: Point the diagnose services to the new primary's databases, to: "${new.appliance}" } }
+  # Checks both slons, then runs LOCK SET, SYNC and MOVE SET, or UNLOCK SET if it stops before the move. Runs on the old
+  # primary, so that an abort can still unlock the databases if the new primary is lost.
+  - name: Move the origin of every database
+    on: old.appliance
+    slony.move_set: { old_origin: "${this_server}", new_origin: "${new_server}" }
+    timeout: 10m
+    undo: { slony.move_set: { old_origin: "${new_server}", new_origin: "${this_server}" } }
+  - role.transfer: { detach_old: false }
+  - { include: start_services, with: { where: both appliances }, on: [new.appliance, old.appliance] }
+  - together:
+      - { include: check_services, with: { responds: responds again, where: both appliances }, on: [new.appliance, old.appliance] }
+  - hook: after_promote
+  - { name: Verify replication in the new direction with a test row, on: new.appliance, slony.verify: { subscriber: "${old_server}" } }
