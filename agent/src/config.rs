@@ -48,7 +48,8 @@ pub struct AgentConfig {
     /// The HTTP endpoints for load balancers and scripts. Disabled if unset.
     #[serde(default)]
     pub http: Option<baton_web::HttpConfig>,
-    /// Whether stopping the agent also stops the primary-only components, on a primary that holds a lease.
+    /// Whether the agent stops the primary-only components when it shuts down. This applies only if the host is a
+    /// primary that holds a lease.
     #[serde(default)]
     pub on_stop: AgentShutdownBehavior,
     /// The host's watchdog, which resets the host if the agent hangs.
@@ -70,12 +71,11 @@ pub struct AgentConfig {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AgentShutdownBehavior {
-    /// Stop the exclusive components before the agent exits. Only this option guarantees that two members are never
-    /// active at once.
+    /// Stop the primary-only components before the agent exits. Only this option rules out split brain.
     #[default]
     StopComponents,
-    /// Leave the exclusive components running. The operator must ensure that the primary role does not move while the
-    /// agent is stopped.
+    /// Leave the primary-only components running. The operator must ensure that the primary role does not move while
+    /// the agent is stopped.
     LeaveRunning,
 }
 

@@ -1,11 +1,11 @@
-//! Runs tasks and owns the journal.
+//! Runs tasks and owns the agent's on-disk journal.
 //!
-//! [`TaskExecutor::run`] is a single event loop that handles, one at a time, everything that must be written to disk
-//! before it takes effect. The loop never waits for a coordinator session: a message that cannot be sent now is resent
-//! later.
+//! [`TaskExecutor::run`] is a single event loop. Every change that must reach the disk before it takes effect goes
+//! through this loop, one at a time. The loop never waits for a connection to a coordinator: a message that cannot be
+//! sent now is resent later.
 //!
-//! Callers submit parsed requests through [`ExecutorHandle`]. Responses go to the channel that the coordinator's
-//! session registered.
+//! Callers submit parsed requests through [`ExecutorHandle`]. Each coordinator connection provides a channel on which
+//! it receives the responses.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -60,10 +60,10 @@ use failpoints::{Failpoint, FailpointHook};
 const REQUESTS_MAX: usize = 256;
 /// Interval for resending an outcome until the coordinators have committed it.
 const RESEND_INTERVAL: Duration = Duration::from_secs(3);
-/// How long to wait after a leader change before cancelling superseded tasks.
+/// How long to wait after a leader change before cancelling tasks with an outdated fencing token.
 ///
-/// A new leader raises the fencing token of each of its runs, and then resends the task orders that it still needs with
-/// a new Raft log index. The grace period gives those task orders time to arrive.
+/// A new leader first raises the fencing token of every run. It then resends the tasks that it still needs, with the
+/// new token. This period gives those messages time to arrive.
 const NEW_LEADER_GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 /// The settings and dependencies of the task executor.
@@ -103,13 +103,16 @@ pub struct TaskExecutor {
     sent: BTreeMap<TaskId, Instant>,
     /// When the current grace period ends. See [`NEW_LEADER_GRACE_PERIOD`].
     grace_deadline: Option<Instant>,
-    /// Task start requests that are on hold. A request waits for a confirmed leader or, if its fencing token is
-    /// outdated, for the end of the new-leader grace period.
+    /// Requests from tasks for permission to start, which cannot be answered yet. A request waits until a
+    /// quorum-confirmed leader is in contact. If its fencing token is outdated, it waits for up to
+    /// [`NEW_LEADER_GRACE_PERIOD`].
     deferred: Vec<TaskAttemptRequest>,
-    /// When each task's order last arrived, on the monotonic clock that counts time spent in system suspend.
+    /// When each task was last received from the coordinator. The clock is monotonic and keeps counting during system
+    /// suspend.
     ordered_at_ms: BTreeMap<TaskId, u64>,
     interventions: LastInterventionReport,
-    /// Each group's lowest unfinished run number at the time that old run files were last removed.
+    /// For each group, the lowest unfinished run number as of the last cleanup of old run files. A change in that
+    /// number triggers the next cleanup.
     pruned: BTreeMap<GroupName, u64>,
     /// Whether the tasks left by the previous agent process have been resumed. They are resumed only after a leader has
     /// reported which runs finished in the meantime.
@@ -179,7 +182,7 @@ impl TaskExecutor {
                     self.journal.flush()?;
                     self.resend();
                 }
-                // Lease state changed: retry the requests that were deferred until the leader was confirmed.
+                // The host state has changed, so the leader may now be confirmed. Retry the deferred start requests.
                 Ok(()) = changes.changed(), if !self.deferred.is_empty() || self.journal.ledger().waiting.is_some() => {
                     self.end_waiting()?;
                     self.retry_deferred()?;
@@ -258,7 +261,7 @@ impl TaskExecutor {
         });
         match changes {
             Err(fault) => {
-                // A rejected leader gets no acknowledgement, so it cannot send task orders to this agent.
+                // Do not acknowledge a rejected leader. Without an acknowledgement, it cannot send tasks to this agent.
                 tracing::warn!(%fault, "rejected leader announcement");
                 return Ok(());
             }
@@ -318,7 +321,8 @@ impl TaskExecutor {
             self.cancel_earlier_runs(&task)?;
             self.ordered_at_ms.insert(task, received_ms);
         }
-        // Retry the deferred start requests, because this task order may have updated their fencing token.
+        // Retry the deferred start requests. This message may have resent one of those tasks with a newer fencing
+        // token.
         self.retry_deferred()
     }
 
@@ -326,7 +330,7 @@ impl TaskExecutor {
         std::mem::take(&mut self.deferred).into_iter().try_for_each(|request| self.handle_task_request(request))
     }
 
-    /// Cancels the tasks whose orders the new leader has not resent within the grace period.
+    /// Cancels the tasks that the new leader has not resent within the grace period.
     fn end_grace_period(&mut self) -> Result<(), JournalError> {
         self.grace_deadline = None;
         self.cancel_superseded(|_| true)?;
@@ -416,8 +420,8 @@ impl TaskExecutor {
         }
     }
 
-    /// Whether the task is on hold because its fencing token is outdated, but the new leader may still resend the task
-    /// order.
+    /// Whether the task has an outdated fencing token, but is kept on hold because the new leader may still resend it
+    /// with a current one.
     fn waits_for_reorder(&self, task: &TaskId, order: &TaskOrder) -> bool {
         self.grace_deadline.is_some() && decide::may_begin(self.journal.ledger(), task, order.fence).is_err()
     }

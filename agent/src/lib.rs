@@ -1,11 +1,11 @@
-//! The agent: performs actions on one host on behalf of the coordinators, and rejects commands with a stale fencing
+//! The agent performs actions on one host on behalf of the coordinators, and rejects commands with a stale fencing
 //! token.
 //!
-//! For each task, the agent checks the host policy, journals the task, performs the action, journals the outcome, and
-//! reports it. It never acts without the journal, and makes no cluster decisions such as choosing the primary. The only
-//! thing that it does on its own initiative is to stop components, based on its stored role assignments.
+//! For each task, the agent checks the host's policy, records the task in its on-disk journal, and performs the action.
+//! It then records the outcome and reports it. It never acts without the journal, and makes no cluster decisions such
+//! as choosing the primary. On its own initiative it only stops components, based on its stored role assignments.
 //!
-//! Read the modules in this order, after the two crates below.
+//! To read the code, start with the two sub-crates re-exported below, then read the modules in the order listed.
 
 // Sub-crates: `engine/` decides what is allowed, and `actions/` performs it.
 pub use baton_agent_actions::{action, host, output, policy, probe, runner, sanitize, secrets};

@@ -29,7 +29,7 @@ use baton_agent::{
     secrets::{SecretStore, SecretStoreOptions},
     session::{
         self,
-        discovery::{self, CoordinatorDirectory},
+        discovery::{self, CoordinatorAddressBook},
         revoked_coordinators::RevokedCoordinators,
     },
     state::{
@@ -77,8 +77,8 @@ struct AgentArgs {
     /// Validate the configuration, policy, certificate and state directory, then exit.
     #[arg(long)]
     check_config: bool,
-    /// Exit with 0 if the running agent can be restarted without stopping a service or a run's command. For package
-    /// scripts.
+    /// Check whether the running agent can be restarted without stopping a service or interrupting a runbook step.
+    /// Exits with 0 if so. Intended for package scripts.
     #[arg(long, conflicts_with = "check_config")]
     may_restart: bool,
     #[command(subcommand)]
@@ -87,8 +87,8 @@ struct AgentArgs {
 
 #[derive(Debug, Subcommand)]
 enum AgentCommand {
-    /// Run read-only checks against a product installation and write the results to a file. "windows" instead restarts
-    /// this host's agent and measures the restart time.
+    /// Run read-only checks against a product installation and write the results to a file. With "windows" as the
+    /// product, restart this host's agent instead and measure how long that takes.
     SelfTest(SelfTestArgs),
     /// Request this host's certificate, using the invitation printed by "baton ca invite agent HOST". Also creates any
     /// missing configuration files.
@@ -154,7 +154,8 @@ async fn run(arguments: AgentArgs) -> anyhow::Result<()> {
     let tls_identity = ReloadableTlsIdentity::load(&configuration.identity)?;
     let Identity::Agent { host } = tls_identity.identity() else {
         bail!(
-            "BTN-0304 the certificate in {} belongs to {}, not to an agent. Create one with \"baton ca agent HOST\", and give the agent its own directory.",
+            "BTN-0304 the certificate in {} belongs to {}, not to an agent. Create an agent certificate \
+             with \"baton ca agent HOST\", and store it in a directory that only the agent uses.",
             configuration.identity.display(),
             tls_identity.identity()
         );
@@ -216,7 +217,7 @@ async fn run(arguments: AgentArgs) -> anyhow::Result<()> {
     let tasks = TaskSupervisor::new(stop.clone());
     tasks.spawn("certificate reload", tls_identity.clone().watch(RELOAD_PERIOD_DEFAULT, stop.clone()));
     let connector = MtlsConnector::new(Arc::new(TcpDialer), tls_identity.clone(), ConnectOptions::default());
-    let directory = CoordinatorDirectory::default();
+    let directory = CoordinatorAddressBook::default();
     let (known, file) = (directory.clone(), configuration.coordinators.clone());
     let coordinators = move || known.all(&file);
     let every = enrolment::RENEWAL_INTERVAL;

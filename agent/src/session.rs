@@ -1,10 +1,10 @@
 //! Coordinator sessions: the agent opens one to each coordinator, and reconnects whenever it closes.
 //!
 //! A session only transports messages: it parses incoming ones, passes them to the executor, and sends the responses.
-//! Each has its own task, so a slow coordinator does not delay the others.
+//! Each session has its own tokio task, so a slow coordinator does not delay the others.
 //!
-//! The [`MtlsConnector`] fails the handshake unless the server's certificate names `baton://coordinator/...`. That name is
-//! authoritative: a `Welcome` with a different name is rejected.
+//! The [`MtlsConnector`] accepts only a server whose certificate names `baton://coordinator/...`. The coordinator's
+//! first message, `Welcome`, is rejected if it gives a different name than the certificate.
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -50,7 +50,7 @@ pub mod discovery;
 mod files;
 pub mod revoked_coordinators;
 
-use discovery::CoordinatorDirectory;
+use discovery::CoordinatorAddressBook;
 use heartbeats::HeartbeatTracker;
 
 /// Timeout for the coordinator's `Welcome` message.
@@ -78,12 +78,13 @@ pub struct CoordinatorSessionOptions {
     pub heartbeat_max: Duration,
     pub state_directory: PathBuf,
     pub host_state: SharedHostState,
-    /// Role confirmations from heartbeat responses, used by the load balancer endpoints.
+    /// When the coordinators last confirmed this host's roles. Heartbeat responses update this, and the HTTP endpoints
+    /// for load balancers read it.
     pub confirmations: RoleConfirmations,
     /// Reads this host's free memory and load, which heartbeats report.
     pub gauge: HostResourceGauge,
     /// The addresses of the coordinators.
-    pub directory: CoordinatorDirectory,
+    pub directory: CoordinatorAddressBook,
     /// The coordinators whose certificates are revoked.
     pub revoked_coordinators: RevokedCoordinators,
 }
@@ -150,7 +151,8 @@ pub async fn maintain_session(
             () = stop.cancelled() => return,
             ended = run_session(&options, &address, &mut client, &peer, &executor, &mut backoff) => ended,
         };
-        // If authentication failed, the connection may still use an old certificate that has since been replaced.
+        // Build a new connection after an authentication failure. The current one may still use a certificate that has
+        // since been replaced.
         if matches!(&ended, SessionEndReason::Status { status } if matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied))
         {
             (client, peer) = connect();

@@ -1,11 +1,11 @@
 //! Decides when the agent may exit after a background task has failed.
 //!
-//! Exiting has two risks. The agent could no longer fence primary-only components, so its watchdog might reset the
-//! host. The commands of running steps would also be killed. The agent therefore keeps running without the failed task
-//! until it holds no lease and runs no step.
+//! Exiting has two risks. First, the agent could no longer fence primary-only components, so its watchdog might reset
+//! the host. Second, the commands of running runbook steps would be killed. The agent therefore keeps running without
+//! the failed task until it holds no lease and no step is running.
 //!
-//! If the failed task was needed to renew leases, they expire, the fencing supervisor stops the components, and the
-//! agent then exits.
+//! If the failed task was the one that renews leases, the leases expire. The fencing supervisor then stops the
+//! components, and the agent exits.
 
 use std::time::Duration;
 

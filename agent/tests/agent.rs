@@ -77,7 +77,7 @@ async fn agent_waits_for_slow_verification_after_action() {
 }
 
 #[tokio::test]
-async fn verification_retries_until_effect_is_visible() {
+async fn agent_repeats_result_check_until_effect_of_action_is_visible() {
     let mut env = AgentTestEnv::new();
     let mut coordinator = env.coordinator("c1").await;
     let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
@@ -96,7 +96,7 @@ async fn verification_retries_until_effect_is_visible() {
 }
 
 #[tokio::test]
-async fn inconclusive_check_does_not_override_failed_verification() {
+async fn task_stays_failed_if_later_result_checks_are_inconclusive() {
     let mut env = AgentTestEnv::new();
     let mut coordinator = env.coordinator("c1").await;
     let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
@@ -130,7 +130,8 @@ async fn timed_out_command_has_unknown_outcome() {
     assert_eq!(report.fault.map(|fault| fault.code).as_deref(), Some("BTN-0461"));
 }
 
-/// The coordinator skips a step that is allowed to fail only if the error code says that all processes were killed.
+/// The error code must say that all processes were killed. Without that, the coordinator does not skip a timed-out
+/// step, even if the step is allowed to fail.
 #[tokio::test]
 async fn timed_out_idempotent_command_reports_all_processes_killed() {
     let mut env = AgentTestEnv::new();
@@ -145,7 +146,7 @@ async fn timed_out_idempotent_command_reports_all_processes_killed() {
 }
 
 #[tokio::test]
-async fn timeout_error_includes_remedy_from_the_action() {
+async fn timeout_error_includes_advice_specific_to_the_action() {
     let mut env = AgentTestEnv::new();
     env.policy += "services = ['app']\n";
     let mut coordinator = env.coordinator("c1").await;
@@ -159,7 +160,7 @@ async fn timeout_error_includes_remedy_from_the_action() {
     let fault = peer.finished(&order.task).await.fault.expect("the service never starts");
     assert_eq!(fault.code, "BTN-0461", "{fault:?}");
     assert!(fault.message.contains("app did not start in time; last state:"), "{fault:?}");
-    // The remedy must mention the service's log first, and increasing the timeout second.
+    // The error's advice must point to the service's log before it suggests a longer timeout.
     let (own, more) = (fault.remedy.find("the service's log"), fault.remedy.find("increase the step's timeout"));
     assert!(own.is_some() && own < more, "{fault:?}");
 }
@@ -176,7 +177,8 @@ async fn command_is_not_rerun_when_its_skip_check_is_inconclusive() {
         "unless": { "argv": ["/bin/sh", "-c", unless] },
     });
     let mut attempt = exec("db1", "1", (1, 10), params, LONG);
-    // The command takes effect, but exits with an error. The agent cannot detect that.
+    // The command changes the host and then exits with an error. The agent cannot detect the change, so it reports a
+    // failure.
     peer.execute(&attempt).await;
     assert_eq!(peer.finished(&attempt.task).await.outcome, TaskOutcome::Failed);
     attempt.task.attempt += 1;
@@ -192,7 +194,7 @@ async fn command_is_not_rerun_when_its_skip_check_is_inconclusive() {
 }
 
 #[tokio::test]
-async fn task_cancelled_during_precheck_is_refused_not_failed() {
+async fn task_cancelled_before_changing_host_is_reported_as_refused() {
     let mut env = AgentTestEnv::new();
     let mut coordinator = env.coordinator("c1").await;
     let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
@@ -226,8 +228,8 @@ async fn deposed_leader_is_rejected_after_new_term() {
     let stale = order("db1", "1", (1, 10), &script, LONG);
     deposed.execute(&stale).await;
     assert_eq!(deposed.declined(&stale.task).await.code, "BTN-0431");
-    // The deposed leader cannot send task orders under the new term either, because another coordinator announced that
-    // term.
+    // The old leader cannot send tasks under the new leader's term either. The agent accepts a term only from the
+    // coordinator that announced it.
     let forged = order("db1", "2", (2, 10), &script, LONG);
     deposed.execute(&forged).await;
     assert_eq!(deposed.declined(&forged.task).await.code, "BTN-0432");
@@ -451,8 +453,8 @@ async fn undo_task_waits_for_cancelled_task_to_exit() {
     assert_eq!(std::fs::read_to_string(env.path("effects")).expect("read"), "begun\nended\nundone\n");
 }
 
-/// Regression test. A run's abort can be abandoned while its undo action is still running. The next run used to start
-/// concurrently with that action.
+/// Regression test. An aborted run can be given up while one of its undo actions is still running. The next run used to
+/// start without waiting for that action.
 #[tokio::test]
 async fn new_run_waits_until_task_of_earlier_run_exits() {
     let mut env = AgentTestEnv::new();

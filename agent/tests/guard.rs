@@ -135,7 +135,8 @@ async fn agent_stops_primary_only_components_before_shutting_down() {
     daemon.borrow_mut().start();
     peer.until("healthy", async |peer| peer.health_reports.iter().any(|seen| seen.health == ComponentHealth::Healthy))
         .await;
-    // Stopping the agent would stop the leased component, so `--may-restart` must refuse a restart.
+    // `--may-restart` must refuse, because restarting the agent would stop the component that may run only on the
+    // primary.
     until("its refusal", || {
         let (may, output) = env.run_with_flag("--may-restart");
         !may && output.contains("BTN-0485 this host is primary of g")
@@ -145,8 +146,8 @@ async fn agent_stops_primary_only_components_before_shutting_down() {
     env.wait_for_exit().await;
     assert!(!daemon.borrow_mut().is_running(), "it was stopped before the agent ended");
     assert!(env.run_with_flag("--may-restart").0, "nothing is left to interrupt");
-    // The agent may have exited before reporting that it stopped the component. The journal keeps that report until a
-    // coordinator has recorded it.
+    // The agent may have exited before it could report that it stopped the component. Its journal keeps the report, so
+    // the restarted agent sends it.
     let mut coordinator = env.coordinator("c2").await;
     let mut peer = start_and_connect(&mut env, &mut coordinator, 2).await;
     peer.until("the intervention", async |peer| {
@@ -193,7 +194,7 @@ async fn restart_renewed_in_time() -> bool {
 }
 
 #[tokio::test]
-async fn tasks_sent_while_agent_is_paused_past_its_lease_are_discarded() {
+async fn agent_discards_tasks_sent_during_pause_longer_than_its_lease() {
     let mut env = AgentTestEnv::new();
     let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));
     let mut coordinator = env.coordinator("c1").await;
@@ -257,10 +258,10 @@ async fn task_does_not_start_until_leader_is_confirmed() {
     assert_eq!(env.line_count("effects"), 1);
 }
 
-/// A task that began before an agent restart may have changed the host, so aborting the run must undo it. An abort
-/// skips tasks reported as "refused", so this task must be reported as "failed".
+/// An agent restart interrupts a task, and the task cannot resume. It may already have changed the host, so aborting
+/// the run must undo it. The agent must therefore report "failed", because an abort does not undo "refused" tasks.
 #[tokio::test]
-async fn interrupted_task_that_cannot_resume_is_reported_failed_not_refused() {
+async fn interrupted_task_that_cannot_resume_is_reported_as_failed() {
     let mut env = AgentTestEnv::new();
     let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));
     let mut coordinator = env.coordinator("c1").await;
@@ -284,7 +285,7 @@ async fn interrupted_task_that_cannot_resume_is_reported_failed_not_refused() {
 }
 
 #[tokio::test]
-async fn role_assignments_with_stale_token_or_wrong_leader_are_rejected() {
+async fn role_assignment_from_old_leader_or_with_stale_fencing_token_is_rejected() {
     let mut env = AgentTestEnv::new();
     let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));
     let (mut old, mut new) = (env.coordinator("c1").await, env.coordinator("c2").await);
@@ -351,7 +352,7 @@ async fn host_reports_fenced_only_after_all_components_stop() {
 }
 
 #[tokio::test]
-async fn component_stop_report_is_resent_after_restart_until_recorded() {
+async fn restarted_agent_resends_component_stop_report_until_coordinator_records_it() {
     let mut env = AgentTestEnv::new();
     let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));
     let mut coordinator = env.coordinator("c1").await;
@@ -374,7 +375,8 @@ async fn component_stop_report_is_resent_after_restart_until_recorded() {
     assert_eq!(peer.interventions[0], peer.interventions[1]);
     let number = peer.interventions[0].number;
     peer.send(Down::DeedsKept(pb::DeedsKept { number })).await;
-    // Once the first stop is recorded, the agent reports only new stops.
+    // Acknowledge the report of the first component stop. From then on, the agent must send only reports of later
+    // stops.
     daemon.borrow_mut().start();
     peer.until("the next", async |peer| peer.interventions.iter().any(|intervention| intervention.number > number))
         .await;
@@ -472,7 +474,8 @@ async fn hung_agent_stops_feeding_watchdog() {
     drop(peer);
     let mut peer = coordinator.accept_session().await;
     peer.announce_leader(1).await;
-    // A standby host has nothing to fence, so the agent disarms the watchdog by writing the magic close character.
+    // On a standby there is nothing to fence, so the agent disarms the watchdog device. It does so by writing the Linux
+    // watchdog's "magic close" character.
     let standby = assignment(HostRole::Standby, 11, lease(60_000), vec![daemon.borrow().watched(PROBE_INTERVAL)]);
     peer.assign((1, 11), &[standby]).await;
     peer.until("the host to be fenced", async |peer| peer.lease_reports.iter().any(|lease_report| lease_report.quiet))
@@ -502,7 +505,8 @@ async fn agent_restarts_do_not_extend_wait_for_first_lease_renewal() {
     for round in 2..8 {
         env.start(&[&unresponsive]);
         until("its start", || started(&env) == round).await;
-        // Kill each agent process before its wait for the first lease renewal times out.
+        // A starting agent waits a limited time for its first lease renewal. Kill each agent process before that time
+        // is up.
         tokio::time::sleep(Duration::from_millis(600)).await;
         env.kill();
     }

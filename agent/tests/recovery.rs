@@ -183,7 +183,7 @@ async fn waiting_for_tcp_port_resumes_after_agent_crash() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn guarded_sql_update_is_applied_once_despite_agent_crashes() {
+async fn sql_update_with_unless_check_is_applied_once_despite_agent_crashes() {
     let servers = appliances::SlonyFixture::start().await;
     let a = &servers.a;
     let connection = json!({ "host": a.address, "port": a.port, "database": "fdb", "user": "slony", "password": appliances::PASSWORD });

@@ -60,7 +60,7 @@ impl Clock for SuspendableClock {
 }
 
 #[tokio::test]
-async fn task_delayed_by_system_suspend_is_dropped_until_resent() {
+async fn task_delayed_by_system_suspend_runs_only_after_being_resent() {
     baton_platform::tls::install_crypto_provider();
     let directory = tempfile::tempdir().expect("a directory");
     let authority = create_ca(directory.path());
@@ -134,8 +134,8 @@ async fn task_delayed_by_system_suspend_is_dropped_until_resent() {
     peer.execute(&before).await;
     assert_eq!(peer.finished(&before.task).await.outcome, TaskOutcome::Changed);
 
-    // Simulate a system suspend that outlasts the lease. The agent sees no process pause here, so only the age of the
-    // last heartbeat response shows that the next message is stale.
+    // Simulate a system suspend that is longer than the lease. The agent does not detect this as a process pause. It
+    // must reject the next message because the last heartbeat response is too old.
     clock.slept_ms.store(LEASE_DURATION.0 + 1_000, Ordering::SeqCst);
     let late = order("db1", "2", (1, 11), &script, LEASE_DURATION);
     peer.execute(&late).await;

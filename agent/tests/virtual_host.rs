@@ -129,7 +129,7 @@ ExecStop=/bin/sh -c ': > /run/stopping; until test -e /run/allowed; do sleep 0.0
 "#;
 
 #[tokio::test]
-async fn systemd_unit_probed_while_deactivating_is_later_reported_dead() {
+async fn systemd_unit_seen_stopping_is_reported_dead_once_it_has_stopped() {
     let Some(host) = VirtualHost::boot(&[TARGET, ("moverd.service", SLOW_STOP_UNIT)]).await else { return };
     let probe_config = json!({ "service": { "name": "moverd", "manager": "systemd" } });
     let mut probe = HealthProbe::new(&serde_json::from_value(probe_config).expect("a probe")).expect("a valid probe");
@@ -153,8 +153,8 @@ async fn systemd_unit_probed_while_deactivating_is_later_reported_dead() {
     );
 }
 
-/// The test's stop command returns while systemd is still stopping the unit. The command cannot check its own result
-/// and must not be repeated, so only the health probe can tell when the unit has stopped.
+/// The stop command returns while systemd is still stopping the unit. It has no check for its result, and it is not
+/// safe to repeat. Only the health probe can tell when the unit has stopped.
 #[tokio::test]
 async fn host_is_not_reported_fenced_while_systemd_unit_is_stopping() {
     let Some(host) = VirtualHost::boot(&[TARGET, ("moverd.service", SLOW_STOP_UNIT)]).await else { return };

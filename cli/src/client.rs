@@ -59,8 +59,7 @@ pub struct StartedRun {
     pub data_loss: Option<DataLossEstimate>,
 }
 
-/// Whether a request to a coordinator only reads or changes state. If no response arrives, this decides which error the
-/// user sees.
+/// Whether a request to a coordinator is a read or a write. The two produce different errors when no response arrives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum CoordinatorRequestKind {
     Read,
@@ -119,7 +118,7 @@ impl CoordinatorClient {
         self.timeout
     }
 
-    /// The client's TLS identity. It is reloaded if a task watches its files.
+    /// The client's TLS certificate and key. They are reloaded from disk only if a background task watches the files.
     pub fn tls(&self) -> &Arc<ReloadableTlsIdentity> {
         self.connector.tls()
     }
@@ -139,8 +138,8 @@ impl CoordinatorClient {
         Self { connector, coordinators, preferred: None, next: 0, channels: BTreeMap::new(), random, timeout }
     }
 
-    /// Returns the names of the coordinators at the configured addresses, if the last response came from some other
-    /// address after a redirect. Otherwise returns `None`.
+    /// Asks each configured address for the name of its coordinator. Does so only if the client was redirected to an
+    /// address that is not configured, and returns `None` otherwise.
     pub async fn configured_names(&self) -> Option<Vec<String>> {
         if self.preferred.as_ref().is_none_or(|answered| self.coordinators.contains(answered)) {
             return None;

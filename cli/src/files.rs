@@ -51,8 +51,8 @@ pub fn load_files(paths: &[PathBuf]) -> Result<LoadedConfigFiles, CliError> {
     }
     let (runbooks, missing) = load_runbooks(&groups);
     let mut files = groups;
-    // Send each referenced runbook once, under the path that the group file uses, so that the coordinators can resolve
-    // it. Many groups often share one runbook.
+    // Include each runbook only once, even if many groups share it. Keep the path that the group file uses, because the
+    // coordinators look the runbook up by that path.
     let mut known: BTreeSet<PathBuf> = files.iter().map(|(path, _)| canonical_path(path)).collect();
     files.extend(runbooks.into_iter().chain(others).filter(|(path, _)| known.insert(canonical_path(path))));
     diagnostics.extend(check_files(&files));

@@ -1,5 +1,5 @@
-//! Decides whether a run may start. Operators, schedules, drills, automatic failover and the readiness check all call
-//! this before anything is stopped.
+//! Decides whether a run may start. The check happens before any service is stopped. It applies to runs started by
+//! operators, schedules, drills and automatic failover, and to the periodic readiness check.
 //!
 //! This file gathers the evidence, and [`decision`] evaluates it.
 
@@ -187,8 +187,8 @@ fn may_hold_unreplicated_writes(
     let by_history = match condition {
         Some(MemberUnavailability::Lost { .. }) => true,
         Some(MemberUnavailability::Detached { by, .. }) => is_lossy(state.runs.get(by)),
-        // The member is recorded as a standby. If its replication broke after a forced failover, it may have been ahead
-        // of the promoted member.
+        // The member is recorded as a normal standby. But if its replication broke after a forced failover, it may have
+        // been ahead of the promoted member and hold writes that the primary lacks.
         None => {
             let is_broken = replication
                 .is_some_and(|standby| matches!(standby.problem, Some(StandbyProblem::Broken | StandbyProblem::Stale)));

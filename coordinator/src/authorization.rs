@@ -1,8 +1,8 @@
 //! Defines the permissions that each operator API call requires, in one table that docs/security.md reproduces.
 //!
-//! The role in the operator's certificate is checked first. It is the only check while the cluster has no leader. If
-//! there is an access file, the call must be allowed by that file too. The file is checked after a read barrier, so
-//! that a follower never denies a call based on a stale copy.
+//! The role in the operator's certificate is checked first. While the cluster has no leader, that is the only check.
+//! Otherwise the call must also be allowed by the access file, if there is one. That file sets permissions per
+//! operator. It is checked after a read barrier, so that a follower never denies a call based on a stale copy.
 
 use baton_model::{
     access::{self, AccessRules, OperatorPermissions, WildcardNamePattern},
@@ -42,7 +42,8 @@ pub enum OperatorApiCall {
     Sign,
 }
 
-/// Which of an operator's group and runbook restrictions in the access file apply to an API call.
+/// The access file can limit an operator to certain groups and runbooks. This says which of those limits apply to an
+/// API call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PermissionScope {
     /// The call concerns no group.
@@ -62,7 +63,8 @@ pub struct PermissionRule {
     pub name: &'static str,
     pub required_role: OperatorRole,
     pub scope: PermissionScope,
-    /// Whether the call is denied to identities that the access file marks with `person: false`.
+    /// Whether only a human may make the call. If so, it is denied to identities that the access file marks with
+    /// `person: false`.
     pub requires_person: bool,
     pub commands: &'static str,
 }
@@ -234,7 +236,7 @@ pub fn access_denial(
     let reason = if role_of(right.role) < row.required_role {
         format!("gives {actor} the role {}, but this operation requires {}", right.role.as_str(), row.required_role)
     } else if row.requires_person && !right.person {
-        format!("sets person: false for {actor}, but this operation requires a person")
+        format!("sets \"person: false\" for {actor}, but this operation requires a person")
     } else {
         scope_violation(&right, row.scope, target, actor)?
     };

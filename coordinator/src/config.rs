@@ -24,7 +24,8 @@ pub struct CoordinatorConfig {
     /// The cluster name. Nodes with a different name are refused.
     #[serde(default = "cluster")]
     pub cluster: String,
-    /// This coordinator's key in `members`. Its Raft node id is generated from it for each new log.
+    /// This coordinator's member number, which is its key in `members`. Each new Raft log gets a node id that is
+    /// generated from this number.
     pub id: u64,
     /// Where agents, operators and the other coordinators connect.
     pub listen: SocketAddr,
@@ -53,7 +54,8 @@ pub struct CoordinatorConfig {
 }
 
 impl CoordinatorConfig {
-    /// The files that notifications depend on. `source` is the configuration file.
+    /// Returns the paths in this configuration that notifications depend on, such as programs and secrets. `source` is
+    /// the configuration file.
     pub fn named_files(&self, source: &ConfigSource) -> Vec<ConfiguredPath> {
         let of = |keys: &[&str], path: &Path, purpose| ConfiguredPath {
             location: source.location(keys),
@@ -108,7 +110,8 @@ impl Default for RaftConfig {
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct NotificationsConfig {
-    /// Allowlist of programs that a channel may run. Applying a file cannot extend it.
+    /// Allowlist of programs that a notification channel may run. A file applied with `baton apply` cannot extend this
+    /// list.
     pub programs: Vec<String>,
     /// Certificate authorities that are trusted in addition to those of the system.
     pub ca_file: Option<PathBuf>,

@@ -15,7 +15,8 @@ use tokio_util::sync::CancellationToken;
 pub trait LeaderTask: Send + 'static {
     /// The name in the error message if the task fails.
     const NAME: &'static str;
-    /// Time until the first activation, and between two activations on a follower.
+    /// The delay before the task first runs. On a follower, this is also the interval between calls to
+    /// `tick_as_follower`.
     const INTERVAL: Duration;
     /// Whether a change of leader activates the task at once. Otherwise it waits for its timer.
     const WAKES_ON_ELECTION: bool = false;
@@ -38,8 +39,9 @@ pub trait LeaderTask: Send + 'static {
         pending()
     }
 
-    /// Clears per-term state that the task shares with request handlers, and that the driver therefore cannot discard
-    /// for it. `term` is the new leader term, or `None` if this coordinator is no longer the leader.
+    /// Clears state that belongs to one leader term but is not in `TermState`, because the task shares it with request
+    /// handlers. The driver cannot discard such state itself. `term` is the new leader term, or `None` if this
+    /// coordinator is no longer the leader.
     fn reset(&mut self, _term: Option<u64>) {}
 }
 
@@ -121,7 +123,7 @@ mod tests {
     #[derive(Debug, PartialEq, Eq)]
     enum RecordedLeaderTaskCall {
         Reset(Option<u64>),
-        /// The term, the reason, and the number of the tick in this term.
+        /// Holds the leader term, the reason why the task ran, and the count of ticks so far in that term.
         Tick(u64, LeaderTaskActivationReason, u32),
         Follower,
     }

@@ -1,4 +1,4 @@
-//! Leases, host assignments, and fencing of the old primary.
+//! Primary leases, the roles that are assigned to hosts, and fencing of the old primary.
 
 pub mod assignments;
 pub mod fencing;

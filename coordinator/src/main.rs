@@ -43,15 +43,16 @@ struct CoordinatorArgs {
     /// Check the configuration, the identity and the data directory, then exit.
     #[arg(long)]
     check_config: bool,
-    /// Wait for a restart slot, report whether the cluster stays available while this coordinator restarts, and exit (0
-    /// if it does). For package scripts.
+    /// Wait for this coordinator's turn to restart, then report whether the cluster would stay available during the
+    /// restart. Exits with 0 if it would. For package scripts.
     #[arg(long, conflicts_with = "check_config")]
     may_restart: bool,
     /// Restore the cluster from a backup into an empty data directory, then exit. Changes made after the backup are
     /// lost. Use `-` to read from standard input.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["bootstrap", "check_config", "may_restart"])]
     restore: Option<PathBuf>,
-    /// Print the changes recorded in the Raft log of this unused data directory, one JSON document per line, then exit.
+    /// Print the changes in the Raft log of a data directory that is no longer in use, one JSON document per line, then
+    /// exit.
     #[arg(long, value_name = "FOLDER", conflicts_with_all = ["bootstrap", "check_config", "may_restart", "restore"])]
     lost_entries: Option<PathBuf>,
     /// With --lost-entries, print only the entries after this index.
@@ -156,7 +157,8 @@ fn run(arguments: CoordinatorArgs) -> Result<()> {
             .build()
             .context("cannot start the async runtime")?;
         runtime.block_on(serve(&config, &tls, arguments.bootstrap))?;
-        // After a loss of quorum, an operator may have requested force-quorum. That requires an in-process restart.
+        // Exit, unless an operator has requested force-quorum to recover from a loss of quorum. In that case, restart
+        // the coordinator within this process.
         if !restore::is_requested(&config.data) {
             return Ok(());
         }
@@ -208,7 +210,8 @@ async fn serve(config: &CoordinatorConfig, tls: &Arc<ReloadableTlsIdentity>, boo
     }
 }
 
-/// Writes the identity to the directory named in the configuration file, or next to that file if it does not exist yet.
+/// Requests a certificate and writes it to the identity directory named in the configuration file. If there is no
+/// configuration file yet, a directory next to its path is used.
 fn join(config: &Path, line: Option<String>) -> Result<()> {
     let line = enrolment::read_invitation(line).context("cannot read the invitation")?;
     let identity = match config.exists() {

@@ -261,8 +261,9 @@ pub async fn run<L: ConnectionListener>(
     tasks.spawn("clock polling", reachability.clone().poll_clocks(background.clone()));
 
     let accept = TlsAcceptOptions::default();
-    // Stop the gRPC server with a separate token instead of `stop`. While the server drains its connections it polls
-    // nothing else, so the Raft log would never be shut down.
+    // The gRPC server has its own cancellation token, which is cancelled after the Raft log has shut down. With `stop`,
+    // the server would start draining connections at once. It polls no other future while it drains, so the log would
+    // never shut down.
     let closed = CancellationToken::new();
     let incoming = IncomingTlsConnections::start(env.listener, env.tls.clone(), accept.clone(), closed.clone());
     if let Some(address) = incoming.local_addr() {
@@ -433,7 +434,7 @@ pub fn check_identity(config: &CoordinatorConfig, tls: &ReloadableTlsIdentity) -
         Some(member) if member.name == name => Ok(name),
         Some(member) => bail!(
             "BTN-0160 member {} is named {} in the configuration, but the certificate is for {name}. \
-             Correct the identity directory or the member id.",
+             Correct \"identity\" or \"id\" in the configuration.",
             config.id,
             member.name
         ),

@@ -68,7 +68,8 @@ impl RaftProposer {
         Self { log, clock, log_time: Arc::default(), name, reachability }
     }
 
-    /// The time of a majority of the coordinators' clocks, or this node's own while those are unknown.
+    /// Returns the time that a majority of the coordinators' clocks has reached. Falls back to the local clock until
+    /// enough of them have been read.
     fn wall_time(&self) -> Moment {
         self.reachability.majority_time().unwrap_or_else(|| Moment(self.clock.now_unix_ms()))
     }
@@ -82,8 +83,8 @@ impl RaftProposer {
         log_time.now(wall, latest, self.clock.monotonic_ms())
     }
 
-    /// Returns how far the majority of the coordinators' clocks is behind the latest log entry. Ages computed with
-    /// [`Self::now`] are too small by this much.
+    /// Returns how far the latest log entry's timestamp is ahead of the time that a majority of the coordinators agrees
+    /// on. Ages computed with [`Self::now`] are too small by this much.
     pub fn behind(&self) -> TimeSpan {
         let latest = self.log.with(|replica| replica.state.latest);
         latest.since(self.wall_time())
@@ -115,8 +116,8 @@ impl RaftProposer {
         self.write(&proposal).await
     }
 
-    /// Polls every coordinator for its feature level, and raises the cluster's level to the highest that all of them
-    /// support.
+    /// Asks every coordinator for the feature level (Raft log format version) that it supports. Then raises the
+    /// cluster's level to the highest that all of them support.
     pub async fn raise_level(&self) -> Result<MemberFeatureLevels, ProposalError> {
         let levels = self.reachability.snapshot().await.levels;
         if let Some(level) = levels.common().filter(|common| *common > self.level()) {
@@ -137,8 +138,8 @@ impl RaftProposer {
         self.log.with(|replica| replica.state.level)
     }
 
-    /// Rejects a proposal that needs a feature level which some coordinator lacks. That coordinator would stop when it
-    /// reached the log entry.
+    /// Rejects a proposal that is too new for some coordinator, according to its feature level. That coordinator would
+    /// stop when it reached the log entry.
     async fn check_feature_level(&self, proposal: &Proposal) -> Result<(), ProposalError> {
         // No check is needed if the cluster is already at this binary's feature level, because this binary writes
         // nothing newer.
@@ -148,7 +149,8 @@ impl RaftProposer {
         self.require_level(level::required_for_proposal(proposal)).await
     }
 
-    /// Fails if the cluster's feature level is below `needed`, after trying to raise it.
+    /// Tries to raise the cluster's feature level (Raft log format version) if it is below `needed`. Fails if it is
+    /// still too low.
     pub async fn require_level(&self, needed: FeatureLevel) -> Result<(), ProposalError> {
         if needed <= self.level() {
             return Ok(());
@@ -242,7 +244,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn proposal_raises_feature_level_when_all_coordinators_support_it() {
+    async fn proposal_enables_new_features_once_all_coordinators_support_them() {
         let directory = tempfile::tempdir().expect("a directory");
         let log = cluster_of_one(directory.path()).await;
         let proposer = RaftProposer::standalone(log, "c1");
@@ -253,7 +255,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn command_needing_newer_feature_level_is_rejected_if_learner_is_unreachable() {
+    async fn unreachable_learner_blocks_commands_that_need_new_features() {
         let directory = tempfile::tempdir().expect("a directory");
         let log = cluster_of_one(directory.path()).await;
         // The learner never responds. It is still a member, and will read the log when it starts.

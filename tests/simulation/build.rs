@@ -1,4 +1,5 @@
-//! Exports the program's own `getrandom` and `clock_gettime`, so that libraries that look them up by name find them.
+//! Exports this binary's replacements for the C functions `getrandom` and `clock_gettime`. Libraries that look these up
+//! by name at run time then get the replacements too.
 
 fn main() {
     for symbol in ["getrandom", "clock_gettime"] {

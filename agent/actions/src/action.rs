@@ -32,8 +32,9 @@ pub use registry::bind;
 /// An action bound to its parameters, ready to run on this host.
 #[async_trait]
 pub trait HostAction: Send + Sync {
-    /// Rejects invalid parameters without inspecting the host. [`bind`] calls this method when the parameter struct
-    /// itself implements the trait. Other actions validate their parameters in their constructor.
+    /// Rejects invalid parameters without inspecting the host. [`bind`] calls this method only for actions that are
+    /// implemented directly on their parameter struct. An action with a separate type validates its parameters in its
+    /// constructor.
     fn validate(&self) -> Result<(), Fault> {
         Ok(())
     }
@@ -58,10 +59,10 @@ pub trait HostAction: Send + Sync {
     /// processes and queries that it started.
     async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure>;
 
-    /// Runs the action like [`HostAction::act`], for a caller that has no way to verify the effect afterwards. One
-    /// example is stopping a service after the primary's lease has expired.
+    /// Like [`HostAction::act`], but the action's own result must prove that it took effect. Use this when the caller
+    /// cannot check the effect afterwards, for example when it stops a service after the primary's lease has expired.
     ///
-    /// Fails with [`exec::UNVERIFIED_EFFECT_CODE`] if the action's result does not prove that it took effect.
+    /// Fails with [`exec::UNVERIFIED_EFFECT_CODE`] if the result is no proof.
     async fn act_unverified(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
         self.act(context).await
     }
@@ -73,14 +74,14 @@ pub trait HostAction: Send + Sync {
     /// Whether the action is safe to run again even if `observe` cannot determine the host's state. This is true if the
     /// action is idempotent or the runbook declares it safe.
     ///
-    /// An action that only has a condition, such as `creates`, does not qualify: it is run again only after a
-    /// conclusive check.
+    /// A skip condition such as `creates` is not enough. Such an action runs again only if `observe` confirms that it
+    /// has not taken effect.
     fn repeatable_without_check(&self) -> bool {
         false
     }
 
-    /// Returns the step's result data when the host was already in the desired state and the action did not run. Later
-    /// steps read this data through `register`, so a repeated run must provide it too. Has no side effects.
+    /// Returns the result data for a step that was skipped because the host was already in the desired state. Later
+    /// steps may still read this data through the runbook's `register` key. Has no side effects.
     async fn unchanged_data(&self, _context: &ActionContext) -> Result<Value, Fault> {
         Ok(Value::Null)
     }

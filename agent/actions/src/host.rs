@@ -47,16 +47,16 @@ pub struct HostEnvironment {
     pub init_scripts: PathBuf,
     /// On a simulated host, the simulator that answers probes in place of the real machine.
     pub simulator: Option<Arc<dyn HostSimulator>>,
-    /// Decides whether a systemd unit may start on this host. Units ask for this permission before they start. It is
-    /// `None` if this agent controls the start of no systemd units.
+    /// Answers when a systemd unit asks the agent for permission to start on this host. It is `None` if no unit on this
+    /// host needs that permission.
     pub permits: Option<Arc<dyn StartPermitProvider>>,
-    /// Finds processes of a service that its service manager does not know about. It is `None` during fencing, when the
-    /// agent checks each component with that component's own probe instead.
+    /// Finds a service's processes that were started outside its service manager. It is `None` during fencing, because
+    /// the agent then uses each service's own probe to check that it has stopped.
     pub stray_process_detector: Option<Arc<dyn StrayProcessDetector>>,
-    /// The systemd units on this host that belong to other failover groups. When Baton expands a wrapper unit such as
-    /// Debian's `postgresql` into its member units, it leaves these out.
+    /// The systemd units on this host that belong to other failover groups. Some units, such as Debian's `postgresql`,
+    /// only start and stop other units. When Baton lists the members of such a unit, it skips the units named here.
     ///
-    /// The list is set for fencing and for checks of whether a unit may start. It is empty for runbook tasks.
+    /// This field is set during fencing and when checking whether a unit may start. It is empty for runbook tasks.
     pub other_groups_units: Vec<String>,
 }
 

@@ -1,7 +1,7 @@
 //! The actions that inspect or change a host, and the host access layer that they use.
 //!
-//! This crate does not decide whether an action may run. Task dispatch, fencing tokens, leases and the journal are the
-//! caller's responsibility. The modules are listed in reading order.
+//! This crate does not decide whether an action may run. The caller handles task dispatch, fencing tokens, leases and
+//! the agent's on-disk journal. The modules below are listed in the best order for reading them.
 
 pub mod policy;
 pub mod secrets;

@@ -1,5 +1,6 @@
-//! Collects a task's output. The task report includes the head and tail, and a file on the host stores more ([`file`]).
-//! Output is truncated and redacted as it arrives, so memory use stays bounded however much a program prints.
+//! Collects a task's output. The report sent to the coordinator includes only the start and the end of the output. A
+//! larger part is stored in a file on the host (see [`file`]). Output is truncated and redacted as it arrives, so
+//! memory use stays bounded however much a program prints.
 
 use std::{
     collections::VecDeque,

@@ -1,6 +1,7 @@
-//! The agent's local policy: what it may access on this host. It is the last check before every change and, with
-//! `probes = true`, before every probe. Only the host's administrator can change it; nothing received over the network
-//! can. Anything not listed is denied.
+//! The agent's local policy, which lists what the agent may access on this host. Anything not listed is denied.
+//!
+//! The policy is the last check before every change to the host. With `probes = true`, it is also checked before every
+//! health probe. Only the host's administrator can change the policy; it cannot be changed over the network.
 
 use std::{
     io,
@@ -29,8 +30,8 @@ use crate::host::{
     users,
 };
 
-/// The policy file as written. Every list contains patterns (`*`, `?`, `[...]`). In paths and programs `*` stays within
-/// one directory, and `**` does not.
+/// The contents of the policy file. List entries are glob patterns (`*`, `?`, `[...]`). In `paths` and `programs`, `*`
+/// matches within one directory, while `**` also matches subdirectories.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct PolicyFile {
@@ -46,12 +47,13 @@ pub struct PolicyFile {
     pub users: Vec<String>,
     /// Names of secrets.
     pub secrets: Vec<String>,
-    /// Environment variables that programs may receive although they affect which code runs. Exact names, not patterns.
+    /// Sensitive environment variables, such as `BASH_ENV`, that may be passed to programs. A variable is sensitive if
+    /// it affects which code a program runs. Entries are exact names, not patterns.
     pub environment: Vec<String>,
     /// PowerShell cmdlets. The shell itself must also be among `programs`.
     pub cmdlets: Vec<String>,
-    /// The services to whose systemd units this agent may add a start condition, so that they start only when the agent
-    /// permits it.
+    /// Services whose systemd units the agent may modify by adding a start condition. With that condition, a unit
+    /// starts only when the agent permits it.
     pub start_conditions: Vec<String>,
     /// PostgreSQL servers that may be stopped, started, promoted and overwritten: `15/main`, or a data directory.
     pub postgres: Vec<String>,
@@ -66,7 +68,8 @@ pub struct Policy {
     file: PathBuf,
     services: Vec<Pattern>,
     paths: Vec<Pattern>,
-    /// The allowed directories: the entries of `paths`, plus the directories whose files those entries allow.
+    /// The allowed working directories, derived from `paths`. For example, the entry `/srv/app/*` also allows
+    /// `/srv/app`.
     directories: Vec<Pattern>,
     programs: Vec<Pattern>,
     databases: Vec<Pattern>,
@@ -210,14 +213,14 @@ impl Policy {
         }
         self.resolve_and_check("BTN-0403", "program", "programs", &self.programs, program, enter)
     }
-    /// Whether a program is listed under the path as written, without resolving symlinks. `/opt/./start` counts as
-    /// `/opt/start`, not as a program in a subdirectory.
+    /// Whether the policy lists this program path, without resolving symlinks. `.` components are removed first, so
+    /// `/opt/./start` is treated as `/opt/start`.
     fn lists_program(&self, program: &str) -> bool {
         let path: PathBuf = Path::new(program).components().collect();
         is_normal(&path) && self.programs.iter().any(|pattern| pattern.matches_path_with(&path, PATH_MATCH_OPTIONS))
     }
-    /// Checks that a program may be started in this working directory. The directory must be an ancestor of the
-    /// program, or one whose files `paths` allows.
+    /// Checks that a program may be started in this working directory. The directory must either contain the program,
+    /// at any depth, or be covered by the policy's `paths` list.
     fn check_directory_with_hook(
         &self,
         directory: &str,
@@ -231,8 +234,9 @@ impl Policy {
     }
     /// Checks that processes of this program may be searched for or stopped.
     ///
-    /// `program` is a path or a bare file name. A bare name is allowed only if a policy entry ends with that name. A
-    /// directory wildcard is not enough, because the name would match processes from any directory.
+    /// `program` is a path or a bare file name. A bare name is allowed only if a policy entry ends with that exact
+    /// name. An entry such as `/opt/app/*` is not enough, because a bare name also matches programs in other
+    /// directories.
     pub fn check_process(&self, program: &str) -> Result<(), Fault> {
         self.check_process_with_hook(program, &allow_any_path)
     }
@@ -252,16 +256,17 @@ impl Policy {
             let example = format!("{}{}", paths::EXAMPLE_PROGRAM_DIRECTORY, Pattern::escape(program));
             let mut fault = self.denial("BTN-0403", "program", "programs", program);
             fault.remedy = format!(
-                "To allow it, the host's administrator adds the path of each program of that name to {}, \
-                 such as programs = [{example:?}], and {}.",
+                "To allow it, the host's administrator edits {} to add the full path of each program with \
+                 that name (for example, programs = [{example:?}]) and {}.",
                 self.file.display(),
                 os::RELOAD_HINT
             );
             Err(fault)
         }
     }
-    /// Checks that a process with this executable may be stopped. The path comes from the kernel. A listed symlink
-    /// allows its target. See [`Policy::check_with_hook`].
+    /// Checks that a process with this executable may be stopped. `executable` is the resolved path that the kernel
+    /// reports, so it is also allowed if the policy lists a symlink to it. `enter` is called with each path before it
+    /// is accessed.
     pub fn check_executable_with_hook(&self, executable: &Path, enter: PathAccessHook<'_>) -> Result<(), Fault> {
         let listed = |pattern: &Pattern| pattern.matches_path_with(executable, PATH_MATCH_OPTIONS);
         let resolves_to_executable = |pattern: &Pattern| {
@@ -311,10 +316,16 @@ impl Policy {
     pub fn check_postgres(&self, server: &str) -> Result<(), Fault> {
         self.check_name("BTN-0844", "PostgreSQL server", "postgres", &self.postgres, server)
     }
-    /// Checks that the agent may add a start condition to this service's systemd units, so that they start only when
-    /// the agent permits it. `service` is named as in the policy's `services` list.
+    /// Checks that the agent may add a start condition to this service's systemd units. With that condition, a unit
+    /// starts only when the agent permits it. `service` uses the same form of name as the policy's `services` list.
     pub fn check_start_condition(&self, service: &str) -> Result<(), Fault> {
-        self.check_name("BTN-0519", "start condition of", "start_conditions", &self.start_conditions, service)
+        self.check_name(
+            "BTN-0519",
+            "start condition for the service",
+            "start_conditions",
+            &self.start_conditions,
+            service,
+        )
     }
 
     fn check_name(&self, code: &str, kind: &str, key: &str, patterns: &[Pattern], value: &str) -> Result<(), Fault> {

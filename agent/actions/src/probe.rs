@@ -185,15 +185,15 @@ impl HealthProbe {
         })
     }
 
-    /// Whether the last check found the component's process down on the host, although the same program runs in a
-    /// container. The containerized process is known to be unrelated, because both processes ran at the same time
-    /// earlier.
+    /// Whether the last check found the component's process missing from the host, while the same program was running
+    /// in a container. This is true only if the container's process cannot be the component, because the two were
+    /// running at the same time earlier.
     pub fn is_down_despite_container_match(&self) -> bool {
         matches!(&self.kind, HealthProbeKind::Process(process) if process.is_down_despite_container_match())
     }
 
-    /// Resolves when the component should be checked again, because it has changed since the last check or
-    /// notification. Each change is reported once. Never resolves for probes without notifications. Cancel safe.
+    /// Waits until the component's state changes, so that the caller can check it again at once. Each change is
+    /// reported once. Only service and process probes detect changes; for other probes this never returns. Cancel safe.
     pub async fn changed(&mut self) {
         match &mut self.kind {
             HealthProbeKind::Service(service) => service.changed().await,
@@ -205,7 +205,8 @@ impl HealthProbe {
     }
 }
 
-/// Poll interval for the equivalent wait action; unused by probes.
+/// A placeholder for the poll interval that the `wait.*` actions require. Probes reuse the parameters of those actions,
+/// but never poll.
 const UNUSED_POLL_INTERVAL: baton_model::time::TimeSpan = baton_model::time::TimeSpan(500);
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
-//! Runs actions with this host's policy, secrets and host access.
+//! Runs actions on this host, subject to its policy and with its secrets.
 //!
-//! State checks, dry runs and replication status samples change nothing, so they run here directly, without a task
-//! order from the coordinator. The task executor and the supervisor also prepare their actions here, so the same policy
-//! applies to all actions.
+//! State checks, dry runs and queries of replication status change nothing, so they run here directly, without the
+//! coordinator dispatching a task. The task executor and the supervisor also prepare their actions here, so the same
+//! policy applies to all actions.
 
 use std::{future::Future, sync::Arc, time::Duration};
 
@@ -41,8 +41,10 @@ pub struct ActionRunner {
 }
 
 impl ActionRunner {
-    /// Checks the policy and then the action's parameters, and returns the executable action. Waits up to `timeout` for
-    /// an unresponsive network share; after that, the action itself must handle the share.
+    /// Checks an action against the policy, validates its parameters, and returns it in executable form.
+    ///
+    /// The policy check waits at most `timeout` for a path on an unresponsive network share. It then checks the path as
+    /// written, and leaves it to the action to report the I/O error.
     pub async fn prepare(&self, action: &Action, timeout: Duration) -> Result<Box<dyn HostAction>, Fault> {
         let (policy, needs) = (self.policy.load_full(), policy_requirements(action));
         match self.host.simulator {
@@ -77,8 +79,8 @@ impl ActionRunner {
         observed.map_err(|fault| sanitize_fault(&context, fault))
     }
 
-    /// Checks the policy for effects that are known only after inspecting the host. A timeout does not count as a
-    /// denial.
+    /// Runs the action's own policy check, for resources that it can identify only by inspecting the host. Returns `Ok`
+    /// if that check times out.
     pub async fn check_permitted(&self, perform: &dyn HostAction, timeout: Duration) -> Result<(), Fault> {
         let context = self.context(timeout);
         let result = tokio::time::timeout(timeout, perform.check_policy(&context)).await;
@@ -105,8 +107,8 @@ impl ActionRunner {
         Ok(observation)
     }
 
-    /// Runs a read-only action to collect a replication sample, and returns its data. All other actions are rejected,
-    /// because they may run only on a task order from the coordinator.
+    /// Runs a read-only action that queries replication status, and returns its data. Any other action is rejected,
+    /// because it may run only as a task dispatched by the coordinator.
     pub async fn sample(&self, action: &Action, timeout: Duration) -> Result<Value, Fault> {
         let perform = self.prepare(action, blocking::io_timeout(timeout)).await?;
         if !perform.is_read_only() {

@@ -85,8 +85,8 @@ async fn forced_failover_lists_exactly_the_lost_rows() {
     fixture.act("slony.origin", json!({ "server": b.server(), "is": false })).await.expect("B is not");
     fixture.assert_fails_with("slony.origin", json!({ "server": b.server() }), "BTN-0741").await;
 
-    // The origin (appliance A) dies while clients write. The subscriber's slon daemons are stopped just before, so that
-    // some rows are certainly lost.
+    // The origin (server A) dies while clients are writing. The subscriber's slon daemons are stopped just before that,
+    // to make sure that some rows are lost.
     let stop = Arc::new(AtomicBool::new(false));
     let mut writers = Vec::new();
     for database in DATABASES {
@@ -188,8 +188,8 @@ async fn forced_failover_lists_exactly_the_lost_rows() {
     fixture.assert_fails_with("slony.drop", json!({ "server": a.server(), "evidence": evidence }), "BTN-0748").await;
     fixture.assert_changes("slony.drop", json!({ "server": a.server(), "evidence": report })).await;
 
-    // Repeat the rejoin from its first step twice: once after the Slony schema was dropped, and once after the node has
-    // joined.
+    // Rerun the steps that rejoin the old origin, starting with `slony.lost_rows`. Do this twice: after the Slony
+    // schema was dropped, and again after the node has joined.
     let listed = fixture.task_file("lost-rows-fdb.sql");
     fixture.clear_task_directory();
     let again = fixture.act("slony.lost_rows", lost.clone()).await.expect("listed before");
@@ -202,8 +202,8 @@ async fn forced_failover_lists_exactly_the_lost_rows() {
     assert_eq!(again["rows"], report["rows"]);
     fixture.assert_fails_with("slony.drop", json!({ "server": a.server(), "evidence": report }), "BTN-0748").await;
     fixture.assert_changes("slony.drop", json!({ "server": a.server(), "evidence": again })).await;
-    // Lost rows are archived per `slony.evidence` result. With different evidence there is no archived list, so the
-    // action fails.
+    // The saved list of lost rows is tied to the `slony.evidence` result that it was computed from. No list was saved
+    // for this modified result, so the action fails.
     let mut foreign = evidence.clone();
     foreign["fdb"]["applied"]["seqno"] = json!(1);
     fixture
@@ -230,8 +230,7 @@ async fn forced_failover_lists_exactly_the_lost_rows() {
     }
 }
 
-/// This covers the vendor's recovery procedure for the case "if the database on the primary appliance is still
-/// accessible". Everything except the Slony schema is copied.
+/// The vendor's manual prescribes this copy for recovery when the old primary's database is still accessible.
 #[tokio::test(flavor = "multi_thread")]
 async fn slony_copy_transfers_everything_except_slony_schema() {
     let fixture = SlonyFixture::replicated().await;
@@ -267,8 +266,8 @@ async fn slony_copy_transfers_everything_except_slony_schema() {
             .await
             .expect("B takes writes, with a free key");
     }
-    // Add a column with the same name as the table alias in the checksum query. The two servers' rows differ only in
-    // another column, which the checksum must still detect.
+    // Create a table with a column `t`, which is also the table alias in the checksum query. The checksum must still
+    // cover the whole row, and so detect that the two servers differ in the other column.
     for (appliance, note) in [(a, "of A"), (b, "of B")] {
         let sql = format!("CREATE TABLE odd (t text, note text); INSERT INTO odd VALUES ('same', '{note}')");
         appliance.client(DATABASES[0]).await.batch_execute(&sql).await.expect("made");

@@ -302,7 +302,8 @@ async fn files_saved_by_powershell_are_read_without_bom() {
 
 #[test]
 fn tls_uses_windows_ca_store_or_requests_ca_file() {
-    // Under Wine the current drive exposes the Linux files, including the CA bundle. Drive C: does not.
+    // Run the helper from drive C:. Under Wine, the current drive exposes the Linux file system, so the helper would
+    // find the Linux CA bundle there.
     let argv = helper_argv("helper_process_loads_windows_ca_store");
     let finished = Command::new(&argv[0]).args(&argv[1..]).current_dir(r"C:\").output().expect("it starts");
     let output = String::from_utf8_lossy(&finished.stdout) + String::from_utf8_lossy(&finished.stderr);

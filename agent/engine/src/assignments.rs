@@ -1,13 +1,14 @@
 //! Decides which role assignments this host accepts from a coordinator. An older role assignment never replaces a newer
 //! one.
 //!
-//! A new list may omit a group that this host used to belong to. That group's primary-only (exclusive) components may
-//! still be installed with an old primary's data, and systemd or an operator could start them. The host therefore keeps
-//! supervising them as a standby that belongs to no member.
+//! A new list of assignments may omit a group that this host used to belong to, called a *former group*. That group's
+//! primary-only components may still be installed with an old primary's data, and systemd or an operator could start
+//! them. So the agent keeps them stopped, as it would on a standby. It does not do so for components that another group
+//! now uses on this host.
 //!
-//! Such a *former group* is retained until a list includes the group again, even without exclusive components.
-//! Components that another group now uses on this host are excluded. On disk, a former group is an ordinary role
-//! assignment, so older agents supervise it too.
+//! This lasts until a later list includes the group again, even if that list gives the group no primary-only
+//! components. On disk, a former group is stored as an ordinary standby assignment, so older agent versions handle it
+//! too.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -41,8 +42,8 @@ pub fn admit(
     let current = &ledger.assigned;
     if (fence.generation, fence.index) < (current.generation, current.index) {
         let message = format!(
-            "stale role assignment rejected: its position in the coordinator log is {}.{}, but this host \
-             already has {}.{}",
+            "stale role assignment rejected: it has cluster generation {} and Raft log index {}, but this \
+             host already has generation {} and index {}",
             fence.generation, fence.index, current.generation, current.index
         );
         return Err(Fault::new("BTN-0444", message, ""));
@@ -95,7 +96,8 @@ pub fn admit(
         let is_unchanged = !assigning.is_complete && !is_former(existing);
         if is_unchanged { Some(existing.clone()) } else { former_assignment(existing, &in_use) }
     });
-    // Limit the number of former groups that are retained, because more groups would not fit into a heartbeat.
+    // Cap the total number of groups, so that they all fit into a heartbeat. Groups that this message omits are dropped
+    // first.
     list.extend(retained.take(GROUPS_MAX.saturating_sub(assigning.assignments.len())));
     let assigned = StoredRoleAssignments { generation: fence.generation, index: fence.index, list };
     if assigned == **current {
@@ -109,8 +111,8 @@ pub fn admit(
 fn former_assignment(existing: &RoleAssignment, in_use: &[ComponentHostResources]) -> Option<RoleAssignment> {
     let is_supervised = match existing.part {
         HostRole::Standby | HostRole::Yielding => true,
-        // Keep supervising a former primary only if its group uses a lease. Without a lease, nothing guarantees that an
-        // old primary stops, so it may still be in use.
+        // This host was the primary of the group that it has left. Keep its components stopped only if the group uses a
+        // lease. Without a lease, nothing forces an old primary to stop, so it may still be in use.
         HostRole::Primary => existing.lease.is_some(),
         HostRole::Shared => false,
     };
@@ -130,8 +132,8 @@ pub fn is_former(assignment: &RoleAssignment) -> bool {
     assignment.part == HostRole::Standby && assignment.member.is_none()
 }
 
-/// Whether the component's process may keep running while the component counts as stopped, like a read-only replica.
-/// This is the case if its stop action defines its own stopped state, as `pg.stop` does.
+/// Whether the component can count as stopped while its process still runs, for example as a read-only replica. This is
+/// true if its stop action has its own definition of "stopped": `pg.stop`, or a command with `unless` or `creates`.
 pub fn may_serve_stopped(component: &AssignedComponent) -> bool {
     let stop = component.stop.as_ref().and_then(|stop| Action::parse(&stop.action, &stop.params).ok());
     match stop {

@@ -1,8 +1,8 @@
-//! Decides how the agent handles a task order from a coordinator: run the task, resend its outcome, reject it, or check
-//! the host's state first.
+//! Decides how the agent handles a task order, which is a coordinator's request to run a task. The agent may run the
+//! task, resend its outcome, reject the request, or check the host's state first.
 //!
-//! Each decision depends only on the message and the ledger (the agent's journaled state). It returns the changes that
-//! must be written to the journal before the decision takes effect.
+//! Each decision depends only on the message and the contents of the agent's journal. It returns the changes that must
+//! be written to the journal before the decision takes effect.
 
 use std::collections::BTreeMap;
 
@@ -24,10 +24,10 @@ pub const ENTRIES_MAX: usize = 32 * 1024;
 /// The agent's decision on a task order received from the coordinator.
 #[derive(Debug, Clone, PartialEq)]
 pub enum TaskOrderDecision {
-    /// The task is new: persist these journal changes, accept the task order and run the task.
+    /// The task is new. Write these changes to the journal, accept the request and run the task.
     Run(Vec<JournalChange>),
-    /// The task is already running: persist these journal changes, which record the newer fencing token, and accept the
-    /// task order again.
+    /// The task is already running. Write these changes to the journal to record the newer fencing token, then accept
+    /// the request again.
     AlreadyRunning(Vec<JournalChange>),
     /// The task was received before the agent restarted and may have taken effect. Check the host's state before
     /// running it again.
@@ -92,8 +92,8 @@ pub fn admit(
     if let Err(fault) = may_begin(ledger, task, order.fence) {
         return TaskOrderDecision::Refuse { fault, seen: current };
     }
-    // The coordinator resends every pending task order with its latest Raft log index. A task order with a lower index
-    // has therefore been superseded.
+    // The coordinator resends every task that it still needs with the run's latest Raft log index. A new task that
+    // arrives with a lower index is therefore obsolete.
     if order.fence.index < current.index {
         return TaskOrderDecision::Refuse {
             fault: superseded_error(task, order.fence.index, current.index),
@@ -108,8 +108,8 @@ pub fn admit(
     if order.fence.index > ledger.high_water_mark(&task.run) {
         changes.push(JournalChange::Mark(task.run.clone(), order.fence.index));
     }
-    // A group has only one run at a time, so a task order for this run proves that earlier runs have finished. Raise
-    // the lowest accepted run number, which also removes the earlier runs' journal entries.
+    // A group has only one run at a time, so a task of this run proves that all earlier runs have finished. Record this
+    // run's number as the lowest one to accept. The journal entries of earlier runs can then be removed.
     if task.run.number > ledger.low_water_mark(&task.run.group) {
         changes.push(JournalChange::Floor(task.run.group.clone(), task.run.number));
     }
@@ -128,7 +128,7 @@ fn refresh_fence(ledger: &JournalContents, entry: &JournaledTaskState, order: &T
     else {
         return Vec::new();
     };
-    // A new leader's task order may have a lower Raft log index than one confirmed earlier. Keep the higher index.
+    // A new leader may resend the task with a lower Raft log index than the one already stored. Keep the higher index.
     let fence = FencingToken { index: order.fence.index.max(known.fence.index), ..order.fence };
     if fence <= known.fence {
         return Vec::new();
@@ -179,7 +179,8 @@ pub(crate) fn check_leader(ledger: &JournalContents, from: &str, leader_term: Le
     Ok(())
 }
 
-/// Checks that a task may start. Called when the task order arrives, and again just before the action takes effect.
+/// Checks that a task may start. Called when the coordinator's request arrives, and again just before the action takes
+/// effect.
 pub fn may_begin(ledger: &JournalContents, task: &TaskId, fence: FencingToken) -> Result<(), Fault> {
     let floor = ledger.low_water_mark(&task.run.group);
     if task.run.number < floor {
@@ -204,8 +205,8 @@ pub fn has_open_task_below(ledger: &JournalContents, run: &RunId, index: u64) ->
     })
 }
 
-/// Whether this task must wait for superseded tasks of the same run to stop. The wait is needed because this task may
-/// be the undo of one of them.
+/// Whether this task must wait for tasks of the same run that have an outdated fencing token and are still unfinished.
+/// It must not overlap with them, because it may be undoing one of them.
 pub fn waits_for_superseded(ledger: &JournalContents, task: &TaskId, fence: FencingToken) -> bool {
     let raised = ledger.fence_index(&task.run);
     fence.index >= raised && has_open_task_below(ledger, &task.run, raised)
@@ -214,7 +215,8 @@ pub fn waits_for_superseded(ledger: &JournalContents, task: &TaskId, fence: Fenc
 /// Finds an unfinished task from an earlier run of the same group. Tasks of later runs wait for it, because both may
 /// touch the same service.
 ///
-/// A run can finish with such a task if an operator abandoned an undo or skipped a step whose outcome was unknown.
+/// A finished run can leave a task behind in two ways: an operator abandoned a rollback, or skipped a step with an
+/// unknown outcome.
 pub fn open_task_of_earlier_run<'l>(ledger: &'l JournalContents, task: &TaskId) -> Option<&'l TaskId> {
     let is_earlier = |run: &RunId| run.group == task.run.group && run.number < task.run.number;
     ledger.tasks.iter().find(|(other, entry)| entry.is_open() && is_earlier(&other.run)).map(|(other, _)| other)
@@ -256,9 +258,11 @@ pub fn accept_leader(
     Ok(changes)
 }
 
-/// Rejects the leader of a different coordinator cluster, such as one that was bootstrapped again, because its terms,
-/// log indexes and epochs are not comparable with those in the journal. Returns the journal change that records a new
-/// cluster id.
+/// Checks that the leader belongs to the same coordinator cluster as this host. Another cluster, such as one that was
+/// bootstrapped again, is rejected, because its terms, log indexes and epochs are not comparable with those in the
+/// journal.
+///
+/// If no cluster id is stored for this generation yet, returns the journal change that stores it.
 pub fn accept_cluster(
     ledger: &JournalContents,
     from: &str,
@@ -277,8 +281,9 @@ pub fn accept_cluster(
     }
 }
 
-/// Finds runs that have unfinished tasks on this host, but that the coordinators lost in a disaster recovery. For each
-/// run, returns a Raft log index higher than that of all its task orders, which is used to fence them off.
+/// Finds runs that have unfinished tasks on this host, but that the coordinators no longer know after a disaster
+/// recovery. For each run, returns a Raft log index that is higher than that of any of those tasks. Raising the run's
+/// fencing token to that index blocks them.
 fn unknown_runs(ledger: &JournalContents, is_known: impl Fn(&RunId) -> bool) -> BTreeMap<&RunId, u64> {
     let mut above = BTreeMap::new();
     for (task, entry) in ledger.tasks.iter().filter(|(task, entry)| entry.is_open() && !is_known(&task.run)) {
@@ -337,8 +342,8 @@ pub enum CrashRecoveryDecision {
     InPlace,
     /// Perform the task again.
     Act,
-    /// The task did not take full effect and may no longer run, because it timed out or a newer fencing token
-    /// superseded it.
+    /// The task did not take full effect, and must not be run again. Either it has timed out, or its fencing token is
+    /// outdated.
     NotDone,
     /// The outcome cannot be determined.
     Unknown,
@@ -346,9 +351,11 @@ pub enum CrashRecoveryDecision {
 
 /// Decides how to handle a task that was interrupted by an agent crash.
 ///
-/// `repeatable` means that a rerun is safe if the observation shows that the effect is missing. `blind` means that a
-/// rerun is safe even if the state cannot be observed. `may_act` means that the task's fencing token is valid and it
-/// has not timed out.
+/// `repeatable`: the task is safe to rerun if a check of the host shows that it did not take effect.
+///
+/// `blind`: the task is safe to rerun even if that check is inconclusive.
+///
+/// `may_act`: the task's fencing token is still valid, and the task has not timed out.
 pub fn recover(observation: &DryRunObservation, repeatable: bool, blind: bool, may_act: bool) -> CrashRecoveryDecision {
     match observation {
         DryRunObservation::InPlace { .. } => CrashRecoveryDecision::InPlace,
@@ -366,7 +373,7 @@ pub enum TaskStartDecision {
     /// The desired state already exists.
     InPlace,
     Act,
-    /// A newer fencing token superseded the task, which also cancelled its state check.
+    /// A newer fencing token arrived and cancelled the task while the host's state was being checked.
     Fenced,
     /// The state check failed. The action must not run, because an earlier attempt with an unknown outcome may already
     /// have applied it.

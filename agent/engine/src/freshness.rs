@@ -1,8 +1,8 @@
-//! Decides whether a task order from the leader is recent enough to start. Task orders received before a process pause,
-//! or before contact with the leader was lost, are rejected.
+//! Decides whether the leader's request to run a task (a task order) is recent enough to act on. A request is rejected
+//! if, after it arrived, the agent was paused or lost contact with the leader.
 //!
-//! Times are milliseconds on a clock that keeps counting during suspend. A heartbeat response is dated from when the
-//! heartbeat was sent, because the response may arrive much later.
+//! Times are milliseconds on a clock that keeps counting during suspend. Contact with the leader is timed from when the
+//! heartbeat was sent, not from when the response arrived, because the response may be long delayed.
 
 use baton_model::{outcome::Fault, time::TimeSpan};
 
@@ -12,7 +12,8 @@ use crate::ledger::AcceptedLeader;
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LeaderContactTracker {
     confirmed: Option<LeaderHeartbeatConfirmation>,
-    /// When contact with a confirmed leader was last lost. Task orders received before then must be resent.
+    /// When contact with the leader was last lost. Tasks received before then may not start until the leader resends
+    /// them.
     lost_ms: u64,
 }
 
@@ -23,11 +24,11 @@ struct LeaderHeartbeatConfirmation {
 }
 
 impl LeaderContactTracker {
-    /// Records that a quorum confirmed the leader after this host sent a heartbeat at `sent_ms`. `shortest` is this
-    /// host's shortest lease duration.
+    /// Records a response to the heartbeat sent at `sent_ms`, from a leader that a quorum has confirmed.
     ///
-    /// If contact was interrupted for longer than that, returns when the interruption began. Task orders received
-    /// before then must be resent.
+    /// `shortest` is the shortest lease duration on this host. If the gap since the previous answered heartbeat is
+    /// longer than that, returns the time at which contact counts as lost. Tasks received before then may not start
+    /// until the leader resends them.
     pub fn confirm(&mut self, by: &AcceptedLeader, sent_ms: u64, shortest: Option<TimeSpan>) -> Option<u64> {
         let mut gap = None;
         if let Some(before) = &self.confirmed {
@@ -50,8 +51,8 @@ impl LeaderContactTracker {
         self.confirmed = None;
     }
 
-    /// Whether a confirmed leader has responded within the last lease duration. A leader that has since been replaced
-    /// also counts, because its successor waits equally long before treating this host as lost.
+    /// Whether a quorum-confirmed leader has responded within the last lease duration. It need not be the current
+    /// leader: a new leader also waits a full lease duration before it treats this host as lost.
     pub fn has_recent_contact(&self, lease_duration: TimeSpan, now_ms: u64) -> bool {
         self.confirmed.as_ref().is_some_and(|confirmed| now_ms.saturating_sub(confirmed.sent_ms) < lease_duration.0)
     }
@@ -140,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn late_heartbeat_response_counts_from_request_send_time() {
+    fn leader_contact_is_timed_from_heartbeat_send_not_response() {
         let mut freshness = LeaderContactTracker::default();
         freshness.confirm(&leader(1), 5_000, Some(LEASE_DURATION));
         freshness.confirm(&leader(1), 100, Some(LEASE_DURATION));

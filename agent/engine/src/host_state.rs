@@ -45,13 +45,14 @@ pub struct HostState {
     leases: LeaseTable,
     freshness: LeaderContactTracker,
     components: BTreeMap<ComponentKey, ComponentHealthRecord>,
-    /// The groups with a lease whose primary-only components may be running on this host. A group is added when its
-    /// components are allowed to run, and removed once all of them have been observed stopped.
+    /// The groups that use a lease and may have primary-only components running on this host. A group is added when
+    /// those components are allowed to run. It is removed once all of them have been seen stopped.
     possibly_running: BTreeSet<GroupName>,
     /// Incremented on every change in observed component state.
     version: u64,
     last_tick_ms: Option<u64>,
-    /// When the agent began shutting down. From then on, components that depend on the agent for fencing must not run.
+    /// When the agent began shutting down. From then on, the primary-only components of groups with a lease must not
+    /// run, because nothing could fence them once the agent exits.
     shutdown_started_ms: Option<u64>,
     watchdog: WatchdogStatus,
     /// The groups whose role assignment a coordinator has confirmed since this machine booted.
@@ -78,10 +79,11 @@ pub struct WatchdogStatus {
 struct ComponentHealthRecord {
     report: ComponentProbeResult,
     version: u64,
-    /// The Raft log index of the role assignment that was current when the component was observed stopped. `None` if
-    /// the component has been observed running since.
+    /// Set once the component has been seen stopped, to the Raft log index of the role assignment at that time. Cleared
+    /// when the component is seen running again.
     stopped_under: Option<u64>,
-    /// The result of the preflight check of whether the agent can stop the component. `None` until checked.
+    /// Whether the agent would be able to stop the component, according to an advance check. `None` until that check
+    /// has run.
     stop_preflight: Option<Result<(), String>>,
 }
 
@@ -99,7 +101,8 @@ pub enum SupervisorAction {
 pub struct RequiredComponentStop {
     pub reason: ComponentStopReason,
     pub epoch: Epoch,
-    /// The Raft log index of the current role assignment. An observed stop counts only for this role assignment.
+    /// The Raft log index of the current role assignment. The component must be seen stopped under this assignment; an
+    /// earlier observation does not count.
     pub index: u64,
     /// How long the stop may take, if the group has a lease.
     pub within: Option<TimeSpan>,
@@ -118,8 +121,8 @@ pub enum ComponentStopReason {
 pub enum RequiredWatchdogMode {
     /// Disarmed: no component here would need to be stopped.
     Off,
-    /// Primary-only components may run, so the watchdog is armed and resets the host if the agent stops feeding it. The
-    /// value is how long stopping the components may take.
+    /// The watchdog is armed, because primary-only components may be running. It resets the host if the agent stops
+    /// feeding it. The value is the time allowed for stopping those components.
     Alive(TimeSpan),
     /// Components are stopping, and no other host takes over until they have stopped. The agent keeps feeding the
     /// watchdog.
@@ -215,8 +218,8 @@ impl HostState {
                     at: now,
                     what: "not probed yet".to_owned(),
                 });
-                // Report all components again, because observations made under an older role assignment do not count
-                // for the new one.
+                // If the role assignment has changed, forget that the component was seen stopped. It must be seen
+                // stopped again under the new assignment.
                 let stopped_under = record.and_then(|record| record.stopped_under).filter(|_| same);
                 let checked = record.filter(|_| old.is_some_and(|old| old.components.contains(spec)));
                 let preflight = checked.and_then(|record| record.stop_preflight.clone());
@@ -230,8 +233,10 @@ impl HostState {
         self.update_possibly_running(now_ms);
     }
 
-    /// Handles the response to a heartbeat sent at `sent_ms`. Returns `None` if the sender is not the confirmed leader.
-    /// If the response ends a gap in contact, the inner value is when the gap began.
+    /// Handles the response to a heartbeat sent at `sent_ms`.
+    ///
+    /// Returns `None` if the sender is not the current leader. Returns `Some(Some(time))` if contact with the leader
+    /// had been lost at `time` and is now restored, and `Some(None)` otherwise.
     pub fn on_heartbeat_reply(
         &mut self,
         from: &str,
@@ -254,10 +259,11 @@ impl HostState {
     }
 
     /// Called periodically by the supervisor. Returns true if the agent or the machine was paused for longer than a
-    /// lease duration, which invalidates earlier task orders.
+    /// lease duration. Tasks received before the pause may then no longer start.
     pub fn tick(&mut self, now_ms: u64) -> bool {
         let shortest = self.shortest_lease();
-        // Without a lease the supervisor ticks rarely, so a long interval does not indicate a pause.
+        // Detect pauses only if some group has a lease. Otherwise the supervisor calls this rarely, so a long interval
+        // is normal.
         let before = std::mem::replace(&mut self.last_tick_ms, shortest.map(|_| now_ms));
         let paused = match (before, shortest) {
             (Some(before), Some(lasts)) => now_ms.saturating_sub(before) > lasts.0,
@@ -270,8 +276,8 @@ impl HostState {
         paused
     }
 
-    /// Records that the machine was paused, including the clock that times leases. This invalidates earlier task orders
-    /// and all leases.
+    /// Records that the whole machine was paused, and that the lease clock stood still during the pause. All leases
+    /// become invalid, and tasks received before the pause may no longer start.
     pub fn on_machine_pause(&mut self, now_ms: u64) {
         self.freshness.paused(now_ms);
         self.leases.invalidate(now_ms);
@@ -352,7 +358,8 @@ impl HostState {
     /// Whether a component that must not run should be killed now.
     ///
     /// The component first gets the group's `stop_within` period, counted from `since_ms`, to stop gracefully. After
-    /// that it is killed if the run is forced, or if the next primary no longer waits for this host to report the stop.
+    /// that it is killed in two cases: the operator forced the run, or the next primary may take over without waiting
+    /// for this host to confirm the stop.
     pub fn should_kill(&self, group: &GroupName, stopping: &RequiredComponentStop, since_ms: u64, now_ms: u64) -> bool {
         let passed = now_ms.saturating_sub(since_ms);
         let Some(lease) = self.assigned.lease(group).filter(|lease| passed >= lease.stop_within.0) else {
@@ -375,8 +382,8 @@ impl HostState {
         }
     }
 
-    /// Whether other hosts assume that the component has stopped, without waiting for this host's report. This is the
-    /// case once this host's lease has expired, or if its watchdog would reset it.
+    /// Whether another host may take over without waiting for this host to confirm that the component has stopped. This
+    /// is the case once this host's lease has expired, or whenever this host's watchdog would reset it.
     pub fn is_stop_assumed(&self, group: &GroupName, reason: ComponentStopReason, now_ms: u64) -> bool {
         let may_serve = reason != ComponentStopReason::Standby || self.possibly_running.contains(group);
         self.assigned.lease(group).is_some_and(|lease| may_serve && !self.is_awaited(group, lease, reason, now_ms))
@@ -415,8 +422,8 @@ impl HostState {
         self.assigned.list.iter().map(of).collect()
     }
 
-    /// Returns the lease reports with the remaining lease time reduced to "held" or "not held". The agent sends a
-    /// heartbeat whenever this result changes.
+    /// Returns the lease reports with the remaining time replaced by 1 (lease held) or 0 (not held), so that they do
+    /// not change as time passes. The agent sends a heartbeat whenever this result changes.
     pub fn stable_lease_reports(&self, now_ms: u64) -> Vec<LeaseReport> {
         let mut lease_reports = self.lease_reports(now_ms);
         lease_reports
@@ -511,8 +518,8 @@ impl HostState {
                 exposed.insert(group.clone());
             }
             if serves {
-                // A run may now start the component at any time, so an earlier observation that it was stopped is no
-                // longer valid.
+                // The group's components are now allowed to run and may be started at any time. So forget that they
+                // were seen stopped.
                 let of = self.components.iter_mut().filter(|((of, _), _)| of == group);
                 of.for_each(|(_, record)| record.stopped_under = None);
             }

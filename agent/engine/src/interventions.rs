@@ -21,7 +21,7 @@ pub struct NewAgentIntervention {
     pub at: Moment,
     pub description: String,
     pub failed: bool,
-    /// Whether this record finishes an intervention on the same component that was journaled as started.
+    /// Whether this is the result of a component stop that the journal already lists as pending.
     pub completes_pending: bool,
 }
 
@@ -41,8 +41,8 @@ pub fn record(ledger: &JournalContents, new_intervention: NewAgentIntervention) 
         let oldest = succeeded.or_else(|| ledger.interventions.values().next());
         changes.extend(oldest.map(|intervention| JournalChange::DropIntervention(intervention.number)));
     }
-    // Make the number at least the wall-clock time in milliseconds, so that a host that has lost its journal does not
-    // reuse a number.
+    // Use at least the wall-clock time in milliseconds as the sequence number. Then a host that has lost its journal
+    // does not reuse a number.
     let number = (ledger.intervention_last + 1).max(at.0);
     changes.push(JournalChange::Intervention(AgentIntervention {
         number,

@@ -14,8 +14,8 @@ use baton_model::{
 
 use crate::ledger::FirstLeaseRenewalWait;
 
-/// Returns when the agent began waiting for its first lease renewal. `known` is the wait recorded by an earlier agent
-/// process, which continues unless the machine has rebooted since.
+/// Returns the time at which the agent began waiting for its first lease renewal. `known` is the value stored by an
+/// earlier agent process. It is reused unless the machine has rebooted since.
 pub fn first_renewal_wait(
     known: Option<&FirstLeaseRenewalWait>,
     machine: &str,
@@ -52,9 +52,9 @@ struct GroupLease {
 }
 
 impl LeaseTable {
-    /// Applies new role assignments. A group loses its lease if its primary has moved or its epoch has changed. A new
-    /// primary gets a grace period for its first renewal. Repeating an assignment with the same epoch does not restart
-    /// an expired lease.
+    /// Applies new role assignments. The host loses a group's lease if it is no longer the primary, or if the epoch has
+    /// changed. If it has become primary, it gets a grace period in which to obtain the first renewal. Receiving the
+    /// same epoch again does not revive an expired lease.
     pub fn apply_assignments(&mut self, list: &[RoleAssignment], now_ms: u64) {
         let of = |group: &GroupName| list.iter().find(|assignment| assignment.group == *group);
         self.terms.retain(|group, term| {
@@ -67,8 +67,8 @@ impl LeaseTable {
         }
     }
 
-    /// Invalidates all leases after an unknown amount of time has passed. The agent then holds none, as after a
-    /// restart.
+    /// Invalidates all leases, because an unknown amount of time has passed. Each must be renewed again, as after an
+    /// agent restart.
     pub fn invalidate(&mut self, now_ms: u64) {
         self.invalidated_ms = now_ms;
         for term in self.terms.values_mut() {

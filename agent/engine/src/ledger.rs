@@ -1,5 +1,5 @@
-//! In-memory view of the agent's journal: this host's tasks, and the log indexes and run numbers used to reject stale
-//! task orders.
+//! In-memory copy of the agent's journal. It holds this host's tasks, and the Raft log indexes and run numbers that are
+//! used to reject stale requests from coordinators.
 //!
 //! A change is written to disk before it is passed to [`JournalContents::apply`], unless it is safe to lose in a crash.
 
@@ -21,13 +21,13 @@ pub struct JournalContents {
     pub leader: AcceptedLeader,
     /// The cluster that this host belongs to, if a leader has announced its id.
     pub cluster: Option<ClusterIdentity>,
-    /// The highest Raft log index that this host has seen for each run, including indexes in task orders. An order for
-    /// a new task is stale if its index is lower.
+    /// The highest Raft log index that this host has seen for each run, in any message. A new task that arrives with a
+    /// lower index is rejected as stale.
     pub marks: BTreeMap<RunId, u64>,
-    /// For each run, the Raft log index below which no task may start.
+    /// For each run, the lowest Raft log index with which a task may start.
     ///
-    /// Only a leader announcement or an explicit request to raise the fencing token increases this index. An ordinary
-    /// task order does not, so it cannot cancel a queued task of the same run.
+    /// It increases only when a leader announces itself or explicitly raises the run's fencing token. The arrival of a
+    /// new task does not increase it, because that would cancel queued tasks of the same run.
     pub raised: BTreeMap<RunId, u64>,
     /// For each group, the lowest run number that is still accepted. All runs with a lower number have finished.
     pub floors: BTreeMap<GroupName, u64>,
@@ -46,9 +46,8 @@ pub struct JournalContents {
     pub waiting: Option<FirstLeaseRenewalWait>,
 }
 
-/// Records when this host, as primary of a group with a lease, began waiting for its first lease renewal. It is
-/// persisted so that a crash-looping agent cannot restart the wait each time and leave its services running without a
-/// lease.
+/// The time at which this host, as primary, began waiting for its first lease renewal. It is stored on disk. Otherwise
+/// an agent in a crash loop would begin a new wait each time, and leave its services running without a lease.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FirstLeaseRenewalWait {
     /// The kernel's boot id. `since_ms` uses a clock that resets at each boot.
@@ -102,8 +101,8 @@ pub enum JournaledTaskState {
     Started { order: TaskOrder, received: Moment, started: Moment },
     /// The task has finished. The coordinator may not know yet.
     Finished { order: TaskOrder, report: TaskReport },
-    /// The coordinators have committed the task's outcome. This entry is kept to reject late duplicates of the task
-    /// order, until the whole run is known to have finished.
+    /// The coordinators have committed the task's outcome. The entry is kept until the whole run has finished, so that
+    /// a delayed duplicate request cannot run the task again.
     Forgotten { fence: FencingToken },
 }
 
@@ -219,7 +218,8 @@ impl JournalContents {
     pub fn unacknowledged(&self) -> impl Iterator<Item = (&TaskId, &JournaledTaskState)> {
         self.tasks.iter().filter(|(_, entry)| !matches!(entry, JournaledTaskState::Forgotten { .. }))
     }
-    /// Returns deletions for the journal entries of finished runs, whose task orders are rejected by run number anyway.
+    /// Returns the changes that delete the journal entries of finished runs. Those entries are not needed, because the
+    /// run number alone is enough to reject a duplicate task.
     ///
     /// Entries of a run in progress must be kept, because the same task could be sent again with a higher Raft log
     /// index.

@@ -1,9 +1,9 @@
-//! Maintains the status file for `baton-agent --may-restart`. The file lists the groups for which this host is a
-//! primary with a lease, and whether a task is running.
+//! Maintains the status file for `baton-agent --may-restart`. The file lists the groups in which this host is a primary
+//! with a lease, and says whether a task is running.
 //!
-//! Restarting the agent stops the services of those groups, and any commands started for a run. Package managers
-//! restart the agent automatically, so they run this check first. The check runs in a separate process, which cannot
-//! read the open journal.
+//! Restarting the agent stops the services of those groups, and kills the commands of running tasks. Package upgrades
+//! restart the agent automatically, so they call `--may-restart` first. That command needs this file because it is a
+//! separate process, which cannot read the journal while the agent has it open.
 //!
 //! If an agent is running but the file is missing or stale, a restart is considered unsafe.
 
@@ -101,7 +101,8 @@ pub fn may_restart(state: &Path) -> Result<(), Fault> {
         return Ok(());
     }
     let Some(RestartSafetyStatus { groups, works: task_running, .. }) = RestartSafetyStatus::read(state) else {
-        let message = "cannot determine whether a restart is safe: the running agent is too old or has just started";
+        let message = "cannot determine whether a restart is safe: the running agent is too old a version to report this, \
+         or has just started";
         let remedy = "Restart it manually when this host is not primary of any group with a lease.";
         return Err(Fault::new("BTN-0486", message, remedy));
     };
@@ -116,7 +117,7 @@ pub fn may_restart(state: &Path) -> Result<(), Fault> {
     let groups = groups.iter().map(GroupName::as_str).collect::<Vec<_>>().join(", ");
     let message =
         format!("this host is primary of {groups} and holds a lease: restarting the agent would stop the service");
-    Err(Fault::new("BTN-0485", message, "Move the role to another member, then restart the agent."))
+    Err(Fault::new("BTN-0485", message, "Move the primary role to another member, then restart the agent."))
 }
 
 #[cfg(test)]

@@ -44,7 +44,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 /// Options for a self-test run.
 pub struct SelfTestOptions {
     pub product: String,
-    /// The product's group file, with the site's own names.
+    /// The path of the group file for this installation of the product.
     pub group: PathBuf,
     /// This host's name in the group file. Defaults to the machine's host name.
     pub host: Option<String>,
@@ -53,7 +53,7 @@ pub struct SelfTestOptions {
     pub now: Moment,
 }
 
-/// The self-test report, and the redactors for the secrets that it used.
+/// The self-test report, and the redactors that remove secrets from it before it is written.
 pub struct SelfTestOutcome {
     pub report: SelfTestReport,
     pub redactors: Vec<Arc<SecretRedactor>>,

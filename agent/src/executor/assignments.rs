@@ -44,8 +44,8 @@ impl TaskExecutor {
         }
         match assignments::admit(self.journal.ledger(), from, &assigning) {
             Err(fault) => {
-                // The agent sends no response to a rejected role assignment, just as it sends none to a rejected leader
-                // announcement.
+                // Log the rejection, but send no response to the coordinator. Rejected leader announcements are handled
+                // the same way.
                 tracing::warn!(%fault, coordinator = from, "rejected assignment");
                 return Ok(());
             }

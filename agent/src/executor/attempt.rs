@@ -1,4 +1,5 @@
-//! One attempt at a task: prepare, observe, journal the start, act, observe again, report.
+//! Runs one attempt at a task. It prepares the action, checks the host's state, and records the start in the journal.
+//! It then performs the action, checks the state again, and reports the outcome.
 //!
 //! The start is on disk before the action begins. If the result of the action cannot be determined, the outcome is
 //! *unknown*, not *failed*.
@@ -33,10 +34,11 @@ use crate::{
     runner::{CANCEL_TIMEOUT, observation_or_timeout, run_until_abandoned},
 };
 
-/// Timeout for checking the host's state after an action. It applies even past the task's deadline.
+/// Timeout for checking the host's state after an action. The check gets this much time even if the task's deadline has
+/// passed.
 ///
-/// A check that runs a command or queries a server is made only before the task's deadline. Otherwise a slow action
-/// would be reported as failed.
+/// After the deadline, a check that runs a command or queries a server is skipped. Otherwise an action that was merely
+/// slow would be reported as failed.
 const OBSERVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for a successful action's effect to become visible; a service that has just started can be busy.
 /// After this timeout, the agent assumes that something else is reverting the effect.
@@ -86,10 +88,10 @@ impl TaskAttemptResult {
     fn failure(outcome: TaskOutcome, fault: Fault) -> Self {
         Self { outcome, summary: fault.message.clone(), fault: Some(fault), data: serde_json::Value::Null }
     }
-    /// Adjusts the outcome of a task that an earlier agent process had started.
+    /// Adjusts the outcome of a task that began before the agent restarted.
     ///
-    /// That process may have changed the host, so the task must not be reported as "unchanged" or "refused". An abort
-    /// does not undo tasks with those outcomes.
+    /// The task may have changed the host before the restart, so it must not be reported as "unchanged" or "refused".
+    /// If the run were aborted, a task with either outcome would not be rolled back.
     fn adjust_for_interruption(self) -> Self {
         let outcome = match self.outcome {
             TaskOutcome::Unchanged => TaskOutcome::Changed,
@@ -318,7 +320,8 @@ impl TaskAttempt {
         }
     }
 
-    /// Observes the host after the action. The action succeeded if its effect is visible, or cannot be observed at all.
+    /// Checks the host's state after the action. The action counts as successful if the check shows its effect, or if
+    /// the check is inconclusive.
     async fn verify_effect(
         &self,
         host_action: &dyn HostAction,
@@ -340,7 +343,8 @@ impl TaskAttempt {
                     Fault::new(
                         "BTN-0460",
                         message,
-                        "Something on the host may be reverting it; find it, then retry the step.",
+                        "Another process on the host may be reverting the change. Find that process, then \
+                         retry the step.",
                     ),
                 )
             }
@@ -367,8 +371,8 @@ impl TaskAttempt {
         tokio::select! {
             biased;
             reply = reply => reply.map_err(|_| shutting_down_fault())??,
-            // The task may have timed out because no coordinator leader was confirmed. If so, report that error instead
-            // of a plain timeout.
+            // The task may have timed out while waiting for contact with a confirmed leader. If so, report that cause
+            // instead of a plain timeout.
             () = context.cancelled() => {
                 self.options.host_state.may_begin(&self.order.task.run.group, Some(u64::MAX))?;
                 return Err(self.stopped_fault(context));
@@ -451,7 +455,8 @@ impl TaskAttempt {
     }
 }
 
-/// Attaches the action's result data. Later steps may need it even if nothing changed.
+/// Adds the action's result data to the result. Later steps may need that data even if the action had nothing to
+/// change.
 async fn with_result_data(
     host_action: &dyn HostAction,
     context: &ActionContext,

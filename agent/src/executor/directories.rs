@@ -16,10 +16,10 @@ use crate::{action::context::is_valid_file_name, host::paths::directory_name, le
 
 /// Number of recent runs per group whose files are always retained, because they may contain backups.
 pub const RETAINED_RUNS: u64 = 20;
-/// Maximum number of runs per group whose files are retained. Runs beyond [`RETAINED_RUNS`] are retained only while
-/// their files total at most [`OLDER_BYTES_MAX`].
+/// Maximum number of runs per group whose files are kept. The newest [`RETAINED_RUNS`] are always kept. Older runs are
+/// kept only while their files total at most [`OLDER_BYTES_MAX`].
 ///
-/// The coordinators may still list this many runs, and only this host has their full output.
+/// The run history on the coordinators can be this long, but the full output of those runs exists only on this host.
 pub const RETAINED_OLDER_RUNS: u64 = 60;
 const OLDER_BYTES_MAX: u64 = 256 * 1024 * 1024;
 /// Files that list rows lost in a failover are kept for this many runs, because the coordinators refer operators to

@@ -26,8 +26,8 @@ impl TaskExecutor {
         Ok(())
     }
 
-    /// Cancels unfinished tasks from earlier runs of the group. `task` waits for them to end, and reports the wait in a
-    /// progress update.
+    /// Cancels unfinished tasks from earlier runs of the same group. The new task, `task`, must wait for them to end,
+    /// so a progress update is sent to explain the wait.
     pub(super) fn cancel_earlier_runs(&mut self, task: &TaskId) -> Result<(), JournalError> {
         let Some(earlier_task) = decide::open_task_of_earlier_run(self.journal.ledger(), task).cloned() else {
             return Ok(());
@@ -38,8 +38,8 @@ impl TaskExecutor {
         self.cancel_superseded(|run| run.group == task.run.group && run.number < task.run.number)
     }
 
-    /// Cancels tasks of the selected runs that have a stale fence or whose run has finished. Queued tasks finish
-    /// immediately; running tasks are signalled.
+    /// Cancels tasks that may no longer start, because their fencing token is outdated or their run has finished. Only
+    /// runs accepted by `matches_run` are considered. Queued tasks finish immediately; running tasks are asked to stop.
     pub(super) fn cancel_superseded(&mut self, matches_run: impl Fn(&RunId) -> bool) -> Result<(), JournalError> {
         let ledger = self.journal.ledger();
         let stale: Vec<(TaskId, bool)> = (ledger.tasks.iter())

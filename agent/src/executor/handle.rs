@@ -70,7 +70,8 @@ pub enum ExecutorRequest {
         from: String,
         task: TaskId,
     },
-    /// A read-only query outside any run: either a dry run, or a read-only action whose result is requested.
+    /// A read-only query that belongs to no run. It asks either for a dry run of an action, or for the result of a
+    /// read-only action.
     Query {
         from: String,
         kind: ReadOnlyQueryKind,

@@ -12,8 +12,8 @@ use crate::{assignments::is_former, ledger::JournalContents};
 pub(super) fn from_ledger(ledger: &JournalContents) -> HighWaterMarks {
     let (leader, assigned) = (&ledger.leader, &ledger.assigned);
     let mut groups: BTreeMap<&GroupName, GroupMarks> = BTreeMap::new();
-    // Skip groups that this host was removed from. The host is still fenced for them, but their role assignments do not
-    // identify the primary.
+    // Skip groups that this host was removed from. Their role assignments are kept only so that their components stay
+    // stopped, and do not say which member is primary.
     for assignment in assigned.list.iter().filter(|assignment| !is_former(assignment)) {
         let primary =
             assignment.member.as_ref().filter(|_| matches!(assignment.part, HostRole::Primary | HostRole::Yielding));

@@ -34,8 +34,9 @@ impl ReadOnlyQueryKind {
         match self {
             Self::DryRun => {
                 let mut observed = performer.dry_run(action, timeout).await;
-                // A dry run does not name its group, so run the takeover check for every group that has a lease.
-                // Rejecting the plan now is better than halting the run midway.
+                // Fail the dry run if this host is not fit to become primary, because rejecting the plan now is better
+                // than halting the run midway. A dry run does not name its group, so check every group that uses a
+                // lease.
                 if matches!(observed, Ok(DryRunObservation::Differs { .. } | DryRunObservation::CannotTell { .. }))
                     && let Err(fault) = host_state.may_take_over(None)
                     && !is_read_only(action.name())

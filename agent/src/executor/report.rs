@@ -39,8 +39,8 @@ pub(super) fn build_report(
     if data.to_string().len() > DATA_BYTES_MAX {
         data = serde_json::Value::Null;
         if outcome.is_success() {
-            // Report an error, because later steps would fail without the oversized result data. The message still says
-            // what the action did.
+            // Fail the task, because its result data was too large to keep and later steps need that data. The error
+            // message still says what the action did.
             let message = format!(
                 "{}; however, the action's result exceeds the {DATA_BYTES_MAX}-byte limit for data saved \
                  with \"register\"",

@@ -1,11 +1,11 @@
 //! Adds start conditions to systemd units, so that a primary-only service starts only if this agent permits it.
 //!
 //! The fencing supervisor stops components that run on the wrong host. At boot, however, systemd starts enabled units
-//! before the agent is up. If the host policy allows it, the agent therefore makes each such unit require a permit file
-//! (see `start_permits.rs`). Otherwise the heartbeat reports which units start at boot.
+//! before the agent is up. The agent therefore makes each such unit require a permit file (see `start_permits.rs`). If
+//! the host's policy does not allow that, the agent only reports in its heartbeat which units start at boot.
 //!
-//! This module is separate from the supervisor, which must never wait for the disk or for systemd. It never starts or
-//! stops a service.
+//! This module never starts or stops a service. It is separate from the supervisor, because the supervisor must never
+//! wait for the disk or for systemd.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -55,7 +55,7 @@ const SCRIPT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The systemd service of a primary-only component. Whether it may start depends on this host's role.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct RoleRestrictedService {
+struct PrimaryOnlyService {
     component: ComponentKey,
     service: String,
     /// Whether the service may run as a replica on a non-primary host. If so, systemd must be allowed to start it on
@@ -70,7 +70,7 @@ struct StartConditionReconciler<'a> {
     options: &'a ExecutorOptions,
     permits: &'a StartPermitFiles,
     policy: &'a Policy,
-    services: &'a [RoleRestrictedService],
+    services: &'a [PrimaryOnlyService],
     /// Whether a coordinator has sent role assignments yet. Until then the agent does not know its components, so it
     /// must not remove any start condition.
     has_assignments: bool,
@@ -86,7 +86,7 @@ struct SystemdDropInWriteResult {
 
 /// Maintains the start conditions until the token is cancelled. The files remain for the next agent process.
 pub async fn maintain(options: ExecutorOptions, permits: StartPermitFiles, stop: CancellationToken) {
-    let mut last: Option<(Instant, Arc<Policy>, Vec<RoleRestrictedService>)> = None;
+    let mut last: Option<(Instant, Arc<Policy>, Vec<PrimaryOnlyService>)> = None;
     let mut failed = false;
     loop {
         let policy = options.runner.policy.load_full();
@@ -121,13 +121,13 @@ pub async fn maintain(options: ExecutorOptions, permits: StartPermitFiles, stop:
 }
 
 /// Returns the exclusive components that are systemd services and may start only in certain roles.
-fn role_bound_services(assigned: &StoredRoleAssignments) -> Vec<RoleRestrictedService> {
+fn role_bound_services(assigned: &StoredRoleAssignments) -> Vec<PrimaryOnlyService> {
     let mut all = Vec::new();
     for assignment in assigned.list.iter().filter(|assignment| assignment.part != HostRole::Shared) {
         for watched in assignment.components.iter().filter(|watched| watched.exclusive) {
             let component = (assignment.group.clone(), watched.component.clone());
             let (may_serve_stopped, server) = (may_serve_stopped(watched), server_of(watched));
-            let bound = |service| RoleRestrictedService {
+            let bound = |service| PrimaryOnlyService {
                 component: component.clone(),
                 service,
                 may_serve_stopped,
@@ -181,7 +181,7 @@ impl StartConditionReconciler<'_> {
         let written = run_blocking(move || Ok(sync_drop_ins(&directory, &present, &texts, has_assignments))).await?;
         // systemd may need a reload even if no drop-in changed: an earlier agent process may have died between writing
         // the file and reloading.
-        let needs_reload = |(bound, units): &(&RoleRestrictedService, Vec<SystemdUnitStartupInfo>)| {
+        let needs_reload = |(bound, units): &(&PrimaryOnlyService, Vec<SystemdUnitStartupInfo>)| {
             units.iter().any(|unit| {
                 unit.is_outdated
                     && desired.contains_key(&unit.unit)
@@ -203,7 +203,7 @@ impl StartConditionReconciler<'_> {
     async fn read_startups(
         &self,
         systemd: &SystemdManager,
-    ) -> Result<Vec<(&RoleRestrictedService, Vec<SystemdUnitStartupInfo>)>, Fault> {
+    ) -> Result<Vec<(&PrimaryOnlyService, Vec<SystemdUnitStartupInfo>)>, Fault> {
         let mut startups = Vec::new();
         for bound in self.services {
             let mut runner = self.options.runner.clone();
@@ -240,7 +240,7 @@ impl StartConditionReconciler<'_> {
     /// Returns the drop-in text for each systemd unit that is eligible for a start condition.
     fn desired_drop_ins(
         &self,
-        startups: &[(&RoleRestrictedService, Vec<SystemdUnitStartupInfo>)],
+        startups: &[(&PrimaryOnlyService, Vec<SystemdUnitStartupInfo>)],
         signal_files: &BTreeMap<ComponentKey, String>,
     ) -> BTreeMap<String, String> {
         let mut required: BTreeMap<&str, BTreeSet<ComponentKey>> = BTreeMap::new();
@@ -263,13 +263,13 @@ impl StartConditionReconciler<'_> {
     /// Returns a warning for each component that starts at boot without a permit check.
     fn boot_warnings(
         &self,
-        startups: &[(&RoleRestrictedService, Vec<SystemdUnitStartupInfo>)],
+        startups: &[(&PrimaryOnlyService, Vec<SystemdUnitStartupInfo>)],
         written: &SystemdDropInWriteResult,
     ) -> BTreeMap<ComponentKey, String> {
         let mut found = BTreeMap::new();
-        // Do not warn about a service that may run as a replica, because starting it at boot is safe. The exception is
-        // a service for which the host policy asks for a start condition.
-        let needs_warning = |bound: &RoleRestrictedService| {
+        // A service that may run as a replica is safe to start at boot, so it needs no warning. Warn anyway if the
+        // host's policy lists the service under `start_conditions`.
+        let needs_warning = |bound: &PrimaryOnlyService| {
             !bound.may_serve_stopped || self.policy.check_start_condition(&bound.service).is_ok()
         };
         for (bound, units) in startups.iter().filter(|(bound, _)| needs_warning(bound)) {
@@ -285,7 +285,7 @@ impl StartConditionReconciler<'_> {
 
     fn format_boot_warning(
         &self,
-        bound: &RoleRestrictedService,
+        bound: &PrimaryOnlyService,
         unit: &SystemdUnitStartupInfo,
         written: &SystemdDropInWriteResult,
     ) -> String {

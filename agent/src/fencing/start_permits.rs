@@ -1,12 +1,13 @@
 //! Start permits: files under /run that must exist before systemd starts a primary-only service.
 //!
-//! systemd refuses to start such a unit while its file is missing, whether at boot, manually or from another watchdog.
-//! /run is empty after boot, so nothing starts until a coordinator has confirmed this host's role. Since systemd 254,
-//! automatic restarts (`Restart=`) skip the check, so a forced stop first queues a stop job for the unit.
+//! While the file is missing, systemd refuses to start the unit, whether at boot, for an operator, or for a monitoring
+//! tool. /run is empty after boot, so nothing starts until a coordinator has confirmed this host's role. Since systemd
+//! 254, automatic restarts (`Restart=`) skip this check. The agent therefore queues a stop job before it kills a unit.
 //!
-//! Only the fencing supervisor creates and removes the files. It removes a file before it stops the component.
-//! `start_conditions.rs` makes units require the files, and a step that starts a component waits for its file. The
-//! paths are defined in `host/start_condition.rs`.
+//! Only the fencing supervisor creates and removes the files. It removes a component's file before stopping the
+//! component. A runbook step that starts a component waits for the file to appear.
+//!
+//! `start_conditions.rs` makes units require the files, and `host/start_condition.rs` defines their paths.
 
 use std::{
     fmt, fs, io,
@@ -57,8 +58,8 @@ impl StartPermitFiles {
         Self { root, host_state, failing: Arc::default() }
     }
 
-    /// Creates the permit directory. This is called once a systemd unit requires a permit; no permit files are written
-    /// before that.
+    /// Creates the permit directory, which enables the writing of permit files. Called as soon as any systemd unit
+    /// requires a permit.
     pub fn open(&self) -> io::Result<()> {
         fs::create_dir_all(self.local_path(PERMIT_DIRECTORY))
     }

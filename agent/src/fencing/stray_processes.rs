@@ -28,8 +28,8 @@ use crate::{
     state::shared_state::SharedHostState,
 };
 
-/// The systemd units in which login sessions and cron jobs run. A server process in one of these units was not started
-/// by its own service.
+/// The systemd units in which login sessions and cron jobs run. A database or other server in one of these units was
+/// started by hand or by a script, not by its own systemd service.
 const USER_SESSION_UNITS: [&str; 5] = ["ssh", "sshd", "cron", "crond", "atd"];
 
 /// Detects stray processes using the probes of this host's components. Clones share state.
@@ -83,8 +83,8 @@ fn matches_service(watched: &AssignedComponent, service: &str) -> bool {
         || watched.component.as_str().eq_ignore_ascii_case(service.strip_suffix(".service").unwrap_or(service))
 }
 
-/// Returns whether a process in this systemd unit belongs to another service. This matters because a probe may match
-/// every running instance of a program.
+/// Whether a process in `unit` belongs to a service other than `service`. The probe alone cannot tell, because it may
+/// match every running instance of a program.
 fn belongs_to_other_service(unit: &str, service: &str, agent_unit: Option<&str>) -> bool {
     let is_user_session = USER_SESSION_UNITS.iter().any(|session_unit| is_same_or_instance(unit, session_unit));
     !is_user_session && agent_unit != Some(unit) && !is_same_or_instance(unit, service)

@@ -150,7 +150,7 @@ async fn run_on(
     supervisor.run(stop).await;
 }
 
-/// Waits until every component that would need fencing on lease expiry has stopped on this host.
+/// Waits until no group that uses a lease has a primary-only component that may still be running on this host.
 pub async fn wait_until_fenced(host_state: &SharedHostState) {
     while host_state.watchdog_demand() != RequiredWatchdogMode::Off {
         tokio::time::sleep(TICK).await;
@@ -201,8 +201,8 @@ impl FencingSupervisor {
     /// Ensures that each component has exactly one supervisor task, and sends that task the action it must currently
     /// perform.
     fn reconcile(&mut self) {
-        // Read which components must stop and which may start under the same lock. Otherwise a component could be
-        // permitted to start while it is being stopped.
+        // Take the lock once to read both the components that must stop and those that may start. With two separate
+        // reads, a component could be permitted to start while it is being stopped.
         let of = |state: &HostState, now_ms| (state.supervisor_actions(now_ms), state.permissions(now_ms));
         let (supervisor_actions, permissions) = self.host_state.read(of);
         if let Some(permits) = &self.options.permits {

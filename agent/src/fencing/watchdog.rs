@@ -1,10 +1,10 @@
-//! The host's watchdog. It resets the host if the agent hangs while it is responsible for fencing a component, or if
-//! fencing fails.
+//! The host's watchdog. It resets the host if fencing fails, or if the agent hangs while a component that it may have
+//! to fence is running.
 //!
 //! Only the fencing supervisor's loop feeds the watchdog, so the host is reset if that loop hangs.
 //!
-//! If a required watchdog is missing, the agent reports that and keeps running, because a host without an agent would
-//! fence nothing. The coordinators then do not assume that this host has fenced itself when it is unreachable.
+//! If a required watchdog is missing, the agent reports that but keeps running, because without an agent the host could
+//! not fence anything. If such a host becomes unreachable, the coordinators do not assume that it has fenced itself.
 
 use std::{io, path::PathBuf};
 
@@ -21,12 +21,13 @@ pub use device::validate_options;
 /// The watchdog timeout is the lease's stop timeout (`stop_within`) plus this margin. The margin leaves time to kill a
 /// component that does not stop.
 const TIMEOUT_MARGIN: TimeSpan = TimeSpan::from_secs(2);
-/// The watchdog timeout may exceed the lease's stop timeout (`stop_within`) by at most this much. The coordinators wait
-/// only four extra seconds before they fail over, so a later reset risks split brain.
+/// The watchdog timeout may exceed the group's stop timeout (`stop_within`) by at most this much. The coordinators fail
+/// over only four seconds after that stop timeout, so a later reset risks split brain.
 const MAX_TIMEOUT_MARGIN: TimeSpan = TimeSpan::from_secs(3);
 /// Retry interval after the device could not be opened.
 const OPEN_RETRY_MS: u64 = 10_000;
-/// Retry interval while this host does not need the watchdog yet.
+/// Interval between advance tests of a watchdog that failed the last one. These tests run while this host does not need
+/// the watchdog yet.
 const PREFLIGHT_RETRY_MS: u64 = 60_000;
 
 /// The section `[watchdog]` of the configuration.
@@ -82,15 +83,15 @@ pub enum WatchdogError {
     )]
     Unusable { device: PathBuf, error: io::Error },
     #[error(
-        "BTN-0450 watchdog {} has a timeout of {timeout}, but the lease allows at most {max_timeout}. Use another \
-         driver (modprobe softdog), give the group's lease a longer stop_within, or set [watchdog] mode = \
-         \"auto\"",
+        "BTN-0450 watchdog {} has a timeout of {timeout}, but the lease allows at most {max_timeout}. Use \
+         another driver (modprobe softdog), set a longer stop_within in the group's lease settings, or set \
+         [watchdog] mode = \"auto\"",
         .device.display()
     )]
     TimeoutTooLong { device: PathBuf, timeout: TimeSpan, max_timeout: TimeSpan },
 }
 
-/// Resets a simulated host, which has no device.
+/// The watchdog timer of a simulated host. It resets that host in place of a real device.
 pub trait SimulatedWatchdog: Send {
     /// Postpones the reset until at least this long from now.
     fn feed(&mut self, within: TimeSpan);
@@ -115,7 +116,7 @@ pub struct Watchdog {
 
 struct ArmedWatchdog {
     device: Box<dyn WatchdogDevice>,
-    /// The `stop_within` from which the timeout was derived.
+    /// The stop timeout (`stop_within`) from which the device's current timeout was computed.
     stop_within: Option<TimeSpan>,
     /// Time from the last feed until the host resets.
     timeout: TimeSpan,
@@ -190,8 +191,8 @@ impl Watchdog {
         }
         self.update(RequiredWatchdogMode::Off, 0);
         if let Some(timeout) = self.opened.as_ref().map(|opened| opened.timeout) {
-            // Try to disarm the device anyway. If its driver does not report `nowayout`, the agent has only assumed
-            // that it cannot be disarmed.
+            // The device is believed to be `nowayout`, but try to disarm it anyway. That belief is only a guess if the
+            // driver does not report the setting.
             self.disarm();
             tracing::warn!(
                 "the watchdog may still be armed; if so, it resets the host in {timeout} unless the agent restarts"
@@ -210,13 +211,15 @@ impl Watchdog {
             return;
         }
         let in_backoff = self.failed_ms.is_some_and(|failed_ms| now_ms.saturating_sub(failed_ms) < OPEN_RETRY_MS);
-        // An unusable watchdog must still be disarmed or fed, or it would reset a healthy host.
+        // Even if the watchdog cannot be used for fencing, it may already be armed. Disarm it or keep feeding it, or it
+        // would reset a healthy host.
         if in_backoff || !self.arm_and_check(stop_within, now_ms) {
             self.disarm_or_feed();
         }
     }
 
-    /// Opens the device or feeds it, and reports whether it can be relied on. Returns false if it cannot be used.
+    /// Opens the device if necessary, feeds it, and records any reason why it cannot be relied on. Returns false if it
+    /// could not be opened or fed.
     fn arm_and_check(&mut self, stop_within: TimeSpan, now_ms: u64) -> bool {
         self.last_attempt = Some((stop_within, now_ms));
         let fed = self.feed(stop_within);

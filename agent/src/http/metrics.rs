@@ -1,4 +1,5 @@
-//! Prometheus metrics about the agent and its host. The primary of each group is reported by the coordinators instead.
+//! Prometheus metrics about the agent and its host. The metric that shows which member of a group is primary is
+//! exported by the coordinators, not here.
 
 use std::{fs, path::PathBuf, sync::Arc};
 

@@ -1,7 +1,7 @@
 //! HTTP status endpoints that report this host's role to load balancers.
 //!
-//! If the group uses a lease, a host is reported as primary only while its lease is valid. Otherwise a coordinator must
-//! have confirmed the role recently.
+//! If the group uses a lease, the host is reported as primary only while its lease is valid. If the group uses no
+//! lease, the host is reported as primary only if a coordinator has recently confirmed that role.
 
 use std::{sync::Arc, time::Duration};
 
@@ -77,8 +77,8 @@ impl HostRoleProvider for HttpStatusSource {
         let confirmed_ms = self.confirmations.last(group);
         self.host_state.read(|state, now_ms| {
             let assignment = state.assigned().list.iter().find(|of| of.group.as_str() == group)?;
-            // A host that was removed from a group keeps its role assignment for fencing, but must not report a role to
-            // load balancers.
+            // This host was removed from the group, so report no role to load balancers. The role assignment is kept
+            // only so that the group's components stay stopped.
             if is_former(assignment) {
                 return None;
             }
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn primary_without_lease_is_reported_only_while_coordinators_confirm_it() {
+    async fn status_endpoint_reports_leaseless_primary_only_while_coordinators_confirm_it() {
         const LASTS: TimeSpan = TimeSpan::from_secs(5);
         let lease = Lease { lasts: LASTS, stop_within: TimeSpan::from_secs(1) };
         for (lease, max_age) in [(None, TimeSpan(UNCONFIRMED_MAX.as_millis() as u64)), (Some(lease), LASTS)] {

@@ -1,8 +1,9 @@
-//! `baton-agent self-test windows` measures how quickly the Windows service manager restarts a crashed agent. Fencing
-//! on lease expiry depends on that time. The self-test also lists runbook prerequisites.
+//! `baton-agent self-test windows` measures how quickly the Windows service manager restarts a crashed agent. That time
+//! matters because only a running agent can stop components when a lease expires. The self-test also lists the software
+//! that runbooks need.
 //!
-//! The measurement kills the agent. It therefore refuses to run during a run on this host, or if a service would stop
-//! along with the agent. The result is valid until the next measurement.
+//! The measurement kills the agent. It is therefore refused while a runbook is running on this host, or if killing the
+//! agent would stop a service. The result stays valid until the next measurement.
 
 use std::{
     fs,
@@ -39,24 +40,25 @@ const POWERSHELL_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The result of the last restart measurement.
 #[derive(Debug, Serialize, Deserialize)]
-struct AgentRestartMeasurement {
+struct AgentRestartDuration {
     /// Time from killing the agent until the new process has opened the journal.
     restart_ms: u64,
 }
 
-impl AgentRestartMeasurement {
+impl AgentRestartDuration {
     fn is_within_limit(&self) -> bool {
         self.restart_ms <= STOP_DELAY_MAX.0
     }
 }
 
-/// Explains why this host may be unable to hold a lease. `state` is the agent's state directory.
+/// Returns why this host must not hold a lease: the agent's restart time has not been measured, or is too long. `state`
+/// is the agent's state directory.
 pub fn restart_time_problem(state: &Path) -> Option<String> {
     let known =
-        fs::read(state.join(FILE)).ok().and_then(|text| serde_json::from_slice::<AgentRestartMeasurement>(&text).ok());
+        fs::read(state.join(FILE)).ok().and_then(|text| serde_json::from_slice::<AgentRestartDuration>(&text).ok());
     match known {
         Some(measured) if measured.is_within_limit() => None,
-        Some(AgentRestartMeasurement { restart_ms }) => {
+        Some(AgentRestartDuration { restart_ms }) => {
             Some(format!("the agent took {restart_ms} ms to restart after a crash; the limit is {STOP_DELAY_MAX}"))
         }
         None => Some("the agent's restart time has not been measured".to_owned()),
@@ -66,7 +68,7 @@ pub fn restart_time_problem(state: &Path) -> Option<String> {
 /// Measures the host and returns a short report.
 pub async fn measure(state: &Path) -> Result<String> {
     restart_check::may_restart(state)?;
-    let measured = AgentRestartMeasurement { restart_ms: restart(state).await? };
+    let measured = AgentRestartDuration { restart_ms: restart(state).await? };
     let text = serde_json::to_vec(&measured).context("serialize the measurement")?;
     atomic_file::write(&state.join(FILE), &text, &atomic_file::AtomicWriteOptions::default())?;
     let verdict = match measured.is_within_limit() {
@@ -100,7 +102,7 @@ async fn restart(state: &Path) -> Result<u64> {
         .with_context(|| format!("BTN-0567 cannot query the service {NAME} in the Windows service manager"))?
         .dwProcessId;
     let Some(process) = processes::read_process(pid.cast_signed()).filter(|_| pid != 0) else {
-        bail!("BTN-0567 the service {NAME} is not running. Start it, then measure again");
+        bail!("BTN-0567 the service {NAME} is not running. Start it, then run the self-test again");
     };
     let started = Instant::now();
     ProcessHandle::open(&process)?

@@ -36,10 +36,10 @@ const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The discovered coordinator addresses and open sessions. Clones share state.
 #[derive(Clone, Default)]
-pub struct CoordinatorDirectory(Arc<CoordinatorDirectoryInner>);
+pub struct CoordinatorAddressBook(Arc<CoordinatorAddressBookInner>);
 
 #[derive(Default)]
-struct CoordinatorDirectoryInner {
+struct CoordinatorAddressBookInner {
     /// When each address was last advertised.
     advertised: Mutex<BTreeMap<HostPort, Instant>>,
     changed: Notify,
@@ -52,7 +52,7 @@ struct CoordinatorDirectoryInner {
 
 /// Marks a coordinator as connected for as long as the session lasts.
 pub struct CoordinatorConnectionGuard {
-    directory: CoordinatorDirectory,
+    directory: CoordinatorAddressBook,
     name: String,
     address: HostPort,
 }
@@ -66,7 +66,7 @@ impl Drop for CoordinatorConnectionGuard {
     }
 }
 
-impl CoordinatorDirectory {
+impl CoordinatorAddressBook {
     /// Records the coordinator addresses advertised in a heartbeat response.
     pub fn record_addresses<'a>(&self, addresses: impl IntoIterator<Item = &'a str>, now: Instant) {
         let mut advertised = self.0.advertised.lock().unwrap_or_else(PoisonError::into_inner);
@@ -184,7 +184,7 @@ mod tests {
     #[test]
     fn discovered_address_expires_when_no_longer_advertised() {
         let (directory, file, begun) =
-            (CoordinatorDirectory::default(), [at("c1:7400"), at("c2:7400")], Instant::now());
+            (CoordinatorAddressBook::default(), [at("c1:7400"), at("c2:7400")], Instant::now());
         directory.record_addresses(["c1:7400", "c2:7400", "c4:7400", "no address"], begun);
         let new = BTreeSet::from([at("c4:7400")]);
         assert_eq!(directory.discovered_addresses(&file), new);
@@ -201,7 +201,7 @@ mod tests {
     /// then the only ones that work, so they must not expire.
     #[test]
     fn discovered_addresses_survive_long_partition() {
-        let (directory, file) = (CoordinatorDirectory::default(), [at("c1:7400")]);
+        let (directory, file) = (CoordinatorAddressBook::default(), [at("c1:7400")]);
         // On Windows, `Instant` starts at boot, so this subtraction can fail shortly after startup.
         let long_ago = Instant::now().checked_sub(ADDRESS_TTL * 2).unwrap_or_else(Instant::now);
         directory.record_addresses(["c4:7400"], long_ago);
@@ -209,8 +209,8 @@ mod tests {
     }
 
     #[test]
-    fn closing_old_session_keeps_newer_session_registered() {
-        let directory = CoordinatorDirectory::default();
+    fn coordinator_stays_connected_when_only_its_older_session_closes() {
+        let directory = CoordinatorAddressBook::default();
         let old = directory.mark_connected("c1", &at("c1:7400"));
         let new = directory.mark_connected("c1", &at("10.0.0.1:7400"));
         assert_eq!(directory.connected_names(), ["c1"]);

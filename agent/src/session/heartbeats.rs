@@ -46,7 +46,8 @@ impl HeartbeatTracker {
         Some(sent_ms)
     }
 
-    /// Whether a message that arrives now may be older than the shortest lease.
+    /// Whether a message that arrives now may have been in transit for longer than the shortest lease. This is assumed
+    /// if the last acknowledged heartbeat was sent longer ago than that.
     pub fn is_stale(&self, shortest: Option<TimeSpan>, now_ms: u64) -> bool {
         shortest.is_some_and(|lasts| now_ms.saturating_sub(self.answered_ms) > lasts.0)
     }
@@ -65,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn heartbeat_ack_returns_send_time_only_once() {
+    fn late_or_duplicate_heartbeat_acknowledgement_is_ignored() {
         let mut heartbeats = HeartbeatTracker::new(100);
         let (first, second) = (heartbeats.send(1_000), heartbeats.send(2_000));
         assert_eq!(heartbeats.acknowledge(9), None, "no such heartbeat was sent");

@@ -34,8 +34,8 @@ impl RevokedCoordinators {
         Self { coordinators, reports: Arc::default() }
     }
 
-    /// Records a coordinator's report: the cluster size (0 if unknown) and the revoked coordinators. Returns those that
-    /// a majority reports as revoked.
+    /// Records one coordinator's report of the revoked coordinators and the cluster size (0 if unknown). Returns the
+    /// coordinators that a majority now reports as revoked.
     pub fn record_report(
         &self,
         from: &str,
@@ -55,7 +55,8 @@ impl RevokedCoordinators {
         cluster_sizes.sort_unstable();
         let majority = self.coordinators.max(cluster_sizes[(cluster_sizes.len() - 1) / 2]) / 2 + 1;
         let agreed = since.into_iter().filter_map(|(name, mut seconds)| {
-            // The latest revocation time that a majority agrees on.
+            // Use the latest revocation time that a majority supports: that many coordinators must report this time or
+            // a later one.
             seconds.sort_unstable_by(|a, b| b.cmp(a));
             let revoked_at = i64::try_from(*seconds.get(majority - 1)?).unwrap_or(i64::MAX);
             Some((format!("coordinator/{name}").parse::<CertificateSubject>().ok()?, revoked_at))
@@ -95,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn certificate_revocation_id_is_accepted_only_from_coordinator_majority() {
+    fn agent_accepts_revocation_id_only_if_majority_of_coordinators_report_it() {
         let tracker = RevokedCoordinators::new(3);
         let c2 = "baton://coordinator/c2".parse().expect("an identity");
         let report = |from: &str, id: &str| {

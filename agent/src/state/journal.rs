@@ -246,7 +246,8 @@ pub fn is_open(path: &Path) -> bool {
     matches!(ReadOnlyDatabase::open(path), Err(DatabaseError::DatabaseAlreadyOpen))
 }
 
-/// Verifies every page checksum. redb does this only after a crash, and a lost entry could make a task run twice.
+/// Verifies the checksum of every page, because a lost journal entry could make a task run twice. On its own, redb
+/// verifies checksums only after a crash.
 fn verify_checksums(database: &mut Database) -> Result<(), JournalError> {
     if !database.check_integrity()? {
         // redb found corruption and rolled back to an earlier commit. Mark the journal as damaged, so that the next

@@ -37,9 +37,8 @@ pub struct HostStateChangeCounters {
     pub confirmed: u64,
     /// Incremented when the process was paused for longer than a lease, or the whole VM was paused.
     pub paused: u64,
-    /// Task orders (commands from a coordinator) received before this time are stale and must be resent, because the
-    /// agent went too long without a confirmed leader. The time is in milliseconds, on the monotonic clock that
-    /// includes system suspend.
+    /// When the agent last lost contact with a confirmed leader. Tasks received before this time are stale, and the
+    /// coordinator must resend them. The time is in milliseconds, on the monotonic clock that includes system suspend.
     pub lost_ms: u64,
 }
 
@@ -139,8 +138,8 @@ impl SharedHostState {
     /// Applies a new leader that has already been journaled.
     pub fn accept_leader(&self, leader: AcceptedLeader) {
         self.change(|state, _| state.accept_leader(leader));
-        // Trigger an immediate heartbeat to obtain a lease. Responses that this leader sent before the agent accepted
-        // it did not renew any lease.
+        // Trigger an immediate heartbeat to obtain a lease. Any earlier responses from this coordinator did not renew
+        // the lease, because the agent had not yet accepted it as leader.
         self.0.changes.send_modify(|changes| changes.lease_reports += 1);
     }
 
@@ -410,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn sessions_are_notified_of_lease_expiry_and_process_pause() {
+    fn coordinator_sessions_are_notified_when_lease_expires_or_agent_was_paused() {
         let clock = ManualClock::at_unix_ms(0);
         let host_state = host_state(&clock);
         host_state.tick();

@@ -94,7 +94,8 @@ impl CrashableAgent {
             .expect("the agent process is not killed")
     }
 
-    /// Kills the agent at this failpoint, then completes the task in a new process under the next leader.
+    /// Runs the test case's action, and kills the agent at the failpoint `point`. A new agent process then completes
+    /// the task, with the next leader term.
     pub async fn perform_with_crash(&self, step: &str, case: &ActionTestCase<'_>, point: Failpoint) -> TaskReport {
         let mut order = self.order(step, 1, case.action, &case.params, LONG_TIMEOUT);
         self.execute_in_process(&order, Some(point)).await;
@@ -103,8 +104,8 @@ impl CrashableAgent {
         self.execute_in_process(&order, None).await.expect("the restarted agent process is not killed")
     }
 
-    /// Runs only the action's dry-run check, without starting a task. The check runs as if it were step 1 of the
-    /// current run.
+    /// Checks what the action would change, as a dry run does, without starting a task. The action sees itself as step
+    /// 1 of the current run.
     pub async fn observe(&self, action: &str, params: &Value) -> Result<DryRunObservation, Fault> {
         let perform = bind(&Action::parse(action, params).unwrap_or_else(|error| panic!("{error}")))?;
         let run_directory = self.run_directory();

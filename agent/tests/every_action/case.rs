@@ -34,14 +34,14 @@ pub enum ActionUndoMethod {
     Action(&'static str, Value),
     /// The action is undone by restoring the fixture with [`SystemUnderTest::undo`].
     RestoreFixture,
-    /// The action needs no undo, because its effect lasts only for the current run.
+    /// The action needs no undo. Its effect ends with the current run, so the test just starts a new run.
     NextRun,
 }
 
 pub enum ActionEffectKind {
     /// The action changes something that can be observed before and after.
     Changes(ActionUndoMethod),
-    /// A read-only check. `fails_within` is the timeout used when it is expected to fail.
+    /// A read-only check. `fails_within` is the timeout for the attempt in which the test makes the check fail.
     Checks { fails_within: TimeSpan },
     /// The effect cannot be observed. After a crash mid-action the outcome is *unknown*, and the agent does not retry
     /// automatically.

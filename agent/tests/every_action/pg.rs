@@ -170,8 +170,8 @@ async fn pg_stop_and_start_are_idempotent(stop: &'static str, start: &'static st
     )
     .await;
 
-    // Test that the agent finds the end of a crashed server's WAL without starting the server. The position must match
-    // the one that WAL replay reaches.
+    // The stop action must read a crashed server's final WAL position without starting the server. To verify that
+    // position, start the server as a standby and see how far it replays.
     agent.prepare(start, &start_params).await;
     pair.a.kill().expect("it runs");
     let read = json!({ "server": pair.a.location(), "checkpoint": false, "read_log": true });
@@ -185,8 +185,8 @@ async fn pg_stop_and_start_are_idempotent(stop: &'static str, start: &'static st
     let between = end(&read).checked_sub(end(&replayed));
     assert!(between.is_some_and(|bytes| bytes <= 40), "{read:?} {replayed:?}");
 
-    // Simulate a failover that starts while an operator is restarting the primary. The restarted server must not accept
-    // writes beyond the WAL position that the stop step reported.
+    // Simulate a failover during a manual restart of the primary: the stop step runs while the server is down. When the
+    // server comes back, it must not accept writes beyond the WAL position that the step reported.
     pair.undo().await;
     agent.next_run();
     pair.a.run_init_script("stop").expect("it stops");
@@ -214,8 +214,8 @@ async fn pg_checks_and_synchronous_replication_are_idempotent(
     let close = json!({ "server": pair.b.location(), "lag": "1MiB" });
     run_cycle(&agent, &ActionTestCase::checks(ready, close, SHORT, &pair)).await;
 
-    // Scenario: the standby is streaming, but the primary's agent is unreachable and synchronous replication is off.
-    // The standby must not count as ready.
+    // The standby is streaming, but nothing proves that it has all the WAL: the primary's agent is unreachable, and
+    // synchronous replication is off. The standby must not count as ready.
     agent.next_run();
     let unproven = agent.perform("1", ready, &json!({ "server": pair.b.location(), "proof": null })).await;
     assert!(unproven.fault.as_ref().is_some_and(|fault| fault.code == "BTN-0833"), "{unproven:?}");
@@ -251,7 +251,7 @@ async fn pg_promote_and_follow_are_idempotent(
     let main = pair.a.data().join("postgresql.conf");
     let own = format!("primary_conninfo = 'host={} keepalives_idle=7'\n", pair.b.address);
     fs::write(&main, fs::read_to_string(&main).expect("read") + &own).expect("written");
-    // The standby uses its slot after the next restart.
+    // This setting takes effect at the standby's next restart.
     pair.b.run("ALTER SYSTEM SET primary_slot_name = 'b'").await.expect("a setting");
     agent.next_run();
     let stopped = agent.perform("0", "pg.stop", &json!({ "server": pair.a.location() })).await;
@@ -286,10 +286,10 @@ async fn pg_promote_and_follow_are_idempotent(
     diverged_primary_is_rewound_using_archive(follow).await;
 }
 
-/// Regression test. The WAL archive already had the new timeline, so the crashed old primary could not start as a
-/// standby. `pg_rewind` then rejected it, and the agent took a full base backup instead.
+/// Regression test. A crashed old primary could not start as a standby, because the WAL archive already held the new
+/// timeline. After that failed start, `pg_rewind` rejected the server, and the agent fell back to a full base backup.
 ///
-/// In this test, the WAL that `pg_rewind` needs to reach the point of divergence exists only in the archive.
+/// In this test, some of the WAL that `pg_rewind` needs exists only in the archive.
 async fn diverged_primary_is_rewound_using_archive(follow: &str) {
     let pair = PostgresPairFixture::new().await;
     let agent = pair.agent();

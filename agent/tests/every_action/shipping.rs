@@ -120,8 +120,8 @@ impl LogShippingSystemUnderTest {
 impl SystemUnderTest for LogShippingSystemUnderTest {
     async fn snapshot(&self, _kept: &Path) -> String {
         let mut text = self.describe_instances();
-        // Compare the files on the share by content. For the secondary's own directory, record each file's name and
-        // whether it matches the file on the share.
+        // Record the contents of the files on the network share. For each of the secondary's local copies, record only
+        // its name and whether it matches the original.
         text.push_str(&files_below(&self.fixture.path("share")));
         for name in self.fixture.files("own") {
             let beside = fs::read(self.fixture.path("share").join(&name)).ok();
@@ -201,7 +201,7 @@ async fn database_backup_is_idempotent(action: &'static str) {
     );
     let params = shipped.params(PRIMARY, json!({ "path": text(&shipped.fixture, "share/mine.bak") }));
     // Compare file names only, because a backup contains a timestamp and its bytes differ each time.
-    let named = FileNameSnapshotFixture(&shipped);
+    let named = LogShippingFileNamesOnlyFixture(&shipped);
     run_cycle(
         &CrashableAgent::new(),
         &ActionTestCase::changes(action, params, ActionUndoMethod::RestoreFixture, &named),
@@ -210,10 +210,10 @@ async fn database_backup_is_idempotent(action: &'static str) {
 }
 
 /// Like the wrapped fixture, but its snapshot lists the files on the share by name only.
-struct FileNameSnapshotFixture<'a>(&'a LogShippingSystemUnderTest);
+struct LogShippingFileNamesOnlyFixture<'a>(&'a LogShippingSystemUnderTest);
 
 #[async_trait]
-impl SystemUnderTest for FileNameSnapshotFixture<'_> {
+impl SystemUnderTest for LogShippingFileNamesOnlyFixture<'_> {
     async fn snapshot(&self, _kept: &Path) -> String {
         let verified = format!("{:?}\n", self.0.fixture.files("share"));
         self.0.describe_instances() + &verified

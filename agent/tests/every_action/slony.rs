@@ -289,7 +289,8 @@ fn both(fixture: &SlonyFixture) -> Value {
 async fn slony_start_stop_and_join_are_idempotent(start: &'static str, stop: &'static str, join: &'static str) {
     let fixture = SlonyFixture::start().await;
     fixture.assert_changes("slony.init", with_databases(json!({ "origin": fixture.a.server(), "primary": "A" }))).await;
-    // Keep the slon daemons stopped, because events that they replicate to the other node could not be undone.
+    // Keep the slon daemons stopped. They would replicate Slony events to the other node, and the test could not undo
+    // that.
     let pair = SlonyPairFixture::new(fixture, [false, false]).await;
     let (agent, a) = (CrashableAgent::new(), &pair.fixture.a);
     let running = with_databases(json!({ "server": a.server(), "scripts": a.scripts() }));

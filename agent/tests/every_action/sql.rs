@@ -39,7 +39,8 @@ fn connection(fixture: &SlonyFixture) -> Value {
     json!({ "host": fixture.a.address, "port": fixture.a.port, "database": "fdb", "user": "slony", "password": PASSWORD })
 }
 
-/// Builds parameters that add to a column, with an `unless` query that detects the change.
+/// Builds action parameters that add `difference` to a column. The `unless` query skips the update if the column
+/// already equals `wanted`.
 fn add(fixture: &SlonyFixture, difference: i32, wanted: i32) -> Value {
     json!({
         "connection": connection(fixture),

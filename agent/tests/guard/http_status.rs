@@ -50,8 +50,8 @@ async fn primary_endpoint_returns_200_only_while_lease_is_valid() {
     peer.assigned(11).await;
     assert_eq!(http_get(port, &primary_path).0, 503);
     assert_eq!(http_get(port, &format!("/groups/{group}/standby")).0, 200);
-    // The host becomes primary again in a new epoch, but its lease is not renewed. The endpoint must report the expiry
-    // without any message from a coordinator.
+    // Make the host primary again in a new epoch, then let its lease expire. The HTTP endpoint must stop reporting it
+    // as primary without any message from a coordinator.
     let mut again = assignment(HostRole::Primary, 12, lease(3_000), vec![daemon.borrow().watched(PROBE_INTERVAL)]);
     again.epoch.0 += 1;
     peer.renew(1, std::slice::from_ref(&again));
@@ -67,7 +67,7 @@ async fn primary_endpoint_returns_200_only_while_lease_is_valid() {
 }
 
 #[tokio::test]
-async fn primary_endpoint_without_lease_requires_coordinator_confirmation() {
+async fn primary_endpoint_needs_coordinator_confirmation_if_group_has_no_lease() {
     let mut env = AgentTestEnv::new();
     let port = std::net::TcpListener::bind("127.0.0.1:0").expect("a port").local_addr().expect("an address").port();
     env.configuration = format!("[http]\nlisten = \"127.0.0.1:{port}\"\n");

@@ -67,7 +67,8 @@ async fn host_is_not_reported_fenced_while_probe_sees_component_running() {
     let stop = DummyDaemon::new(&mut env, "unit").watched(PROBE_INTERVAL).stop;
     let mut coordinator = env.coordinator("c1").await;
     let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
-    // Simulate an operator who starts the server by hand, so that the configured stop action cannot see it.
+    // Simulate an operator who starts the server by hand. The configured stop action targets a different process, so it
+    // cannot stop this one.
     daemon.borrow_mut().start();
     let watched = AssignedComponent { stop, ..daemon.borrow().watched(PROBE_INTERVAL) };
     peer.assign((1, 10), &[assignment(HostRole::Standby, 10, None, vec![watched])]).await;
@@ -85,7 +86,7 @@ async fn host_is_not_reported_fenced_while_probe_sees_component_running() {
 }
 
 #[tokio::test]
-async fn same_program_in_container_does_not_block_fencing() {
+async fn copy_of_component_running_in_container_does_not_block_fencing() {
     if !rustix::process::geteuid().is_root() {
         assert!(std::env::var_os("CI").is_none(), "a container needs root");
         eprintln!("NOT TRIED: a container needs root");
@@ -195,7 +196,7 @@ async fn agent_can_be_configured_to_leave_components_running_at_shutdown() {
 }
 
 #[tokio::test]
-async fn standby_component_is_stopped_promptly_despite_long_probe_interval() {
+async fn component_started_on_standby_is_stopped_promptly_despite_long_probe_interval() {
     let mut env = AgentTestEnv::new();
     let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));
     let mut coordinator = env.coordinator("c1").await;

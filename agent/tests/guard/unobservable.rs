@@ -36,8 +36,8 @@ async fn component_is_stopped_even_if_its_check_needs_missing_secret() {
     .await;
 }
 
-/// Asserts that the agent stops a component even if the stop action's `unless` check cannot run. The argument builds
-/// that check, given the path of a program that does not exist.
+/// Asserts that the agent stops a component even if the stop action's `unless` check cannot run. The `unless` closure
+/// receives the path of a missing program, and builds a check that uses it.
 async fn assert_stopped_despite_broken_check(unless: impl Fn(&str) -> serde_json::Value) {
     let mut env = AgentTestEnv::new();
     let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));
@@ -91,13 +91,14 @@ async fn stop_slow_component(seconds: f32, has_working_check: bool, stop: impl F
     }
     let watched = AssignedComponent { stop: Some(stop), ..daemon.borrow().watched(PROBE_INTERVAL) };
     peer.assign((1, 10), &[assignment(HostRole::Standby, 10, None, vec![watched])]).await;
-    // Wait for the process to exit too, because the stop action's `unless` check sees the component until then.
+    // Also wait for the process to exit. Until then, the stop action's `unless` check would report the component as
+    // running.
     peer.until("the host to be fenced", async |peer| !daemon.borrow_mut().is_running() && is_fenced(peer)).await;
     peer
 }
 
-/// A component that fails its health probe may still be running. It counts as stopped only if a stop action succeeds
-/// after it was last seen running.
+/// A failed health probe does not prove that a component has stopped. If the component was seen running after its last
+/// stop, the stop action must succeed again.
 #[tokio::test]
 async fn component_seen_running_after_stop_must_be_stopped_again() {
     let mut env = AgentTestEnv::new();
@@ -132,8 +133,9 @@ async fn hung_probe_does_not_block_next_stop() {
     assert_stopped_on_each_expiry(true).await;
 }
 
-/// Asserts that the component is stopped on each of two lease expiries, with a renewal in between. `hangs_after_stop`
-/// selects whether the probe hangs from the first stop on, or only after it has seen the component stopped.
+/// Lets the lease expire twice, with a renewal in between, and asserts that the agent stops the component both times.
+/// If `hangs_after_stop` is set, the health probe hangs right after the first stop. Otherwise it first reports the
+/// component as stopped, and then hangs.
 async fn assert_stopped_on_each_expiry(hangs_after_stop: bool) {
     let mut env = AgentTestEnv::new();
     let missing_path = missing_program(&mut env);
@@ -177,7 +179,7 @@ async fn component_stop_is_reported_despite_concurrent_lease_renewal() {
 }
 
 #[tokio::test]
-async fn precautionary_stop_is_reported_despite_concurrent_lease_renewal() {
+async fn stopping_unhealthy_component_is_reported_despite_concurrent_lease_renewal() {
     assert_stop_reported_after_renewal(ComponentHealth::Failed, |_, stop| {
         component_with_command_probe(&["/bin/sh", "-c", "exit 1"], stop)
     })

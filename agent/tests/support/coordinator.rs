@@ -63,8 +63,8 @@ pub struct AgentConnection {
     /// confirmed.
     pub confirmed_term: u64,
     pub renewals: Vec<LeaseRenewalMessage>,
-    /// The role confirmation to send in heartbeat responses. `None` imitates an older coordinator version, which sends
-    /// none.
+    /// The part of each heartbeat response that confirms the host's role in its groups. `None` imitates an older
+    /// coordinator, which omits that part.
     pub confirmation: Option<pb::Confirmation>,
     /// The lease reports from the agent's last heartbeat.
     pub lease_reports: Vec<LeaseReport>,
@@ -169,8 +169,8 @@ impl MockCoordinator {
         peer
     }
 
-    /// Accepts agent sessions until one stays open long enough to acknowledge the leader term. Retrying is necessary
-    /// because an agent that detects a process pause closes all its sessions.
+    /// Accepts a session from the agent, announces the leader term, and waits for the acknowledgement. If the session
+    /// closes first, tries the next one: an agent closes all its sessions when it detects that it was paused.
     pub async fn accept_as_leader(&mut self, term: u64) -> (AgentConnection, wire::FenceAcknowledgement) {
         loop {
             let opened = tokio::time::timeout(WAIT_TIMEOUT, self.sessions.recv()).await;

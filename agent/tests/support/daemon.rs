@@ -56,7 +56,8 @@ impl DummyDaemon {
         pid
     }
 
-    /// Starts the program in a container, so that it does not count as this host's component.
+    /// Starts the program in its own PID namespace, as a container would. The agent must not mistake it for the
+    /// component that it supervises.
     pub fn start_contained(&mut self) {
         let mut command = Command::new("unshare");
         command.args(["--pid", "--fork", "--kill-child", "/bin/bash"]).arg(&self.script);

@@ -82,7 +82,8 @@ impl VirtualHost {
         self.context_with_other_units(&[])
     }
 
-    /// Builds the fencing supervisor's action context for a host where other groups own the given systemd units.
+    /// Builds the context in which the agent runs an action to fence this host. `others` lists the systemd units that
+    /// belong to other groups.
     pub fn context_with_other_units(&self, others: &[&str]) -> ActionContext {
         let other_groups_units = others.iter().map(|unit| (*unit).to_owned()).collect();
         context_on(

@@ -1,5 +1,5 @@
-//! Tests start conditions on a real systemd. A unit with a start condition needs the agent's permit file, whether it is
-//! started at boot, manually or by a runbook step.
+//! Tests the systemd start conditions that the agent adds to units. Such a unit can start only while the agent's permit
+//! file exists. This applies at boot, to manual starts and to runbook steps.
 
 use std::time::Duration;
 
@@ -103,7 +103,8 @@ async fn systemd_unit_with_start_condition_starts_only_on_primary() {
     let mut env = agent_env_for(&host, "services = ['db']\nstart_conditions = ['db']\n");
     let mut coordinator = env.coordinator("c1").await;
     let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
-    // The task order to start the service may arrive before the fencing supervisor has written the start permit.
+    // Send the start task right after the role assignment. It must succeed even if the agent has not yet written the
+    // permit file that lets systemd start the unit.
     peer.assign((1, 10), &[assignment(HostRole::Primary, 10, None, vec![watched()])]).await;
     let report = start(&mut peer, "1", 11).await;
     assert_eq!(report.outcome, TaskOutcome::Changed, "{report:?}");
@@ -123,7 +124,7 @@ async fn systemd_unit_with_start_condition_starts_only_on_primary() {
 /// Start permit files must be removed at shutdown. A soft reboot keeps /run, so a leftover file would let systemd start
 /// the database before the agent is up.
 #[tokio::test]
-async fn start_permits_survive_agent_restart_but_not_host_shutdown() {
+async fn systemd_start_permit_files_survive_agent_restart_but_not_host_shutdown() {
     let last = SHIPPED_AGENT_UNIT.lines().find(|line| line.starts_with("ExecStopPost=")).expect("a last command");
     let agent = format!("{LONG_RUNNING_UNIT}{last}\n");
     let off = "[Unit]\nDefaultDependencies=no\nRequires=shutdown.target\nAfter=shutdown.target\n";
@@ -141,7 +142,7 @@ async fn start_permits_survive_agent_restart_but_not_host_shutdown() {
 
 /// The test's units imitate Debian's `postgresql.service` wrapper and its `postgresql@15-main.service` instance.
 #[tokio::test]
-async fn agent_warns_about_boot_enabled_service_without_start_condition() {
+async fn agent_warns_if_primary_only_service_would_start_unchecked_at_boot() {
     let wrapper = "[Unit]\nWants=db-main.service\n[Service]\nType=oneshot\nExecStart=/bin/true\nRemainAfterExit=on\n";
     let server = format!("[Unit]\nPartOf=db.service\nBefore=db.service\n{LONG_RUNNING_UNIT}");
     let units =
@@ -166,7 +167,8 @@ async fn agent_warns_about_boot_enabled_service_without_start_condition() {
     std::fs::write(env.path("policy.toml"), format!("{}{line}\n", env.policy)).expect("written");
     env.signal(libc::SIGHUP);
     peer.until("its conditions", async |peer| drop_ins_exist() == [true, true] && !has_boot_warning(peer, "")).await;
-    // The restart succeeds, because running components get their start permits before their systemd units require them.
+    // The restart must succeed: the agent writes a running unit's permit file before it adds the start condition that
+    // requires the file.
     host.systemctl(&["restart", "db-main"]).await;
 
     std::fs::write(env.path("policy.toml"), &env.policy).expect("written");
@@ -213,7 +215,7 @@ async fn replica_enabled_at_boot_raises_no_warning() {
 /// The agent must not add a start condition to a mount that the boot requires. If systemd refused that mount, the host
 /// could boot into emergency mode.
 #[tokio::test]
-async fn mount_required_for_boot_gets_warning_instead_of_start_condition() {
+async fn agent_only_warns_about_primary_only_mount_that_boot_requires() {
     let mount = "[Mount]\nWhat=tmpfs\nWhere=/srv/db\nType=tmpfs\n";
     let units = [BOOT, ("srv-db.mount", mount), ("local-fs.target.d/db.conf", "[Unit]\nRequires=srv-db.mount\n")];
     let Some(host) = VirtualHost::boot(&units).await else { return };

@@ -101,7 +101,7 @@ async fn systemd_wrapper_unit_reports_status_of_its_server_unit() {
 
 /// Operators mask a unit to keep it from starting at boot. A server that is already running keeps running.
 #[tokio::test]
-async fn masked_systemd_wrapper_unit_still_represents_its_running_server() {
+async fn masked_wrapper_unit_is_reported_running_while_its_server_runs() {
     let wrapper = "[Service]\nType=oneshot\nExecStart=/bin/true\nRemainAfterExit=yes\n";
     let server = "[Unit]\nPartOf=db.service\n[Service]\nExecStart=/bin/sleep infinity\n";
     let Some(host) = VirtualHost::boot(&[TARGET, ("db.service", wrapper), ("db-main.service", server)]).await else {
@@ -198,8 +198,8 @@ async fn agent_detects_units_started_through_bindsto_or_upholds() {
     assert!(failure.contains("db-main") && failure.contains("a start condition of the unit"), "{failure}");
 }
 
-/// The failed `helper` unit must not affect the service's status. It is stopped along with the service (`PartOf`), but
-/// the service does not start it.
+/// The `helper` unit has failed, but that must not affect the service's status. The helper is only `PartOf` the
+/// service: the service never starts it.
 #[tokio::test]
 async fn systemd_oneshot_unit_counts_as_running_while_its_child_lives() {
     let server = "[Service]\nType=oneshot\nRemainAfterExit=yes\nExecStart=/bin/sh -c 'sleep infinity &'\n";
@@ -266,7 +266,7 @@ async fn dead_init_script_daemon_is_detected_and_restarted() {
 /// Many init scripts have no `status` command, and the processes that they start may leave the systemd unit's control
 /// group.
 #[tokio::test]
-async fn init_script_without_status_command_is_started_even_if_unit_active() {
+async fn active_unit_is_started_anyway_if_init_script_cannot_report_status() {
     let directory = tempfile::tempdir().expect("a directory");
     let scripts = directory.path().join("init.d");
     fs::create_dir(&scripts).expect("made");
@@ -302,7 +302,7 @@ async fn init_script_without_status_command_is_started_even_if_unit_active() {
 
 /// Debian's init scripts exit with 0 and no output if their systemd unit is masked. That must not be read as "running".
 #[tokio::test]
-async fn masked_service_with_silent_init_script_has_unknown_state() {
+async fn masked_service_has_unknown_state_if_init_script_prints_nothing() {
     let scripts = tempfile::tempdir().expect("a directory");
     for name in ["masked", "other"] {
         let script = scripts.path().join(name);
@@ -415,8 +415,8 @@ async fn unresolved_systemd_unit_alias_is_not_reported_as_stopped() {
 /// The environment variable that is set when the test binary runs inside the virtual host.
 const INSIDE: &str = "BATON_TEST_INSIDE";
 
-/// The units have a one-hour restart delay, so the action cannot observe a restart. It must predict one from the unit's
-/// `Restart=` setting.
+/// `process.stop` must predict a restart from the unit's `Restart=` setting. The test's units have a one-hour restart
+/// delay, so the action cannot simply see the restart happen.
 #[tokio::test]
 async fn process_stop_fails_if_systemd_would_restart_process() {
     if std::env::var_os(INSIDE).is_some() {

@@ -92,7 +92,7 @@ fn secrets_equal(presented: &str, own: &str) -> bool {
 /// Returns whether the path has exactly the form of a login URL, `/once/TOKEN`. Only such paths are served without the
 /// secret key.
 ///
-/// The match must be exact, because the router would treat any longer path as a console page whose key is `once`.
+/// A longer path must not match. The router would read `once` as the key and serve a normal console page.
 pub fn is_login_path(path: &str) -> bool {
     path.strip_prefix("/once/").is_some_and(|token| !token.is_empty() && !token.contains('/'))
 }
@@ -111,8 +111,8 @@ pub fn is_local_host(host: &str) -> bool {
     }
 }
 
-/// Validates the `Host` header for the wall display, the public status page that other machines can reach. Accepts any
-/// IP address, and the host name that the display listens on.
+/// Returns whether a `Host` header is allowed for the public status page (the wall display), which other machines can
+/// reach. Accepts `localhost`, any IP address, and the configured host `name`.
 pub fn is_wall_host(host: &str, name: &str) -> bool {
     let Some(requested) = without_port(host) else { return false };
     let bare = requested.strip_prefix('[').and_then(|requested| requested.strip_suffix(']')).unwrap_or(requested);

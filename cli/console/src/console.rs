@@ -178,7 +178,8 @@ impl WebConsole {
         }
     }
 
-    /// Renders an error page. `back` is the previous page's path. `live` is the event stream that signals recovery.
+    /// Renders an error page with a Back link to the path `back`. If `live` is given, the page subscribes to that
+    /// live-update stream, so that it can recover when the error clears.
     fn error_page(&self, fault: &Fault, back: &str, live: Option<&str>) -> Response {
         self.render_error(fault, html! { p { a.button href=(self.render_context.url(back)) { "Back" } } }, live)
     }
@@ -383,7 +384,8 @@ async fn submit_run_command(
             view.words.iter().find(|offered| RunControlCommand::from_offered(offered, &run).as_ref() == Some(&command));
         // If the run no longer accepts this command, redirect to the run page, which shows the commands available now.
         let Some(offered) = offered else { return Redirect::to(&console.render_context.url(&back)).into_response() };
-        // Another operator may have changed the run since the confirmation was shown. In that case, confirm again.
+        // Show the confirmation page unless the operator has already confirmed the command for the run's current state.
+        // Another operator may have changed the run since the page was last shown.
         if field(&fields, "sure") != page::confirm::confirmation_token(&view, offered) {
             let context = console.new_page_context();
             let content = page::confirm::render(&view, offered, &command, field(&fields, "reason"), &context);

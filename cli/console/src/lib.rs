@@ -1,7 +1,8 @@
 //! The web console of `baton web`, served on the operator's own machine as an alternative to the command line.
 //!
 //! The console makes no decisions. The coordinators report which commands a run accepts, and what each command does.
-//! Only the user who started the console has access, except to the wall display. Stale data is never shown as current.
+//! Only the user who started the console has access. The one exception is the wall display, a public read-only status
+//! page. Stale data is never shown as current.
 //!
 //! The modules are listed in reading order.
 

@@ -49,8 +49,8 @@ pub struct PageRenderContext {
     pub read_only: bool,
     /// Unique ID of this page load, so that a double click sends only one command.
     pub page_id: String,
-    /// Whether the browser script fills in elapsed times. If so, the server renders them empty, so that a page fragment
-    /// does not need a live update merely because time has passed.
+    /// Whether JavaScript in the browser displays the elapsed times. If so, the server leaves them out of the HTML.
+    /// Otherwise each passing second would change the HTML and cause a live update.
     pub client_side_timers: bool,
 }
 

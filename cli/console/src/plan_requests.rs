@@ -39,8 +39,8 @@ pub fn build_plan_request(group: &GroupName, runbook: &RunbookName, fields: &Has
     }
 }
 
-/// Converts a `baton plan` or `baton adopt` command line to the path of the matching plan page and the runbook's name.
-/// The page asks for any values that the operator must supply.
+/// Finds the plan page that corresponds to a `baton plan` or `baton adopt` command line. Returns the page's path and
+/// the runbook's name. The page itself asks the operator for any missing values.
 pub fn plan_page_for_command(command: &str) -> Option<(String, &str)> {
     if let Some(adopted) = command.strip_prefix("baton adopt ") {
         return Some((format!("group/{}/plan/{ADOPT}", adopted.split(' ').next()?), ADOPT));
@@ -100,8 +100,9 @@ impl DisplayedPlanCache {
         self.0.truncate(CACHE_CAPACITY);
     }
 
-    /// Replaces the cached plan with a version that includes the operator's reason. If the operator retries the start,
-    /// the console then sends an identical request, even if the run has already changed the group.
+    /// Replaces the cached plan with a version that includes the operator's reason. A retried start can then resend the
+    /// identical request without planning again. A new plan could differ, because the first attempt may have started
+    /// the run.
     pub fn update(&mut self, id: &str, renewed: DisplayedPlan) {
         if let Some((_, _, shown)) = self.0.iter_mut().find(|(known, _, _)| known == id) {
             *shown = renewed;
@@ -153,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn plan_form_drops_safety_check_override_whose_reason_is_empty() {
+    fn plan_form_ignores_safety_check_override_without_reason() {
         let overrides = |form: &str| {
             let request = build_plan_request(
                 &"pom".parse().unwrap(),

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use baton_model::{digest::Digest, ids::RunId, view::RunCommandView};
+use baton_model::{digest::Digest, ids::RunId, view::AvailableRunCommandView};
 use baton_proto::v1::ActRequest;
 
 /// Parses form or query fields. If a name occurs twice, the last value wins.
@@ -21,10 +21,10 @@ pub struct RunControlCommand {
 }
 
 impl RunControlCommand {
-    /// Builds the button's command from one that the coordinators list as available for the run. Returns `None` for an
-    /// override if the name of its safety check cannot be parsed. The operator can still send that override with the
-    /// CLI.
-    pub fn from_offered(offered: &RunCommandView, run: &RunId) -> Option<Self> {
+    /// Converts a command that the coordinators offer for the run into a button's command. Returns `None` if the
+    /// command overrides a safety check and the check's name cannot be parsed. The operator must then use the CLI for
+    /// that override.
+    pub fn from_offered(offered: &AvailableRunCommandView, run: &RunId) -> Option<Self> {
         let is_override = offered.verb == "override";
         Some(Self {
             verb: offered.verb.clone(),
@@ -69,8 +69,8 @@ impl RunControlCommand {
     }
 }
 
-/// Extracts the safety check's name from an override command line. The coordinators report the name only in that
-/// command line, where it is shell-quoted between the run ID and `--reason`.
+/// Extracts the name of the safety check from the CLI command line that overrides it. The coordinators do not send the
+/// name separately. It is between the run ID and `--reason`, and may be shell-quoted.
 fn parse_override_guard(command: &str, run: &RunId) -> Option<String> {
     let (before, _) = command.split_once(" --reason ")?;
     let (_, quoted) = before.split_once(&format!(" {run} "))?;
@@ -86,9 +86,9 @@ mod tests {
 
     use super::*;
 
-    fn offered(verb: &str, rest: &str) -> RunCommandView {
+    fn offered(verb: &str, rest: &str) -> AvailableRunCommandView {
         let command = format!("baton {verb} pom-17{rest} --reason …");
-        RunCommandView {
+        AvailableRunCommandView {
             verb: verb.into(),
             step: None,
             host: None,
@@ -103,7 +103,7 @@ mod tests {
     fn run_command_round_trips_through_button_value() {
         let run: RunId = "pom-17".parse().unwrap();
         let step = Some(StepId("5[a&b=c]".into()));
-        let skip = RunCommandView { step, host: Some("db1".parse().unwrap()), ..offered("skip", "") };
+        let skip = AvailableRunCommandView { step, host: Some("db1".parse().unwrap()), ..offered("skip", "") };
         let run_command = RunControlCommand::from_offered(&skip, &run).unwrap();
         assert_eq!(RunControlCommand::decode(&run_command.encode()), run_command);
         let request = run_command.build_request(&run, "page", " done by hand ");
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn overridden_safety_check_is_parsed_from_cli_command() {
+    fn safety_check_name_is_parsed_from_cli_override_command() {
         let run = "pom-17".parse().unwrap();
         for (typed, guard) in [(" lease", "lease"), (" 'it'\\''s open'", "it's open")] {
             assert_eq!(RunControlCommand::from_offered(&offered("override", typed), &run).unwrap().guard, guard);

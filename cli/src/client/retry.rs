@@ -66,8 +66,8 @@ mod tests {
         );
         assert_eq!(classify_status(&not_leader(None)), CoordinatorRetryDecision::Redirect(None));
         assert_eq!(classify_status(&not_leader(Some("nonsense"))), CoordinatorRetryDecision::Redirect(None));
-        // The errors for an unknown member or coordinator must exit with "refused", not "not found". Scripts rely on
-        // the exit status to tell these errors from an unknown group.
+        // An unknown member or coordinator gives the exit status "refused". An unknown group gives "not found". Scripts
+        // rely on this difference.
         let refused = ["BTN-0102", "BTN-0124", "BTN-0132", "BTN-0150"].map(|code| (code, CliExitStatus::Refused));
         let exits = [
             ("BTN-0109", CliExitStatus::NotFound),

@@ -22,7 +22,8 @@ pub struct AdoptArgs {
     group: GroupName,
     #[command(flatten)]
     start: StartRunArgs,
-    /// Accepted only to explain the rejection; otherwise clap would suggest --accept-data-loss for --at
+    /// Not supported here. Declared so that Baton can explain why it rejects --at; otherwise clap would suggest
+    /// --accept-data-loss
     #[arg(long, value_name = "TIME", hide = true)]
     at: Option<String>,
 }

@@ -32,9 +32,9 @@ pub struct AuditArgs {
 
 #[derive(Debug, Subcommand)]
 enum AuditCommand {
-    /// Print the current head of the audit trail
+    /// Print the head of the audit trail, which identifies its latest line
     ///
-    /// Store it where no coordinator can change it, and pass it to `verify --head` later.
+    /// Store the head where no coordinator can change it, and pass it to `verify --head` later.
     Head,
     /// Print the audit trail as JSON lines, oldest first
     Export {
@@ -48,7 +48,7 @@ enum AuditCommand {
     Verify {
         /// The output of "baton audit export"
         file: PathBuf,
-        /// A previously saved head, to also detect lines missing from the end
+        /// A value saved earlier from "baton audit head"; lets the check detect lines missing from the end
         #[arg(long, value_name = "HEAD")]
         head: Option<AuditChainHead>,
         /// The first line number, if the file is a partial export

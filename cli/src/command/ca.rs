@@ -24,7 +24,7 @@ use serde_json::json;
 use self::{
     invite::CaInviteArgs,
     replace::RotateCaArgs,
-    revocations::{AfterRevocationArgs, alternative_names},
+    revocations::{RevocationIdArgs, alternative_names},
     sign::{CaServeArgs, CaSignArgs},
 };
 use super::CliSession;
@@ -78,7 +78,7 @@ enum CaCommand {
     Show {
         directory: PathBuf,
     },
-    /// A compatibility alias for the commands that messages of older versions suggest
+    /// A hidden alias, kept because messages from older versions suggest "baton ca issue"
     #[command(hide = true)]
     Issue {
         #[command(subcommand)]
@@ -133,7 +133,7 @@ struct IssueCertificateArgs {
     #[arg(long, value_name = "FILE")]
     request: Option<PathBuf>,
     #[command(flatten)]
-    revocation: AfterRevocationArgs,
+    revocation: RevocationIdArgs,
 }
 
 /// An operator's role.

@@ -27,8 +27,8 @@ pub struct CheckConfigArgs {
 impl CheckConfigArgs {
     pub fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         let mut loaded = files::load_files(&self.files)?;
-        // Report fencing problems only as warnings. Whether they are errors depends on whether the stored group already
-        // has the same problems, and only the coordinators know that.
+        // Report fencing problems only as warnings. Whether a problem is an error depends on whether the group's
+        // current configuration already has it, and an offline check cannot know that.
         let mut warnings = check_fencing(&loaded.files);
         warnings.extend(check_stop_verification(&loaded.files));
         warnings.extend(check_warnings(&loaded.files));

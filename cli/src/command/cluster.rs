@@ -71,7 +71,7 @@ enum ClusterCommand {
     Remove {
         #[arg(required = true, value_name = "COORDINATOR")]
         names: Vec<String>,
-        /// Accept this number of voters, even though it tolerates fewer failures
+        /// Allow the cluster to shrink to this many voters, even though it then tolerates fewer failures
         #[arg(long, value_name = "VOTES")]
         down_to: Option<u32>,
         #[command(flatten)]
@@ -79,7 +79,8 @@ enum ClusterCommand {
     },
     /// Recover from permanent loss of quorum with one surviving coordinator
     ForceQuorum(force::ForceQuorumArgs),
-    /// Resume after a rollback, restore or new bootstrap of the coordinators
+    /// Resume operation after the coordinators were restored from a backup, reverted to an older state or bootstrapped
+    /// again
     Recover(recover::ClusterRecoverArgs),
     /// Confirm the primary of a group after disaster recovery
     ConfirmPrimary(primary::ConfirmPrimaryArgs),
@@ -163,7 +164,7 @@ impl MembershipChangeArgs {
         if session.format == OutputFormat::Table || !self.yes {
             preview.plan.iter().try_for_each(|sentence| session.print_message(sentence))?;
         }
-        // An earlier run of this command already completed the membership change.
+        // The membership change is already complete, because this command was run before.
         if preview.done {
             return Ok(preview.cluster);
         }

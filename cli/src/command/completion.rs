@@ -24,8 +24,8 @@ impl ShellCompletionArgs {
     }
 }
 
-/// Adds file name completion to clap's bash script. That script offers options even where a path is expected. The added
-/// wrapper offers nothing there, so bash falls back to completing file names.
+/// Adds file name completion to the bash script that clap generates. That script suggests options even where a path is
+/// expected. A wrapper removes those suggestions, so that bash falls back to completing file names.
 fn add_file_completion(script: &str) -> String {
     let commands: Vec<String> =
         commands_with_paths(&BatonCliArgs::command(), "").iter().map(|typed| format!("*\"{typed} \"*")).collect();

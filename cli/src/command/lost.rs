@@ -1,4 +1,4 @@
-//! `baton lost`: declares that a detached member will not come back.
+//! `baton lost`: declares that a member will never rejoin its group, typically the old primary after a failover.
 
 use baton_model::ids::{GroupName, MemberName};
 use baton_proto::v1::ActRequest;
@@ -8,9 +8,9 @@ use serde_json::Value;
 use super::CliSession;
 use crate::{exit::CliExitStatus, failure::CliError};
 
-/// Declare a detached member permanently lost
+/// Declare that a member will never rejoin its group
 ///
-/// The primary role can then move again without that member.
+/// The primary role can then move again without waiting for that member.
 #[derive(Debug, Args)]
 pub struct DeclareMemberLostArgs {
     group: GroupName,

@@ -26,7 +26,8 @@ const ACTION: &str = "slony.lost_rows";
 
 /// List the rows lost in a failover
 ///
-/// The list is available only after the old primary is back, and has only the rows that it has reported.
+/// The list comes from the old primary. It is available only once that server is back, and includes only the rows that
+/// the server reported.
 #[derive(Debug, Args)]
 pub struct LostRowsArgs {
     /// The failover run, or the run in which the old primary rejoined
@@ -93,8 +94,8 @@ impl LostRowsArgs {
         Ok(CliExitStatus::Done)
     }
 
-    /// Finds the task with the newest list of lost rows in this run. If the run is a failover without such a list,
-    /// searches the later runs up to the next failover.
+    /// Finds the task that produced the newest list of lost rows in the requested run. A failover run may have no such
+    /// list. In that case, searches the runs between that failover and the next one.
     async fn find(&self, client: &mut CoordinatorClient) -> Result<LostRowsSourceTask, CliError> {
         let view: RunView = client.get("run", &self.run.to_string()).await?;
         if let Some(source) = find_in_run(&view) {

@@ -23,8 +23,8 @@ pub struct RunPlanningArgs {
     /// The reason, for the audit trail
     #[arg(short, long, default_value = "", hide_default_value = true)]
     reason: String,
-    /// Override a safety check for this run, with a reason: window, detached, lease, moved, standby, or one that the
-    /// runbook defines; can be repeated
+    /// Override a safety check for this run, and give a reason; can be repeated. The built-in checks are `window`,
+    /// `detached`, `lease`, `moved` and `standby`; a runbook can define more
     #[arg(long = "override", value_name = "GUARD=REASON")]
     overrides: Vec<KeyValueArg>,
 }

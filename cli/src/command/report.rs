@@ -27,7 +27,7 @@ pub struct ReportCommandArgs {
     /// Write the report to this file instead of stdout
     #[arg(long, value_name = "FILE", conflicts_with = "quarter")]
     to: Option<PathBuf>,
-    /// Summarize the role moves of a quarter, such as 2026-Q4, and their impact
+    /// Summarize the switchovers and failovers in a quarter, such as 2026-Q4, and their impact
     #[arg(long, value_name = "QUARTER")]
     quarter: Option<CalendarQuarter>,
 }

@@ -20,10 +20,12 @@ pub struct RevokeCertificatesArgs {
     /// The reason, for the audit trail
     #[arg(short, long, value_parser = parse_reason)]
     reason: String,
-    /// Repeat the revocation with this ID after a restore: certificates issued after it stay valid
+    /// Repeat an earlier revocation, given by its ID, that was lost when a backup was restored. Certificates issued
+    /// after that revocation stay valid
     #[arg(long, value_name = "ID")]
     id: Option<RevocationId>,
-    /// Also revoke a certificate that was issued after a revocation which a restore has lost
+    /// Revoke even if the identity's certificate was issued after an earlier revocation that the cluster has no record
+    /// of. This can happen after a backup is restored
     #[arg(long, conflicts_with = "id")]
     anyway: bool,
 }

@@ -74,7 +74,7 @@ pub struct SkipStepArgs {
 
 /// Abort a run
 ///
-/// Before the primary role has moved, this runs the undo of each step that has one. After that, it undoes nothing.
+/// If the primary role has not moved yet, runs the undo actions of the run's steps. If it has moved, nothing is undone.
 #[derive(Debug, Args)]
 pub struct AbortRunArgs {
     #[command(flatten)]

@@ -32,7 +32,7 @@ use crate::{
 pub struct StartRunArgs {
     #[command(flatten)]
     arguments: RunPlanningArgs,
-    /// With --yes, start even if the plan predicts a halt after the role has moved
+    /// With --yes, start even if the plan predicts that the run will get stuck after the primary role has moved
     #[arg(long)]
     anyway: bool,
     /// Do not ask for confirmation
@@ -48,7 +48,7 @@ pub struct StartRunArgs {
     detach: bool,
 }
 
-/// The CLI command that starts a run. It restricts which runbook kinds are allowed.
+/// The CLI command that was used to start a run. `switchover` and `failover` each accept only certain kinds of runbook.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RunStartSubcommand {
     Switchover,
@@ -124,8 +124,9 @@ impl StartRunArgs {
         } else if !self.anyway {
             check_run_can_complete(&view)?;
         }
-        // Allow the scheduled run to start despite a predicted halt after the primary role moves only if the displayed
-        // plan already showed that halt, or `--anyway` was given.
+        // When the scheduled time comes, the run may be predicted to halt after the primary role has moved. It then
+        // starts only if the operator accepted that: either the displayed plan already showed such a halt, or
+        // `--anyway` was given.
         let may_halt = self.anyway || !view.fails_after_move.is_empty();
         let request = ActRequest {
             request_id: client.request_id(),
@@ -212,8 +213,8 @@ fn check_run_can_complete(view: &PlanView) -> Result<(), CliError> {
     Err(CliError::new(CliExitStatus::Refused, code::HALTS_AFTER_MOVE, message, remedy))
 }
 
-/// Asks the operator to confirm the run. The prompt does not repeat the run's consequence, because the plan printed
-/// just above ends with it.
+/// Asks the operator to confirm the run. The prompt does not say what the run will do, because the plan printed just
+/// above ends with that summary.
 fn confirm(view: &PlanView, prompt: &str) -> Result<(), CliError> {
     if !terminal::is_interactive() {
         let message =

@@ -43,8 +43,8 @@ impl TaskOutputArgs {
         match &self.file {
             Some(name) if !has(name) => Err(self.no_such_file(task, name)),
             None if !has(OUTPUT_FILE) && task.output.omitted_bytes == 0 => {
-                // Nothing was omitted, so the output stored in the Raft log is complete and is printed directly. For an
-                // old run the Raft log keeps only the tail, and the next branch fetches the full file from the host.
+                // The coordinators hold this task's complete output, so print it directly. If they hold only the end of
+                // it, as they may for an old run, the next branch fetches the full file from the host.
                 StdOutputStream::Stdout.write(task.output.head.as_bytes())?;
                 StdOutputStream::Stdout.write(task.output.tail.as_bytes())?;
                 Ok(CliExitStatus::Done)

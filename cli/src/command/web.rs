@@ -181,7 +181,8 @@ impl CoordinatorConsoleBackend {
         self.client.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Remembers the coordinator that responded for the next request, or moves on to another if none did.
+    /// Chooses the coordinator for the next request: the one that just responded, or a different one if this request
+    /// got no response.
     fn finish_request<T>(&self, mut client: CoordinatorClient, result: Result<T, CliError>) -> Result<T, Fault> {
         if result.as_ref().is_err_and(|failure| failure.exit == CliExitStatus::Unreachable) {
             client.try_next_coordinator();

@@ -29,7 +29,8 @@ pub fn between(before: Option<&RunView>, after: &RunView, style: &OutputStyle) -
         if old.map_or(StepDisplayState::Pending, |old| old.state) != step.state {
             log(format!("{id} {} {}", step.id, describe_step(step)));
         }
-        // Ignore the lease's remaining time when comparing views, because it changes constantly.
+        // Compare lease holders by host and reason only. The remaining lease time changes constantly, and would make
+        // every holder look new.
         let known = |holder: &LeaseHolderView| {
             let mut holders = old.into_iter().flat_map(|old| &old.holders);
             holders.any(|old| (&old.host, &old.why) == (&holder.host, &holder.why))
@@ -42,8 +43,8 @@ pub fn between(before: Option<&RunView>, after: &RunView, style: &OutputStyle) -
         let new = after.new.as_ref().map_or("the target", |new| new.as_str());
         log(format!("{id}: {new} is primary now"));
     }
-    // If the run is waiting for an operator's answer, the question is already logged with its step, so the run's line
-    // omits it.
+    // A step that asks the operator a question logs that question itself. Do not repeat it in the log line for the
+    // run's status.
     let is_prompting = after.summary.waiting && after.summary.phase == "running";
     let changed = |view: &RunView| {
         view.summary.phase != after.summary.phase || (view.summary.why != after.summary.why && !is_prompting)

@@ -60,8 +60,8 @@ pub fn members(view: &ClusterView, style: &OutputStyle) -> String {
 
 /// Formats the list of certificate revocations.
 ///
-/// A revocation that has an ID applies to every certificate of the identity that does not carry that ID. A revocation
-/// without an ID applies to the certificates issued before its time.
+/// If a revocation has an ID, the identity's certificates are valid only if they contain that ID. If it has no ID, they
+/// are valid only if they were issued after the revocation.
 fn format_revocations(view: &ClusterView, style: &OutputStyle) -> String {
     let format_line = |(subject, since): (&String, &Moment)| {
         let time = time::format_datetime(*since, &style.zone);
@@ -73,8 +73,8 @@ fn format_revocations(view: &ClusterView, style: &OutputStyle) -> String {
     view.revoked.iter().map(format_line).collect()
 }
 
-/// Lists the coordinators that must be upgraded before the cluster can move to a newer feature level. Returns an empty
-/// string if there are none.
+/// Lists the coordinators that still run an older version. The cluster cannot enable newer features until they are
+/// upgraded. Returns an empty string if there are none.
 fn format_upgrade_blockers(view: &ClusterView) -> String {
     let behind = view.members.iter().filter_map(|member| Some(format!("{} {}", member.name, member.behind?.as_str())));
     let behind: Vec<String> = behind.collect();

@@ -70,8 +70,8 @@ fn side_row(
     ]
 }
 
-/// Formats one value of the data-loss estimate, such as a log position, as a table cell. The value's age is appended if
-/// it was observed at a different time than the member's latest report (`side`).
+/// Formats one value of the data-loss estimate, such as a log position, as a table cell. `side` is the time of the
+/// member's latest report. If the value was observed at another time, the cell also shows its age.
 fn figure_cell<T>(
     figure: &ObservedOrUnknown<T>,
     side: Option<Moment>,

@@ -4,7 +4,7 @@
 use baton_model::{
     ids::{GroupName, RunbookName},
     time::Moment,
-    view::{GroupView, LastTransferView, RunbookView},
+    view::{GroupView, LastPrimaryChangeView, RunbookView},
 };
 use serde::Serialize;
 
@@ -20,7 +20,7 @@ pub struct FailoverDrillTableRow {
     pub group: GroupName,
     pub runbook: RunbookName,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub practised: Option<LastTransferView>,
+    pub practised: Option<LastPrimaryChangeView>,
     /// The start of the group's next drill, if one is scheduled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next: Option<Moment>,
@@ -51,7 +51,7 @@ pub fn table(rows: &[FailoverDrillTableRow], now: Moment, style: &OutputStyle) -
     for FailoverDrillTableRow { group, runbook, practised, next } in rows {
         let (last, run, outage) = match practised {
             None => ((TextColor::Warn, "none recorded".to_owned()), String::new(), String::new()),
-            Some(LastTransferView { run, at, drill, outage }) => {
+            Some(LastPrimaryChangeView { run, at, drill, outage }) => {
                 let run = if *drill { format!("{run} (drill)") } else { run.to_string() };
                 let outage =
                     outage.map(|outage| format!("at most {}", time::format_duration(outage.max_duration(now))));

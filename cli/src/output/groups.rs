@@ -63,7 +63,8 @@ pub fn status(view: &SystemStatusView, style: &OutputStyle) -> String {
     output
 }
 
-/// Formats a group's unfinished run. Only the run number is shown, because the rest of the run ID is the group name.
+/// Formats the number and phase of a group's unfinished run. The run's ID is shortened to its number: `pom-17` becomes
+/// `17`.
 fn open_run(run: &RunSummary) -> (TextColor, String) {
     let waits = run.phase == "running" && (run.waiting || !run.why.is_empty());
     let phase = if waits { "waiting" } else { &run.phase };

@@ -1,4 +1,5 @@
-//! The lower half of `baton status GROUP`: component health, the lease, agent interventions and configuration drift.
+//! Renders the lower half of `baton status GROUP`: component health, the lease, actions that agents took on their own,
+//! and configuration drift.
 
 use baton_model::{
     assignment::ComponentHealth,
@@ -47,7 +48,7 @@ fn condition(automatic: &AutoFailoverView) -> String {
     if automatic.what.is_empty() { String::new() } else { format!(": {}", text::one_line(&automatic.what)) }
 }
 
-/// Renders the tables of component health, agent interventions and configuration drift.
+/// Renders three tables: component health, actions that agents took on their own, and configuration drift.
 pub fn tables(view: &GroupView, style: &OutputStyle) -> String {
     let mut output = String::new();
     if !view.components.is_empty() {

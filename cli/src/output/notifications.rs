@@ -2,7 +2,7 @@
 
 use baton_model::{
     notifications::NotificationSeverity,
-    view::{MonitorHeartbeatView, NotificationChannelView, NotificationTestResultView, NotificationsView},
+    view::{ExternalMonitorHeartbeatView, NotificationChannelView, NotificationTestResultView, NotificationsView},
 };
 
 use super::{
@@ -43,7 +43,7 @@ pub fn channels(view: &NotificationsView, style: &OutputStyle) -> String {
 }
 
 /// Renders the status of the heartbeats that Baton sends to an external monitor (a dead man's switch).
-fn format_heartbeat(alive: &MonitorHeartbeatView, style: &OutputStyle) -> String {
+fn format_heartbeat(alive: &ExternalMonitorHeartbeatView, style: &OutputStyle) -> String {
     let at = alive.at.map_or_else(|| "none yet".to_owned(), |at| time::format_datetime(at, &style.zone));
     let why = alive.why.as_ref().map_or_else(String::new, |why| format!(": {}", text::one_line(why)));
     let paint = if alive.why.is_some() { TextColor::Bad } else { TextColor::Plain };

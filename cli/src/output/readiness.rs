@@ -41,7 +41,8 @@ pub fn line(groups: &[GroupView], style: &OutputStyle) -> String {
     format!("\n{}", draw_all(&StyledLine::new(0).with(paint, message).wrap(2, style), style))
 }
 
-/// Renders the readiness of each runbook of a group, with its start time and any failure reason.
+/// Renders a table that shows whether each of the group's runbooks is ready to run, since when, and if it is not ready,
+/// why.
 pub fn table(group: &GroupView, style: &OutputStyle) -> String {
     let mut table = TextTable::new(&["RUNBOOK", "READY", "SINCE", "REASON, OR STEPS NOT CHECKED"]);
     let mut rows = 0;

@@ -12,7 +12,8 @@ use super::{
 pub(super) fn lines(given: &[PlannedCommandStdin], indent: usize, style: &OutputStyle) -> Vec<StyledLine> {
     let mut lines = Vec::new();
     for PlannedCommandStdin { hosts, text } in given {
-        // Add a host name only if hosts get different input, because the step's own line already lists the hosts.
+        // Name the hosts only if the stdin text differs between them. Otherwise the step's own line, which lists its
+        // hosts, is enough.
         let host_suffix = match given.len() {
             1 => String::new(),
             _ => format!(" on {}", hosts.iter().map(HostName::as_str).collect::<Vec<_>>().join(", ")),

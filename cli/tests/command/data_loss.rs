@@ -147,7 +147,7 @@ fn leader(env: &CliTestEnv) -> MockCoordinator {
 }
 
 #[test]
-fn yes_flag_does_not_accept_data_loss_without_group_name() {
+fn yes_flag_alone_does_not_accept_data_loss() {
     let env = CliTestEnv::new();
     let leader = leader(&env);
     let refused = |arguments: &[&str], expected: &[&str]| {
@@ -190,7 +190,7 @@ fn start_request_includes_accepted_data_loss_estimate() {
 }
 
 #[test]
-fn scripted_start_is_rejected_when_data_loss_estimate_increases() {
+fn noninteractive_start_fails_if_data_loss_estimate_has_increased() {
     let env = CliTestEnv::new();
     let leader = leader(&env);
     leader.state.lock().unwrap().start_rejection =
@@ -201,7 +201,7 @@ fn scripted_start_is_rejected_when_data_loss_estimate_increases() {
 }
 
 #[test]
-fn accept_data_loss_flag_rejects_wrong_group_even_for_lossless_plan() {
+fn wrong_group_in_accept_data_loss_flag_is_always_rejected() {
     let env = CliTestEnv::new();
     let script = MockCoordinatorState {
         plan: Some(documents::plan(RunbookKind::Forced)),
@@ -217,7 +217,8 @@ fn accept_data_loss_flag_rejects_wrong_group_even_for_lossless_plan() {
     );
     assert!(leader.state.lock().unwrap().starts.is_empty());
     failover("--accept-data-loss=pom").expect(0);
-    // Scripts may pass `--accept-data-loss` without a group name when no data can be lost.
+    // If the plan cannot lose data, `--accept-data-loss` is accepted without a group name, even when there is no
+    // terminal to prompt on.
     failover("--accept-data-loss").expect(0);
     let script = leader.state.lock().unwrap();
     let accepted: Vec<_> =

@@ -14,8 +14,8 @@ use baton_model::{
     },
     time::{Moment, TimeSpan},
     view::{
-        ChangeHistoryEntry, LeaseHolderView, PlanView, RunCommandView, RunSummary, RunView, StepDisplayState, StepView,
-        StepWaitConditionView, TaskDisplayState, TaskDryRunResult, TaskProgressView, TaskView,
+        AvailableRunCommandView, ChangeHistoryEntry, LeaseHolderView, PlanView, RunSummary, RunView, StepDisplayState,
+        StepView, StepWaitConditionView, TaskDisplayState, TaskDryRunResult, TaskProgressView, TaskView,
     },
 };
 use serde_json::{Value, json};
@@ -115,10 +115,10 @@ pub fn view(phase: &str, steps: Vec<StepView>) -> RunView {
 }
 
 /// Builds a command that a run offers to the operator. `rest` is the command-line text after the run ID.
-pub fn offered_command(verb: &str, rest: &str, says: &str) -> RunCommandView {
+pub fn offered_command(verb: &str, rest: &str, says: &str) -> AvailableRunCommandView {
     let command = format!("baton {verb} pom-17{rest} --reason …");
     let role = if verb == "approve" { "approver" } else { "operator" };
-    RunCommandView {
+    AvailableRunCommandView {
         verb: verb.into(),
         step: None,
         host: None,
@@ -130,7 +130,7 @@ pub fn offered_command(verb: &str, rest: &str, says: &str) -> RunCommandView {
 }
 
 /// Adds `words` to the commands that the run offers to the operator, ahead of the existing `abort` command.
-pub fn offer(view: &mut RunView, words: impl IntoIterator<Item = RunCommandView>) {
+pub fn offer(view: &mut RunView, words: impl IntoIterator<Item = AvailableRunCommandView>) {
     let after = std::mem::take(&mut view.words);
     view.words = words.into_iter().chain(after).collect();
 }
@@ -347,8 +347,8 @@ fn planned(id: &str, name: &str, work: StepOperation) -> PlanStep {
     }
 }
 
-/// Returns a plan that has steps performed by the coordinators, a step with a maintenance window, and a step that
-/// detaches a member.
+/// Returns a plan with a maintenance window on one step, steps that run on the coordinators, and a step that marks a
+/// member as needing to rejoin.
 pub fn plan_with_window() -> PlanView {
     let mut view = plan(RunbookKind::Planned);
     let endpoints = vec!["10.0.0.1:5041".to_owned(), "10.0.0.2:5041".to_owned()];

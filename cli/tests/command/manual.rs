@@ -25,8 +25,8 @@ fn read(path: &str) -> String {
     fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// Returns the word that a test must contain to count as covering `option`. For a flag, this is the flag itself. For
-/// any other option, it is the last part of the name.
+/// Returns the word that a test's source must contain for the test to count as covering `option`. This is `--flag` for
+/// a flag. For a command or configuration key, it is the last part of the name.
 fn search_term(option: &str) -> &str {
     let (before, last) = option.rsplit_once(' ').unwrap_or(("", option));
     if last.starts_with("--") {
@@ -84,7 +84,7 @@ fn every_documented_option_has_a_listed_test() {
 }
 
 #[test]
-fn option_coverage_search_matches_option_names_as_whole_words() {
+fn search_for_tested_options_matches_only_whole_words() {
     let words =
         ["baton plan --to", "baton retry [STEP]", "baton cluster members", "agent.toml log.file", "Step.role.transfer"];
     assert_eq!(words.map(search_term), ["--to", "retry", "members", "file", "transfer"]);

@@ -10,8 +10,8 @@ use clap::Parser as _;
 
 /// The directories that contain user-facing messages.
 const SOURCES: [&str; 6] = ["shared", "coordinator", "agent", "cli/src", "cli/console/src", "deploy"];
-/// Strings that start with `baton` but are not complete command lines, so they are not parsed. They are command names
-/// mentioned in prose, prefixes used for matching, and text that is cryptographically signed.
+/// Strings that start with `baton` but are not complete command lines, so the test does not parse them. Some name a
+/// command in a sentence, some are prefixes that code matches on, and some are input to a signature.
 const MENTIONED: [&str; 13] = [
     "baton cluster replace",
     "baton apply",
@@ -160,7 +160,7 @@ fn every_command_shown_in_manual_parses() {
 }
 
 #[test]
-fn suggested_command_check_detects_unparsable_baton_command() {
+fn invalid_baton_command_in_message_is_detected() {
     let source =
         "// \"baton nothing\"\nFault::new(\"a\", \"See \\\"baton show GROUP\\\", \\\n    or (baton show {run}).\")\n";
     assert_eq!(extract_commands(source), ["baton show GROUP", "baton show {run}"]);

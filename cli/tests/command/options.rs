@@ -159,7 +159,7 @@ fn notifications_test_command_reports_result_per_coordinator() {
 }
 
 #[test]
-fn read_only_commands_request_expected_documents_from_coordinator() {
+fn each_read_only_command_sends_expected_query_to_coordinator() {
     let env = CliTestEnv::new();
     let leader = MockCoordinator::start(&env, MockCoordinatorState::default());
     let commands: [(&[&str], &str, &str); 7] = [

@@ -126,7 +126,7 @@ fn coordinator_postinst_creates_unix_group_before_user() {
 }
 
 #[test]
-fn package_purge_suggests_deleting_only_that_packages_private_keys() {
+fn purging_package_suggests_deleting_only_its_own_private_keys() {
     let host = PackageInstallHost::new();
     host.0.write("host/etc/baton/agent.toml", "identity = \"/etc/baton/agent-identity\"\n");
     host.0.write("host/etc/baton/coordinator.toml", "identity = \"/etc/baton/identity\"\n");

@@ -236,7 +236,7 @@ fn archive_install_on_full_disk_keeps_previous_version() {
 }
 
 #[test]
-fn installer_leaves_agent_running_when_may_restart_check_fails() {
+fn installer_does_not_restart_agent_when_restart_is_unsafe() {
     let fixture = PackageBuildFixture::new();
     let installer = fixture.unpack();
     fs::create_dir_all(fixture.path("host/run/systemd/system")).expect("made");
@@ -282,7 +282,7 @@ fn installer_leaves_agent_running_when_may_restart_check_fails() {
     assert!(purged && output.contains("/etc/baton/identity") && output.contains("/srv/baton"), "{output}");
     assert!(!configuration.exists() && fixture.path(key).exists() && fixture.path(journal).exists());
 
-    // Simulate an old appliance without systemd.
+    // Simulate an old host without systemd.
     fs::remove_dir_all(fixture.path("host/run")).expect("removed");
     fs::create_dir_all(fixture.path("host/etc/init.d")).expect("made");
     assert!(fixture.run(&installer, &["agent"]).0);

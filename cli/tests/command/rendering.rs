@@ -9,11 +9,11 @@ use baton_model::{
     plan::{PlannedCommandStdin, RunbookKind, StepFailurePolicy, StepOperation},
     readiness::RunbookReadiness,
     view::{
-        AppliedGroupChange, AppliedNotifications, ApplyResultView, ChangeHistoryEntry, ClusterView, ConfigDriftView,
-        CoordinatorView, FailingNotificationChannelView, FeatureLevelUpgradeBlocker, GroupView, HostView,
-        JoiningCoordinatorView, LastNotificationDeliveryView, MonitorHeartbeatView, NotificationChannelView,
-        NotificationsView, QuarantineReason, RunView, RunbookReadinessView, RunbookView, SystemStatusView,
-        TaskDisplayState,
+        AppliedGroupChange, AppliedNotificationConfig, ApplyResultView, ChangeHistoryEntry, ClusterView,
+        ConfigDriftView, CoordinatorView, ExternalMonitorHeartbeatView, FailingNotificationChannelView,
+        FeatureLevelUpgradeBlocker, GroupView, HostView, JoiningCoordinatorView, LastNotificationDeliveryView,
+        NotificationChannelView, NotificationsView, QuarantineReason, RunView, RunbookReadinessView, RunbookView,
+        SystemStatusView, TaskDisplayState,
     },
 };
 
@@ -103,7 +103,7 @@ fn blocked_promotion_shows_which_old_primary_hosts_it_awaits() {
   baton abort pom-17 --reason …  undo what was done, and end\n";
     let output = tree_of(&view);
     assert!(output.ends_with(expected), "{output}");
-    // A role transfer that has only just started waiting is not shown, because it normally finishes quickly.
+    // The live view omits a wait that has only just begun, because moving the primary role normally takes little time.
     let frame = tree::RunTreeFrame { view: &view, now: documents::at(12), height: None, notice: None };
     assert!(!tree::render(&frame, &style()).contains("is confirmed stopped"));
     let logged = changes::between(None, &view, &style()).join("\n");
@@ -120,7 +120,8 @@ fn disconnected_agent_is_shown_with_host_and_deadline() {
 the outcome becomes unknown in 1:00
   baton abort pom-17";
     assert!(output.contains(expected), "{output}");
-    // A brief disconnect is not shown, but a disconnect during a running task is logged.
+    // The live view omits a brief agent disconnect. The line-by-line output does report it if the agent was running a
+    // task.
     let frame = tree::RunTreeFrame { view: &view, now: documents::at(21), height: None, notice: None };
     assert!(!tree::render(&frame, &style()).contains("waits for db2"));
     let mut before = view.clone();
@@ -130,7 +131,7 @@ the outcome becomes unknown in 1:00
 }
 
 #[test]
-fn retried_task_marks_its_error_as_from_previous_attempt() {
+fn retried_task_shows_old_error_labeled_as_previous_attempt() {
     let before = documents::halted();
     let mut view = before.clone();
     let failed = view.steps.iter().position(|step| step.tasks.iter().any(|task| task.fault.is_some()));
@@ -157,7 +158,7 @@ fn show_command_lists_run_inputs_overrides_and_history() {
     let output = run::show(&view, &style());
     for expected in [
         "\ninput     copy = false\noverride  window, reason: the manager said so\n",
-        // The halt is attributed to the run, not to the agent that reported last.
+        // The history must name the run as the actor that halted it, not the agent that sent the last report.
         "2026-11-21 03:01:12  pom-17  halted: step 2 failed on db2\n",
     ] {
         assert!(output.contains(expected), "no {expected:?} in\n{output}");
@@ -189,7 +190,7 @@ fn run_details_and_run_list_match_snapshots() {
 /// In a run's history, the event that ends or halts the run names the run as its actor, not the agent that happened to
 /// report last.
 #[test]
-fn run_end_event_is_not_attributed_to_last_reporting_agent() {
+fn show_command_attributes_end_of_run_to_run_not_agent() {
     for event in ["the run is over: succeeded", "succeeded", "halted: step 2 failed on db2"] {
         let mut ended = documents::rolled_back();
         let author = ChangeAuthor {
@@ -224,7 +225,7 @@ fn plan_without_promotion_says_that_primary_stays_unchanged() {
 }
 
 #[test]
-fn plan_shows_read_only_step_as_unmet_condition_not_change() {
+fn plan_shows_failing_check_as_unmet_condition_instead_of_change() {
     let mut view = documents::plan(RunbookKind::Planned);
     let StepOperation::Act { tasks } = &mut view.plan.stages[2].steps[1].work else {
         panic!("the step runs an action")
@@ -304,7 +305,7 @@ fn cluster_and_group_command_output_matches_snapshots() {
     insta::assert_snapshot!("applied", groups::applied(&applied, &style()));
     applied.changes.clear();
     applied.access = Some("changed".into());
-    applied.notices = Some(AppliedNotifications { change: "created".into(), revision: 1, warnings: vec![] });
+    applied.notices = Some(AppliedNotificationConfig { change: "created".into(), revision: 1, warnings: vec![] });
     assert_eq!(groups::applied(&applied, &style()), "access file changed\nnotifications created, at revision 1\n");
 }
 
@@ -337,7 +338,7 @@ fn failing_notification_channel_is_shown_with_reason() {
     assert!(output.starts_with("shop, at revision 2 by ana\n"), "{output}");
     let last = output.lines().last().unwrap();
     assert!(last.starts_with("pager has been failing since ") && last.ends_with("answered 403 Forbidden."), "{output}");
-    view.alive = Some(MonitorHeartbeatView { at: None, why: Some("BTN-0242 no route.".into()) });
+    view.alive = Some(ExternalMonitorHeartbeatView { at: None, why: Some("BTN-0242 no route.".into()) });
     assert!(notifications::channels(&view, &style()).contains("last heartbeat: none yet: BTN-0242 no route.\n"));
     view.channels.clear();
     assert!(notifications::channels(&view, &style()).contains("no notifications are sent"));

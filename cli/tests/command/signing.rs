@@ -119,7 +119,7 @@ fn ca_refuses_revoked_identity_even_if_one_coordinator_missed_revocation() {
 }
 
 #[test]
-fn ca_signs_requests_from_healthy_coordinator_when_another_rejects_it() {
+fn ca_sign_succeeds_when_only_one_coordinator_rejects_the_ca() {
     let env = CliTestEnv::new();
     let pending = certificate_request(&env, "db1");
     let rejecting_coordinator = MockCoordinatorState {
@@ -197,7 +197,7 @@ fn ca_rotation_waits_until_hosts_report_trusting_new_ca() {
 /// A newly invited coordinator must get its certificate without waiting for the CA rotation. Otherwise a lost
 /// coordinator would stall the rotation and could never be replaced.
 #[test]
-fn ca_rotation_signs_invited_and_expiring_identities_immediately() {
+fn new_and_expiring_certificates_are_signed_immediately_during_ca_rotation() {
     let env = CliTestEnv::new();
     let coordinator = MockCoordinator::start(&env, MockCoordinatorState::default());
     let run = |arguments: &[&str], code| env.run(&[&coordinator], arguments).expect(code).stdout;

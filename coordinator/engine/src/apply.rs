@@ -59,8 +59,8 @@ pub use scheduled_runs::check_schedulable;
 pub use skip_tasks::{skips_all_hosts, skips_approval, skips_confirmation};
 pub use start_run::{check_data_loss_accepted, start_blocker};
 
-/// Returns whether `command` is a report from a host that would not change the state. The leader does not write such
-/// reports to the Raft log, so that one host cannot fill the log.
+/// Returns whether `command` is a host's report that has no effect on the state. The leader keeps such reports out of
+/// the Raft log, so that one host cannot fill the log.
 pub fn is_redundant(state: &ReplicatedState, command: &LogCommand) -> bool {
     match command {
         LogCommand::ReportTask { task, .. } | LogCommand::DeclineTask { task, .. } => {
@@ -293,8 +293,8 @@ fn close_run(state: &mut ReplicatedState, id: &RunId) {
     ended_runs::prune(state, &id.group);
 }
 
-/// An aborted run can leave changes behind on hosts. If run `id` succeeded with the same runbook, target and inputs as
-/// such an aborted run, marks the aborted run as resolved.
+/// Clears the unresolved status of an aborted run, which may have left changes on hosts. This happens if run `id` has
+/// now succeeded with the same runbook, target and inputs.
 fn settle_aborted_run(state: &mut ReplicatedState, id: &RunId) {
     let Some(run) = state.runs.get(id).filter(|run| run.phase == RunPhase::Succeeded) else { return };
     let is_the_same = |aborted: &&Run| {

@@ -40,7 +40,8 @@ pub fn host_role_with(group: &Group, is_releasing: bool, member: Option<&MemberN
 pub fn lease_holders(group: &Group) -> impl Iterator<Item = &HostName> {
     let rules = group.definition.lease.iter().chain(&group.lease_before);
     let named: BTreeSet<&HostName> = rules.flat_map(|rule| rule.holders.get(&group.primary)).flatten().collect();
-    // A host that was removed from the group no longer reports on it, so nothing waits for that host.
+    // Leave out hosts that were removed from the group. They no longer report on the group's lease, so the run does not
+    // wait for them.
     named.into_iter().filter(|host| group.definition.hosts.contains(*host))
 }
 

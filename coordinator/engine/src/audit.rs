@@ -1,10 +1,11 @@
 //! Builds the lines of the audit trail, identically on every coordinator.
 //!
 //! The audit trail has a line for every change by an operator, every change of primary, and every automatic action by a
-//! coordinator or agent. Each line includes a digest of the whole Raft log, so entries without a line are covered too.
+//! coordinator or agent. Each line includes a digest of the whole Raft log so far. The trail therefore also protects
+//! the log entries that have no line of their own.
 //!
-//! The text of a line is derived from its log entry, so new commands need no extra code. Changing that text requires a
-//! new feature level.
+//! The text of a line is derived from its log entry, so new commands need no extra code. A changed text may be used
+//! only once all coordinators support it (a new feature level).
 
 use baton_encoding::truncate_bytes;
 use baton_model::{

@@ -64,7 +64,8 @@ pub struct GroupDefinition {
     pub lease: Option<GroupLeaseSettings>,
 }
 
-/// The settings of an automatic failover policy in mode `on` that the engine needs.
+/// The automatic failover settings that the engine needs. They exist only for a group whose automatic failover mode is
+/// `on`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AutomaticFailoverRule {
     pub runbook: RunbookName,
@@ -78,12 +79,12 @@ pub struct GroupLeaseSettings {
     pub holders: BTreeMap<MemberName, BTreeSet<HostName>>,
 }
 
-/// The hosts whose lease requirements do not become stricter in a new group definition. On these hosts, the same
-/// components must be stopped in the same way, and no time limit has grown.
+/// The hosts for which a new group definition does not tighten the lease requirements. When the lease expires, these
+/// hosts must still stop the same components in the same way, and no time limit has grown.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct HostsWithUnchangedLeaseTerms {
-    /// Raft log index of the group definition that the new one was compared with. The host list is ignored if another
-    /// definition has been applied since.
+pub struct HostsWithUnchangedLeaseRequirements {
+    /// Raft log index of the group definition that the new definition was compared with. If the group has been
+    /// redefined since then, `hosts` is out of date and is ignored.
     pub defined: u64,
     pub hosts: BTreeSet<HostName>,
 }
@@ -94,7 +95,7 @@ pub struct HostsWithUnchangedLeaseTerms {
 pub enum AutomaticFailoverAction {
     Pause,
     Resume,
-    /// Allows automatic failover again after an automatic run.
+    /// Allows automatic failover again. It is blocked after each automatic failover.
     Rearm,
 }
 
@@ -161,7 +162,7 @@ pub enum LogCommand {
         /// The hosts whose lease requirements are unchanged. The proposer computes this, because the engine stores
         /// group files only as text.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        as_before: Option<HostsWithUnchangedLeaseTerms>,
+        as_before: Option<HostsWithUnchangedLeaseRequirements>,
     },
     RemoveGroup {
         group: GroupName,
@@ -237,8 +238,8 @@ pub enum LogCommand {
         host: HostName,
         how: String,
     },
-    /// Makes the change of primary wait for a host's lease again, because the host reports that a primary-only service
-    /// is still running after its lease ended.
+    /// Records that a host still runs a primary-only service, although its lease was recorded as ended. The change of
+    /// primary must then wait for that host again.
     ReopenLease {
         run: RunId,
         step: StepId,
@@ -256,8 +257,8 @@ pub enum LogCommand {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         index: Option<u64>,
     },
-    /// Records that a host cannot be trusted to fence itself, because it runs a primary-only service when it should
-    /// not, or cannot stop one. The host no longer counts as fenced when its lease expires.
+    /// Records that a host cannot be trusted to fence itself: it runs a primary-only service when it should not, or it
+    /// cannot stop such a service. The host no longer counts as fenced when its lease expires.
     DoubtHolding {
         group: GroupName,
         host: HostName,
@@ -281,7 +282,7 @@ pub enum LogCommand {
         group: GroupName,
         word: AutomaticFailoverAction,
     },
-    /// Records what an automatic failover policy in observe mode would have done.
+    /// Records what automatic failover would have done, for a group in which it only observes and does not act.
     RecordJudgement {
         group: GroupName,
         what: String,
@@ -291,7 +292,7 @@ pub enum LogCommand {
         group: GroupName,
         found: BTreeMap<RunbookName, RunbookReadiness>,
     },
-    /// Records the start of the client outage during a role transfer. A second entry adds the end.
+    /// Records when clients lost service during a change of primary. A second log entry records when service returned.
     RecordServing {
         run: RunId,
         outage: Outage,
@@ -333,8 +334,8 @@ pub enum LogCommand {
     SkipUnreachable {
         task: TaskId,
         evidence: String,
-        /// True if the task cannot still be running, even if it was sent: more than the task's timeout has passed since
-        /// the host's lease expired.
+        /// True if the task cannot still be running, even if it was sent. This holds once the host's lease has expired
+        /// and the task's timeout has passed after that.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         at_rest: bool,
     },
@@ -350,8 +351,8 @@ pub enum LogCommand {
         run: RunId,
         step: StepId,
     },
-    /// Lets the steps of `stage` start, because their maintenance windows are open according to both the log entry's
-    /// timestamp and a majority of the coordinators' clocks.
+    /// Lets the steps of `stage` start, because their maintenance windows are open. Both the log entry's timestamp and
+    /// a majority of the coordinators' clocks must fall within those windows.
     OpenWindow {
         run: RunId,
         stage: usize,
@@ -417,7 +418,8 @@ pub enum LogCommand {
         channel: ChannelName,
         taken: Vec<DeliveredNotification>,
     },
-    /// Raises the cluster generation, so that agents reject all task orders from the former coordinators.
+    /// Raises the cluster generation, which counts disaster recoveries. Agents then reject all tasks from the former
+    /// coordinators.
     RaiseGeneration {
         generation: u64,
     },
@@ -426,7 +428,7 @@ pub enum LogCommand {
     BeginAnew {
         /// Higher than every earlier generation.
         generation: u64,
-        /// Upper bound on the number of runs that this state may be missing.
+        /// The maximum number of runs that may have started after the recovered state was saved.
         leap: u64,
         /// Describes the source of the recovered state and the reason for the recovery.
         what: String,
@@ -446,8 +448,8 @@ pub enum LogCommand {
         group: GroupName,
         member: MemberName,
     },
-    /// Raises the feature level once every coordinator supports it. Only the leader proposes this, and the level never
-    /// decreases.
+    /// Raises the cluster's feature level (its compatibility version) once every coordinator supports the new level.
+    /// Only the leader proposes this, and the level never decreases.
     RaiseLevel {
         level: FeatureLevel,
     },
@@ -455,8 +457,8 @@ pub enum LogCommand {
     ChangeMembers {
         what: String,
     },
-    /// Revokes the certificates of an identity (`agent/db1`) that do not carry `id`. Without an ID, revokes those
-    /// issued before the entry's timestamp.
+    /// Revokes the certificates of an identity, such as `agent/db1`. If `id` is set, only certificates that contain
+    /// that ID stay valid. Otherwise, only those issued after this log entry's timestamp stay valid.
     Revoke {
         identity: String,
         /// The revocation's ID. Available since feature level 7.

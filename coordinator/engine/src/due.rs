@@ -21,8 +21,8 @@ use crate::{
 /// How long the coordinator waits for a report after the task's own timeout, which the agent enforces.
 const GRACE: TimeSpan = TimeSpan::from_secs(30);
 
-/// How long the coordinator waits for a report after the task's timeout, for a task with `unreachable: skip`. This is
-/// longer than `GRACE`, because only lease expiry plus an allowance for clock drift proves that the task has stopped.
+/// Replaces `GRACE` for tasks in a step with `unreachable: skip`. The wait is longer because such a task is known to
+/// have stopped only after its host's lease has expired, plus a margin for clock drift.
 const UNREACHABLE_GRACE: TimeSpan = TimeSpan::from_secs(40);
 
 /// How long the coordinator waits for a host to acknowledge a new fencing token. After this time, the task's outcome is
@@ -55,15 +55,15 @@ pub const DEFAULT_LEASE_WAIT: TimeSpan = TimeSpan::from_secs(900);
 /// The work that the leader must do now, and when to check again.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct LeaderPendingWork {
-    /// The tasks to send to agents, sorted by the log index in their fencing token, so that an agent never sees that
-    /// index decrease.
+    /// The tasks to send to agents. They are sorted by the Raft log index in their fencing token, because an agent must
+    /// never see that index decrease.
     pub orders: Vec<PendingTaskOrder>,
     pub fences: Vec<PendingFenceRequest>,
     /// Tasks whose host has neither reported nor acknowledged a new fencing token in time. The leader proposes
     /// `ExpireTask` for each.
     pub expired: Vec<TaskId>,
-    /// Stages whose maintenance windows are open. The leader proposes `OpenWindow` once a majority of coordinator
-    /// clocks agree.
+    /// Stages (sets of steps that start together) whose maintenance windows are now open. The leader proposes
+    /// `OpenWindow` once a majority of the coordinators' clocks agree.
     pub openings: Vec<PendingMaintenanceWindowOpening>,
     /// Automatic failovers whose triggering failure must be checked again. The leader proposes `ConfirmCause` or
     /// `CallOffRun` for each.
@@ -101,8 +101,8 @@ impl PendingTaskOrder {
 
     /// Returns whether the run's older tasks must stop on the host before this task starts.
     ///
-    /// This is true for undo actions, because a skipped attempt with an unknown outcome may still be running and could
-    /// take effect after its undo.
+    /// This is true for undo actions. An operator may have skipped a task whose outcome was unknown. That task may
+    /// still be running, and could take effect after its undo action.
     pub fn fences_older_orders(&self) -> bool {
         is_undo(&self.task.step)
     }
@@ -160,9 +160,11 @@ pub fn pending_work(state: &ReplicatedState, now: Moment) -> LeaderPendingWork {
 /// Like [`pending_work`], but omits tasks that the caller has already sent to agents. Otherwise, in a step with a
 /// thousand hosts, each host's report would copy a thousand pending tasks.
 ///
-/// `sent_index` returns the fencing index with which a task was sent. If the task's index has risen since, the task is
-/// sent again, so that fencing another task on the same host does not cancel it. An index of zero means that the host
-/// received the task in an earlier session and may be waiting for it to be resent.
+/// `sent_index` returns the Raft log index in the fencing token that a task was sent with. If the task now has a higher
+/// index, it is sent again. Without that, the host would treat it as stale when another task on that host is cancelled.
+///
+/// `sent_index` returns zero for a task that the host received in an earlier session. The host may be waiting for that
+/// task to be resent.
 pub fn pending_work_except(
     state: &ReplicatedState,
     now: Moment,
@@ -230,7 +232,8 @@ fn collect_run_work(
                     id.attempt = task.attempt;
                     match sent_index(id) {
                         Some(fence_index) if fence_index == *index => continue,
-                        // The host already has the task. Resending only updates its fence index.
+                        // The host already has the task, but with an older fencing token. Resending the task only
+                        // updates the token.
                         Some(_) => {}
                         // A halted run waits for running tasks but does not start unsent ones.
                         None if !is_dispatching(run) => continue,
@@ -300,10 +303,11 @@ fn probes(run: &Run) -> impl Iterator<Item = PendingConnectionCheck> + '_ {
     })
 }
 
-/// Returns the run's current fencing index on one host. The host treats tasks sent with a lower index as stale.
+/// Returns the Raft log index for the run's fencing token on one host. The host treats tasks sent with a lower index as
+/// stale.
 ///
-/// Returns `None` if the run is halted and still waiting for a task on that host. A halted run does not resend tasks,
-/// so raising the index would cancel that task.
+/// Returns `None` if the run is halted and still waiting for a task on that host. A higher index would make that task
+/// stale, and a halted run does not resend tasks.
 pub fn fence_on_host(run: &Run, host: &HostName) -> Option<u64> {
     let tasks = run.steps.values().flat_map(|step| &step.tasks).filter(|task| task.host == *host);
     let lowest = tasks

@@ -102,11 +102,11 @@ pub fn is_suspected(input: &FailureDetectionInput<'_>, reports: &[CoordinatorHea
     reports.iter().any(|report| detect_failure(&alone, std::slice::from_ref(report)).is_some())
 }
 
-/// Returns how long a failure must last before it is confirmed. This is the policy's `holds_for`, but at least
-/// `reconnect_time` if the only evidence is an unreachable host.
+/// Returns how long a failure must last before it is confirmed. Normally this is `holds_for`, from the group's
+/// automatic failover policy.
 ///
-/// The longer wait is needed because an agent that restarts or rotates its certificate is briefly unreachable while the
-/// primary stays healthy.
+/// If the only evidence is an unreachable host, it is at least `reconnect_time`. An agent is briefly unreachable when
+/// it restarts or rotates its certificate, even though the primary is healthy.
 pub fn required_duration(
     input: &FailureDetectionInput<'_>,
     reports: &[CoordinatorHealthReport],
@@ -127,7 +127,8 @@ fn detect_with_evidence(
         hosts(component).iter().map(|host| majority_failure(input, reports, evidence, component, host)).collect()
     };
     let somewhere = |component: &ComponentName| found(component).iter().any(Option::is_some);
-    // A component with no hosts must not count as failed on all its hosts.
+    // `all` is true for an empty list, so check first that the component has hosts. Otherwise it would count as failed
+    // everywhere.
     let everywhere = |component: &ComponentName| {
         let found = found(component);
         !found.is_empty() && found.iter().all(Option::is_some)

@@ -43,15 +43,16 @@ impl FeatureLevel {
 pub enum GatedClusterFeature {
     /// A skip that names a host skips only that host.
     SkipOneHost,
-    /// Agents acknowledge the lease terms of each group file, and a host can lose its status as a confirmed lease
-    /// holder.
+    /// Agents acknowledge the lease requirements of each new group file. A host that has not done so can stop being
+    /// trusted to fence itself.
     LeaseAcknowledgement,
-    /// A lease override covers only unreachable hosts, and can be given during a run.
+    /// Overriding the `lease` safety check skips the wait only for unreachable hosts. An operator can also override the
+    /// check during a run.
     LeaseOverridePerHost,
     /// Task deadlines allow for a slow clock on the host.
     ClockDriftAllowance,
-    /// A step that is allowed to fail does not halt the run after a task's outcome is unknown, provided that the task's
-    /// action is harmless.
+    /// In a step that is allowed to fail, a task with an unknown outcome no longer halts the run if it is read-only, or
+    /// if it is idempotent and was killed.
     HarmlessUnknownOutcome,
     /// A group file can accept the risk of two primaries.
     AcceptTwoPrimaries,
@@ -68,7 +69,8 @@ pub enum GatedClusterFeature {
     RemovedGroupHosts,
     /// The built-in `adopt` runbook.
     Adopt,
-    /// A retry or skip applies to one blocked step at a time.
+    /// A skip that names no step applies to the one step that blocks the run, not to all failed tasks. Repeating a
+    /// queued retry is not an error.
     StepwiseDecisions,
     /// An operator's retry resets the step's attempt count.
     RetryResetsAttempts,
@@ -76,8 +78,8 @@ pub enum GatedClusterFeature {
     StepTextValues,
     /// A step that produces no result keeps the previously stored value.
     KeepKnownValues,
-    /// Undo steps honour `parallel` and action timeouts, restore each member's status and report which changes were not
-    /// undone.
+    /// An abort is more precise. Undo steps honour the step's `parallel` limit and the undo action's own timeout. The
+    /// abort restores each member's status, and reports the changes that it did not undo.
     PreciseUndo,
     /// The actions `exec.check`, `file.digest`, `host.room` and `wait.pause`, and the file syntax released with them.
     HostCheckActions,
@@ -95,7 +97,8 @@ pub enum GatedClusterFeature {
     ScheduledRuns,
     /// The `pg.*` actions and the file syntax released with them.
     PostgresActions,
-    /// A step that re-enables automatic failover reports when it was already enabled.
+    /// A `rearm` step, which re-enables automatic failover, has a new message for when automatic failover was already
+    /// enabled.
     AlreadyArmedNote,
     /// Members and hosts can be added during a run while the primary is unconfirmed.
     RedefineDuringRecovery,
@@ -108,17 +111,19 @@ pub enum GatedClusterFeature {
     AutomaticRollback,
     /// The `pg.logical.state` action for PostgreSQL logical replication.
     LogicalReplicationActions,
-    /// Any run can record an accepted data loss.
+    /// A run records that the operator accepted data loss even if its plan does not expect any.
     AcceptedLossOnAnyRun,
-    /// Periodic query results record replication progress, and can invalidate evidence of synchronous replication.
+    /// The results of periodic host queries record replication progress. A result that contradicts the stored evidence
+    /// of synchronous replication invalidates that evidence.
     ReplicationProgress,
-    /// Hosts can report that a recovered cluster state is outdated, and aborts take a disaster recovery into account.
+    /// A group is blocked if one of its hosts has seen newer state than the recovered coordinators. Also, an aborted
+    /// run's message warns that a disaster recovery may have lost the record of some steps.
     RecoveryChecks,
     /// An access file can grant permissions on hosts.
     HostGrants,
     /// Each certificate revocation has an ID.
     RevocationIds,
-    /// A new Raft log never reuses the node ID of its predecessor.
+    /// A coordinator that starts over with an empty Raft log gets a new node ID, instead of reusing its old one.
     UniqueNodeIds,
 }
 

@@ -43,7 +43,8 @@ pub struct AlertTracker {
 /// An alert that the leader observes, or observed recently.
 #[derive(Debug)]
 struct AlertObservation {
-    /// When the leader first observed the alert, shifted forward by the total time for which the alert was absent.
+    /// When the leader first observed the alert, plus the total time for which the alert has been absent since. So `now
+    /// - since` is the time for which it has been present.
     since: Moment,
     last: Moment,
     is_present: bool,
@@ -71,8 +72,8 @@ impl AlertTracker {
         for alert in alerts {
             let observation = self.observed.entry(alert.key.clone());
             let observation = observation.or_insert(AlertObservation { since: now, last: now, is_present: true });
-            // Time during which the alert was absent does not count toward its duration. An absence does not reset the
-            // alert either, or a problem that recurs every 30 seconds would never be reported.
+            // Pause the alert's timer while the alert is absent, but do not reset it. With a reset, a problem that
+            // recurs every 30 seconds would never be reported.
             if !observation.is_present {
                 observation.since = observation.since.plus(now.since(observation.last));
             }
@@ -216,8 +217,8 @@ fn covers_group(channel: &NotificationChannel, group: Option<&GroupName>) -> boo
     channel.groups.is_empty() || group.is_some_and(|group| channel.groups.contains(group))
 }
 
-/// Whether a critical alert is due for a reminder: it was sent long ago, and no operator has acted on its group since
-/// it started.
+/// Returns whether a critical alert is due for a reminder. It is due if the last notification is old enough, and no
+/// operator has acted on the alert's group since the alert began.
 fn needs_reminder(state: &ReplicatedState, key: &str, recorded: &OpenAlert, last_sent: Moment, now: Moment) -> bool {
     let is_handled =
         || recorded.group.as_ref().is_some_and(|group| last_operator_action(state, group) > Some(recorded.since));

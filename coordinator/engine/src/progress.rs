@@ -1,7 +1,8 @@
-//! Advances a run after a state change: to the next stage, a retry, a halt or completion.
+//! Advances a run after a state change: to the next stage (a set of steps that start together), a retry, a halt or
+//! completion.
 //!
-//! This code runs inside `apply`, so the log entry that finishes one stage also starts the next and provides its
-//! fencing index. Each step therefore needs only one Raft commit.
+//! This code runs while a Raft log entry is applied. The entry that finishes one stage therefore also starts the next,
+//! and its index goes into the new tasks' fencing tokens. Each step needs only one Raft commit.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -116,8 +117,8 @@ pub(crate) fn has_outstanding_tasks(run: &Run, step: &StepId, position: usize) -
     let stage = run.plan.stages.get(run.stage);
     let planned = stage.and_then(|stage| stage.steps.iter().find(|planned| planned.id == *step));
     let (Some(planned), Some(state)) = (planned, run.steps.get(step)) else { return false };
-    // Do not take the shortcut if the step has a `parallel` limit, because a finished task lets another one start, or
-    // if the stage has not started.
+    // Return `false`, so that the caller calls `advance`, if the stage has not started or the step has a `parallel`
+    // limit. With such a limit, each finished task lets another one start.
     if run.phase != RunPhase::Running
         || !run.stage_begun
         || planned.parallel.is_some()
@@ -193,8 +194,9 @@ fn failure<'s>(step: &PlanStep, state: &'s StepState) -> Option<&'s str> {
     }
 }
 
-/// Returns whether the task halts the run. An unknown outcome halts it even in a step that is allowed to fail, because
-/// the task may still be running. Harmless actions are exempt.
+/// Returns whether the task halts the run. A task with an unknown outcome does so even in a step that is allowed to
+/// fail, because it may still be running. The exceptions are read-only actions, and idempotent actions that the agent
+/// has killed.
 fn blocks_run(step: &PlanStep, task: &TaskState, level: FeatureLevel) -> bool {
     let unknown = task.status == TaskStatus::Ended { outcome: TaskOutcome::Unknown };
     let is_blocking = must_succeed(step) || (unknown && !unknown_outcome::is_harmless(task, level));
@@ -249,8 +251,9 @@ fn start_step(state: &mut ReplicatedState, run: &mut Run, step: &PlanStep, autho
                 let group = state.groups.get(&run.plan.group);
                 let has_lease_holders = group.is_some_and(|group| assign::lease_holders(group).next().is_some());
                 let overridden = run.overridden("lease").map(str::to_owned);
-                // Since feature level 3, a lease override covers only unreachable hosts. Connected hosts must still
-                // report that they have stopped.
+                // If an operator has overridden the `lease` safety check, the run does not wait for unreachable hosts.
+                // Connected hosts must still report that they have stopped, except in older clusters (below feature
+                // level 3).
                 let waits_for_connected = state.level.has(GatedClusterFeature::LeaseOverridePerHost);
                 if let Some(reason) = overridden.as_ref().filter(|_| has_lease_holders) {
                     let note = if waits_for_connected {
@@ -349,8 +352,8 @@ fn must_wait(run: &Run, step: &PlanStep, level: FeatureLevel) -> bool {
         && state.window_opened.is_none()
         && matches!(state.verdict, StepVerdict::Open | StepVerdict::AwaitsWindow)
         && run.overridden("window").is_none()
-        // A step that its condition skips does not wait for a maintenance window. If the condition cannot be evaluated,
-        // the error is reported when the step starts.
+        // Do not wait for the maintenance window if the step's condition is false, because the step will be skipped. If
+        // the condition cannot be evaluated, the error is reported when the step starts.
         && !matches!(skip_reason_of(run, step, level), Ok(Some(_)))
 }
 
@@ -373,8 +376,8 @@ fn skip_reason_of(run: &Run, step: &PlanStep, level: FeatureLevel) -> Result<Opt
     }
 }
 
-/// Finishes the run and records that in its history. The log entry's author is often the agent that reported the last
-/// task, so the history text must not suggest that the author ended the run.
+/// Finishes the run and records that in its history. The history attributes the event to the log entry's author, which
+/// is often just the agent that reported last. The text must therefore not read as if the author had ended the run.
 fn finish_run(run: &mut Run, author: &ChangeAuthor, phase: RunPhase, level: FeatureLevel) {
     let outcome = phase.as_str();
     run.record_event(

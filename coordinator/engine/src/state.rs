@@ -76,15 +76,15 @@ pub struct ReplicatedState {
     /// Index of the last entry applied.
     pub index: u64,
     pub generation: u64,
-    /// Raft log index of the last disaster recovery, or zero if there was none. A host whose latest role assignment has
-    /// a lower index has not learned of the recovery. Since feature level 5.
+    /// Raft log index of the last disaster recovery, or zero if there was none. A host has not learned of the recovery
+    /// if the last role assignment that it received is older than this index. Since feature level 5.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub begun: u64,
     /// The last disaster recovery (restore or force-quorum). Since feature level 5.
     #[serde(rename = "anew", default, skip_serializing_if = "Option::is_none")]
     pub last_recovery: Option<RecoveryRecord>,
-    /// The cluster's feature level. Not serialized at feature level 1, so that the bytes match those of coordinators
-    /// that predate this field.
+    /// The cluster's feature level: a version number for the features that every coordinator supports. Level 1 is not
+    /// serialized, so that the bytes match those written by coordinators that predate this field.
     #[serde(default, skip_serializing_if = "FeatureLevel::is_first")]
     pub level: FeatureLevel,
     /// The latest timestamp of any entry. Proposers never use an earlier one, so time does not go backward after a
@@ -124,17 +124,20 @@ pub struct RecoveryRecord {
     /// Upper bound on how far a group's run number, epoch and revision may have advanced in the log entries that were
     /// lost.
     pub leap: u64,
-    /// The state was restored from a backup and has not yet taken over from the former cluster. Since feature level 7.
+    /// True if this state was restored from a backup while the former cluster may still be running. The restored
+    /// cluster contacts no host until it takes over. Since feature level 7.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub provisional: bool,
 }
 
-/// The head of the audit hash chain. Each entry's hash covers the previous one, so tampering is detectable.
+/// The head of the hash chain over all Raft log entries. Each entry's hash covers the previous hash, so tampering is
+/// detectable.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AuditHead {
     pub entries: u64,
     pub digest: Digest,
-    /// Head of the audit trail, whose lines outlive log compaction. Since feature level 5.
+    /// The head of the audit trail's own hash chain. The trail's lines are kept after the Raft log is compacted. Since
+    /// feature level 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trail: Option<AuditChainHead>,
 }
@@ -156,7 +159,8 @@ pub struct Group {
     pub epoch: Epoch,
     pub primary: MemberName,
     pub primary_since: Moment,
-    /// Members that are detached or lost. Healthy standbys are not listed.
+    /// Members that are not usable as standbys, because they must rejoin or were declared lost. Healthy standbys are
+    /// not listed.
     pub standings: BTreeMap<MemberName, MemberUnavailability>,
     /// Results of steps that use the `keep` option, by name. Later runs can read them.
     pub facts: BTreeMap<String, Value>,
@@ -187,8 +191,8 @@ pub struct Group {
     /// No automatic drill starts before this time. Since feature level 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drill_put_off: Option<Moment>,
-    /// Lease holders whose agents have confirmed the lease for the current group file and epoch. Only these count as
-    /// fenced when they are unreachable and the lease has expired.
+    /// The hosts that are trusted to fence themselves: their agents have acknowledged the lease for the current group
+    /// file and epoch. An unreachable host counts as fenced after its lease expires only if it is listed here.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub holding: BTreeSet<HostName>,
     /// Hosts that hold a lease but do not count as fenced when it expires, each with the reason if known.
@@ -217,15 +221,16 @@ pub struct Group {
 }
 
 impl Group {
-    /// Returns the time of the last successful role transfer or, if that run was pruned, when the current primary took
-    /// the role.
+    /// Returns when a run last moved the primary role successfully. If no record of such a run remains, returns when
+    /// the current primary took the role.
     pub fn last_successful_transfer(&self) -> Moment {
         self.ended.iter().rev().find(|run| run.is_successful_transfer()).map_or(self.primary_since, |run| run.ended)
     }
 
-    /// Returns whether the coordinators must stop sending role assignments to this group's hosts, even for other groups
-    /// on those hosts. This is the case while the group's primary is unconfirmed after a disaster recovery. Groups
-    /// created after the recovery are exempt.
+    /// Returns whether this group's hosts must get no role assignments at all, not even for their other groups.
+    ///
+    /// This is the case after a disaster recovery, until an operator confirms this group's primary. A group that was
+    /// created after the recovery does not block assignments.
     pub fn blocks_assignments(&self, recovery: Option<RecoveryRecord>) -> bool {
         self.disputed.is_some()
             || self.unsettled.is_some_and(|since| recovery.is_none_or(|recovery| since <= recovery.at))
@@ -249,8 +254,8 @@ pub struct RemovedGroup {
     pub automatic: AutomaticFailoverState,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub standings: BTreeMap<MemberName, MemberUnavailability>,
-    /// The hosts that must be notified that the group was removed. Without the notification, their agents would stop
-    /// services that are still in use. Since feature level 4.
+    /// The hosts that must be told that the group was removed. Otherwise their agents would keep fencing the group, and
+    /// stop services that are still in use. Since feature level 4.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub hosts: BTreeSet<HostName>,
 }
@@ -314,8 +319,8 @@ impl ReplicatedState {
     pub fn unresolved_aborted_run(&self, group: &GroupName) -> Option<&Run> {
         let (epoch, since) = self.groups.get(group).map(|group| (group.epoch, group.primary_since))?;
         let is_open = |run: &&Run| matches!(run.phase, RunPhase::Aborted { .. }) && !run.settled;
-        // Consider only runs from the group's current epoch, which excludes runs from before the group was removed and
-        // recreated. Disaster recovery raises the epoch without changing the primary, so in that case compare
+        // Ignore runs from before the group was removed and recreated. Normally the run's epoch shows this. After a
+        // disaster recovery it does not, because recovery raises the epoch without changing the primary. Then compare
         // timestamps instead.
         let epoch_jumped = |run: &&Run| self.begun > 0 && run.ended.is_some_and(|ended| ended >= since);
         let is_current_epoch =
@@ -331,13 +336,14 @@ impl ReplicatedState {
         self.runs_of(group).rev().find(has_moved).filter(|run| run.plan.runbook.as_str() != ADOPT)
     }
 
-    /// Returns the runs whose client outage has no recorded end, newest first.
+    /// Returns the runs during which clients lost service, and for which the return of service is not recorded yet.
+    /// Newest first.
     pub fn runs_with_open_outage(&self, group: &GroupName) -> impl Iterator<Item = &Run> {
         self.runs_of(group).rev().filter(|run| run.outage.is_some_and(|outage| outage.to.is_none()))
     }
 
-    /// Returns the run number below which all runs have finished. Agents use it to reject tasks from those runs even
-    /// after pruning their journals.
+    /// Returns the lowest run number that may still be active; all earlier runs have finished. Agents use it to reject
+    /// tasks from finished runs, even after they have pruned those runs from their journals.
     pub fn run_number_floor(&self, group: &GroupName) -> u64 {
         self.groups.get(group).map_or(0, |group| group.open_run.as_ref().map_or(group.last_run + 1, |open| open.number))
     }

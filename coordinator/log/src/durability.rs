@@ -257,8 +257,8 @@ impl ExpectedStoreState {
                 self.snapshot = Some(upto.index());
                 self.pending_purge = upto.index();
                 RaftLogStorage::<TestRaftTypes>::purge(store, upto).await?;
-                // The store does not acknowledge a purge. The model counts the purge as durable after the next
-                // acknowledged append.
+                // The store does not report when a purge is durable. The test assumes that it is durable once the next
+                // append has been acknowledged.
             }
             _ => {
                 // Queue several appends before waiting for any of them, so that the store commits them together.

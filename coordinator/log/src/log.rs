@@ -217,8 +217,8 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftLog<A, R> {
         self.inner.leadership.clone()
     }
 
-    /// Returns the time since a quorum last confirmed this node's state, or `None` if that has not happened since
-    /// startup. Does not block.
+    /// Returns the time since a quorum last confirmed that this node's state was up to date, or `None` if that has not
+    /// happened since startup. Does not block.
     ///
     /// This is the only way to detect that the node is partitioned, because [`RaftLog::with`] keeps returning the stale
     /// state.
@@ -226,7 +226,8 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftLog<A, R> {
         self.inner.majority.ago()
     }
 
-    /// The quarantined coordinators by node id, with the reason. Includes this node if its peers reject it.
+    /// Subscribes to the list of coordinators that are excluded from Raft traffic (quarantined). It maps each node id
+    /// to the reason. This node is listed too if its peers reject it.
     pub fn quarantined(&self) -> watch::Receiver<BTreeMap<u64, PeerQuarantineReason>> {
         self.inner.guard.quarantined()
     }
@@ -241,8 +242,8 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftLog<A, R> {
         self.inner.guard.disk()
     }
 
-    /// Returns the random history ids ("lineages") of this cluster and of the clusters that it replaced. Disaster
-    /// recovery passes them in [`crate::RecoveredClusterSeed::replaced_ids`].
+    /// Returns the random ids (lineages) that identify this cluster and the earlier clusters that it replaced through
+    /// disaster recovery. The next recovery passes them in [`crate::RecoveredClusterSeed::replaced_ids`].
     pub fn ids(&self) -> Vec<String> {
         self.inner.store.ids().iter().map(ToString::to_string).collect()
     }
@@ -253,8 +254,8 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftLog<A, R> {
         self.inner.store.lineage().map(|lineage| lineage.to_string())
     }
 
-    /// Returns whether a coordinator of the old cluster, which disaster recovery replaced, has contacted this node
-    /// within `window`.
+    /// Returns whether a coordinator of the old cluster has contacted this node within `window`. The old cluster is the
+    /// one that disaster recovery replaced.
     pub fn former_member_called_within(&self, window: Duration) -> bool {
         self.inner.guard.former_member_called_within(window)
     }
@@ -347,8 +348,8 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftLog<A, R> {
     async fn check_successor(&self, id: u64) -> Result<(), RaftLogError> {
         let status = self.status();
         let Some(member) = status.members.get(&id).filter(|member| member.voter) else {
-            // Do not transfer leadership to a non-voter. openraft would make it the leader anyway and then count one
-            // vote too many.
+            // Do not transfer leadership to a non-voter. openraft does not reject this: it would make the non-voter the
+            // leader, and then count one vote too many.
             return Err(RaftLogError::Refused(format!("cannot transfer leadership: node {id} is not a voter")));
         };
         match self.peer_log_position(id, &member.node).await {

@@ -34,8 +34,8 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftLog<A, R> {
         self.change(ChangeMembers::ReplaceAllVoters(voters), deadline).await
     }
 
-    /// Like [`Self::change_members`], but fails if the membership has changed since `based_on`, to avoid undoing that
-    /// change.
+    /// Like [`Self::change_members`], but fails if the membership is no longer at version `based_on`. This prevents the
+    /// call from undoing a concurrent membership change.
     pub async fn change_members_if(
         &self,
         based_on: MembershipVersion,

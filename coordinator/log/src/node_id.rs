@@ -1,9 +1,11 @@
 //! Raft node ids. An id belongs to one log file and is never used again, as openraft requires.
 //!
-//! A coordinator that loses its disk therefore comes back as a different node, and cannot be mistaken for the
-//! member that acknowledged entries or was once the only voter. The id also contains the member's number from the
-//! configuration, so that members sort in the configured order and a call for a lost disk can be told from a call
-//! to a wrong address. Logs created before feature level 7 use the bare number as their id.
+//! A coordinator that loses its disk therefore comes back with a new id. It cannot be mistaken for its former self,
+//! which may have acknowledged entries or been the only voter.
+//!
+//! The id also contains the member's number from the configuration. This makes members sort in the configured order. It
+//! also lets a node distinguish an RPC meant for its previous disk from an RPC meant for another member. Older logs
+//! (created before feature level 7) use just the member number as their id.
 
 use openraft::AsyncRuntime as _;
 use rand::Rng as _;

@@ -23,10 +23,10 @@ pub struct RaftOptions {
     pub heartbeat_ms: u64,
     /// Shortest wait before an election. Default 300 ms: three heartbeats.
     pub election_min_ms: u64,
-    /// Maximum election timeout, which is also the leader lease. Default 500 ms.
+    /// Maximum election timeout, which is also the duration of the leader lease. Default 500 ms.
     ///
-    /// A leader failure is detected after this time plus a random delay of up to the same length, about 0.8 s on a LAN.
-    /// For distant sites, increase this together with `heartbeat_ms` and `election_min_ms`.
+    /// Followers detect a failed leader after this time plus a random delay of up to the same length. In total this
+    /// takes about 0.8 s on a LAN. For distant sites, increase this together with `heartbeat_ms` and `election_min_ms`.
     pub election_max_ms: u64,
     /// The number of log entries between two snapshots. Default 10,000.
     pub snapshot_every: u64,
@@ -76,16 +76,17 @@ impl RaftOptions {
             election_timeout_max: self.election_max_ms,
             snapshot_policy: SnapshotPolicy::LogsSinceLast(self.snapshot_every),
             max_in_snapshot_log_to_keep: self.keep_entries,
-            // A follower gets entries as long as the leader has them, and a snapshot after that.
+            // Send a snapshot to a lagging follower only when the leader no longer has the entries that the follower
+            // needs.
             replication_lag_threshold: self.snapshot_every + self.keep_entries,
             install_snapshot_timeout: self.snapshot_deadline_ms,
             enable_pre_vote: Some(true),
             // A leader that has lost quorum pauses its heartbeats for this long, so that the followers it can still
-            // reach are free to elect another node. The pause covers a follower's leader lease, its election timeout,
-            // and the election itself.
+            // reach are free to elect another node. The pause is long enough for the old leader's lease to expire, an
+            // election timeout to pass, and the election to finish.
             quorum_loss_probe_interval: Some(self.election_max_ms.saturating_mul(3)),
-            // A restarted leader must win a new election instead of resuming its term. Otherwise two processes could
-            // share a term, and agents would still accept in-flight task orders from the first process.
+            // A restarted leader must win a new election instead of resuming its term. Otherwise the old and the new
+            // process would share a term, and agents would still accept tasks that the old process had sent.
             enable_leader_restore: Some(false),
             // Reconnect to a recovered peer within half a second, about as fast as an election.
             backoff: "50ms 100ms 200ms ...500ms".to_owned(),

@@ -1,9 +1,9 @@
-//! Filters Raft traffic that openraft must not see: RPCs addressed to a lost disk, RPCs from another cluster, and all
-//! traffic of a rolled-back disk.
+//! Filters out Raft RPCs that openraft must not see: those addressed to the id that a node had before it lost its disk,
+//! those from another cluster, and those to or from a node with a rolled-back disk.
 //!
-//! A disk that was rolled back, for example to a VM snapshot, keeps its node id. The leader detects this when the node
-//! lacks entries that it acknowledged in the current term, and notifies it. The node records this and stays out of the
-//! cluster until its data directory is emptied.
+//! A node keeps its id when its disk is rolled back, for example to a VM snapshot. The leader detects the rollback when
+//! the node lacks entries that it acknowledged in the current term. The leader then notifies the node. The node records
+//! the rollback and stays out of the cluster until its data directory is emptied.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -38,9 +38,9 @@ pub enum PeerQuarantineReason {
     LeftBehind,
 }
 
-/// Whether an RPC was rejected because of the calling node or the called node.
+/// Which node is the cause of a rejected RPC: the sender (`Caller`) or the receiver (`Called`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum RpcRejectionSubject {
+enum RpcPartyAtFault {
     Caller,
     Called,
 }
@@ -48,13 +48,13 @@ enum RpcRejectionSubject {
 /// The gRPC metadata key that carries the reason for a rejected RPC. Older coordinator versions ignore it and read only
 /// the error message.
 const KEY: &str = "baton-estranged";
-const REASONS: [(&str, RpcRejectionSubject, PeerQuarantineReason); 6] = [
-    ("called-disk", RpcRejectionSubject::Called, PeerQuarantineReason::DiskReplaced),
-    ("called-rolled-back", RpcRejectionSubject::Called, PeerQuarantineReason::RolledBack),
-    ("caller-disk", RpcRejectionSubject::Caller, PeerQuarantineReason::DiskReplaced),
-    ("caller-removed", RpcRejectionSubject::Caller, PeerQuarantineReason::Removed),
-    ("lineage", RpcRejectionSubject::Caller, PeerQuarantineReason::ForeignLineage),
-    ("caller-left-behind", RpcRejectionSubject::Caller, PeerQuarantineReason::LeftBehind),
+const REASONS: [(&str, RpcPartyAtFault, PeerQuarantineReason); 6] = [
+    ("called-disk", RpcPartyAtFault::Called, PeerQuarantineReason::DiskReplaced),
+    ("called-rolled-back", RpcPartyAtFault::Called, PeerQuarantineReason::RolledBack),
+    ("caller-disk", RpcPartyAtFault::Caller, PeerQuarantineReason::DiskReplaced),
+    ("caller-removed", RpcPartyAtFault::Caller, PeerQuarantineReason::Removed),
+    ("lineage", RpcPartyAtFault::Caller, PeerQuarantineReason::ForeignLineage),
+    ("caller-left-behind", RpcPartyAtFault::Caller, PeerQuarantineReason::LeftBehind),
 ];
 
 /// Whether the peer that sent an RPC is acting as the Raft leader.
@@ -69,7 +69,8 @@ struct RaftPeerObservations {
     /// Maps each follower's id to `(term, index)`: the highest log index that the follower acknowledged while this node
     /// was leader in that term.
     acknowledged: BTreeMap<u64, (u64, u64)>,
-    /// When a coordinator of the old cluster, which disaster recovery replaced, last contacted this node.
+    /// The last time that a coordinator of the old cluster contacted this node. The old cluster is the one that
+    /// disaster recovery replaced.
     former_member_called: Option<Instant>,
 }
 
@@ -129,13 +130,13 @@ impl RaftPeerFilter {
         to_wire(self.store.disk_id())
     }
 
-    /// Accepts or rejects an incoming RPC that is addressed to this node's member number. Any resulting state change is
-    /// on disk before this function returns.
+    /// Accepts or rejects an incoming RPC. The RPC is already known to be addressed to this coordinator, but possibly
+    /// to an earlier node id of it. Any resulting state change is on disk before this function returns.
     pub(crate) async fn admit(&self, route: &RaftRoute, caller: RaftCallerRole) -> Result<(), Status> {
         let (theirs, own) = (DiskOrClusterId::from_wire(&route.lineage), self.store.lineage());
-        // Reject a caller whose cluster history id (lineage) differs from this node's. There are two exceptions: this
-        // node's log has no data to lose, or it was created before these ids existed. Such a log adopts the id of its
-        // first leader.
+        // Reject a caller from a different cluster, which shows in a different cluster history id (lineage). Skip this
+        // check if this node's log has no data to lose, or was created before these ids existed. Such a log adopts the
+        // history id of the first leader that contacts it.
         let is_foreign = theirs != own
             && !self.store.is_at_most_bootstrapped()
             && own.is_some_and(|own| theirs.is_some() || own.is_recovery_lineage());
@@ -143,25 +144,26 @@ impl RaftPeerFilter {
             return Err(self.refuse_foreign(route, theirs));
         }
         if route.to != self.node_id {
-            // A lagging peer may still address a rejoined member by its former id.
+            // The RPC is addressed to this coordinator's former node id. That means a lost disk only if the log is
+            // empty. Otherwise this node has already rejoined, and the sender has not learned the new id yet.
             if self.store.is_empty() {
                 self.quarantine(self.node_id, PeerQuarantineReason::DiskReplaced);
             }
-            return Err(refusal(RpcRejectionSubject::Called, PeerQuarantineReason::DiskReplaced));
+            return Err(refusal(RpcPartyAtFault::Called, PeerQuarantineReason::DiskReplaced));
         }
         if route.to_rolled_back && !self.store.is_rolled_back() {
             self.store.mark_rolled_back().await.map_err(storage_error)?;
             self.quarantine(self.node_id, PeerQuarantineReason::RolledBack);
         }
         if self.store.is_rolled_back() {
-            return Err(refusal(RpcRejectionSubject::Called, PeerQuarantineReason::RolledBack));
+            return Err(refusal(RpcPartyAtFault::Called, PeerQuarantineReason::RolledBack));
         }
         if caller == RaftCallerRole::Leader {
             if let Some(lineage) = theirs.filter(|_| theirs != own) {
                 self.store.set_lineage(lineage).await.map_err(storage_error)?;
             }
-            // Another node is the leader, so forget what this node observed while it was the leader. A peer that is
-            // still quarantined will reject the next RPC and be recorded again.
+            // Another node is now the leader, so drop the acknowledgements and quarantine records from this node's time
+            // as leader. If a peer should still be quarantined, it will reject the next RPC and be recorded again.
             self.lock().acknowledged.clear();
             self.retain(|id, reason| {
                 id != self.node_id && id != route.from && reason != PeerQuarantineReason::RolledBack
@@ -175,21 +177,21 @@ impl RaftPeerFilter {
         let is_former_member = ids.into_iter().flatten().any(|id| self.store.was_replaced(id));
         if is_former_member {
             self.lock().former_member_called = Some(Instant::now());
-            // This cluster was restored but is still provisional, so the old cluster may still be healthy. Reply to the
-            // old cluster as a member that lost its disk.
+            // This cluster was restored from a backup but has not taken over yet, and the old cluster may still be
+            // healthy. To avoid stopping the old cluster, reply as if this node had only lost its disk.
             if (self.is_provisional)() {
-                return refusal(RpcRejectionSubject::Called, PeerQuarantineReason::DiskReplaced);
+                return refusal(RpcPartyAtFault::Called, PeerQuarantineReason::DiskReplaced);
             }
         }
         let reason =
             if is_former_member { PeerQuarantineReason::LeftBehind } else { PeerQuarantineReason::ForeignLineage };
         self.quarantine(route.from, reason);
-        refusal(RpcRejectionSubject::Caller, reason)
+        refusal(RpcPartyAtFault::Caller, reason)
     }
 
     /// Builds the error for a vote request from a node that was removed from the cluster.
     pub(crate) fn refuse_removed() -> Status {
-        refusal(RpcRejectionSubject::Caller, PeerQuarantineReason::Removed)
+        refusal(RpcPartyAtFault::Caller, PeerQuarantineReason::Removed)
     }
 
     /// Handles a response to an outgoing RPC. If this returns an error, the response must be discarded.
@@ -197,7 +199,7 @@ impl RaftPeerFilter {
         // Discard responses from a peer whose disk was rolled back. Older coordinator versions keep responding after
         // they are notified of the rollback.
         if self.is_rolled_back(id) {
-            return Err(refusal(RpcRejectionSubject::Called, PeerQuarantineReason::RolledBack));
+            return Err(refusal(RpcPartyAtFault::Called, PeerQuarantineReason::RolledBack));
         }
         self.retain(|other, _| other != id);
         Ok(())
@@ -207,12 +209,12 @@ impl RaftPeerFilter {
     pub(crate) fn on_rejection(&self, id: u64, status: &Status) {
         let Some(reason) = status.metadata().get(KEY) else { return };
         match REASONS.iter().find(|(key, ..)| reason.as_bytes() == key.as_bytes()) {
-            // If the cluster history ids (lineages) differ, either node could be in the wrong cluster. Quarantine the
-            // peer and not this node.
-            Some((_, RpcRejectionSubject::Called, cause) | (_, _, cause @ PeerQuarantineReason::ForeignLineage)) => {
+            // Quarantine the peer if it names itself as the cause. Do the same if the two nodes have different cluster
+            // history ids (lineages), although either of them could be in the wrong cluster.
+            Some((_, RpcPartyAtFault::Called, cause) | (_, _, cause @ PeerQuarantineReason::ForeignLineage)) => {
                 self.quarantine(id, *cause)
             }
-            Some((_, RpcRejectionSubject::Caller, cause)) => self.quarantine(self.node_id, *cause),
+            Some((_, RpcPartyAtFault::Caller, cause)) => self.quarantine(self.node_id, *cause),
             None => {}
         }
     }
@@ -229,17 +231,17 @@ impl RaftPeerFilter {
         *known = (*known).max((term, index));
     }
 
-    /// Handles a follower that lacks the entry at `index`. `acknowledged` is the highest index that the follower had
-    /// acknowledged before the request was sent.
+    /// Handles a follower's response that it lacks the entry at `index`. `acknowledged` is the highest index that the
+    /// follower had acknowledged before the request was sent.
     ///
-    /// If this returns an error, the response must be hidden from openraft, which assumes that acknowledged entries are
-    /// never lost.
+    /// Returns an error if the follower has lost an acknowledged entry. The caller must then hide the response from
+    /// openraft, which assumes that this never happens.
     pub(crate) fn on_missing_entry(&self, id: u64, index: u64, acknowledged: Option<u64>) -> Result<(), Status> {
         if acknowledged.is_none_or(|acknowledged| index > acknowledged) {
             return Ok(());
         }
         self.quarantine(id, PeerQuarantineReason::RolledBack);
-        Err(refusal(RpcRejectionSubject::Called, PeerQuarantineReason::RolledBack))
+        Err(refusal(RpcPartyAtFault::Called, PeerQuarantineReason::RolledBack))
     }
 
     fn is_rolled_back(&self, id: u64) -> bool {
@@ -272,10 +274,10 @@ impl RaftPeerFilter {
     }
 }
 
-fn refusal(about: RpcRejectionSubject, reason: PeerQuarantineReason) -> Status {
+fn refusal(about: RpcPartyAtFault, reason: PeerQuarantineReason) -> Status {
     let party = match about {
-        RpcRejectionSubject::Caller => "the caller",
-        RpcRejectionSubject::Called => "the called node",
+        RpcPartyAtFault::Caller => "the caller",
+        RpcPartyAtFault::Called => "the called node",
     };
     let mut status = Status::failed_precondition(format!("{party}: {reason}"));
     if let Some(&(key, ..)) = REASONS.iter().find(|(_, of, known)| (*of, *known) == (about, reason)) {

@@ -35,8 +35,8 @@ use crate::routes::{PeerAddressSelector, PeerConnector};
 /// Wire format version. Peers with a different version are refused.
 pub(crate) const FORMAT: u32 = 1;
 
-/// The maximum size of a message between coordinators. The largest message is an append request, whose size is limited
-/// unless it holds a single large entry.
+/// The maximum size of a message between coordinators. Append requests are the largest messages. They have their own
+/// size limit, but a single large entry can exceed it.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// Chunk size for sending a snapshot.
@@ -104,8 +104,8 @@ pub(crate) struct RaftClient<R: AsyncRuntime> {
     target: u64,
     /// The peer's name and address in the membership when openraft created this client.
     node: RaftNode,
-    /// The timestamp from the peer's last reply. It is echoed back so that the peer can bound the transit time of the
-    /// next request.
+    /// The timestamp from the peer's last reply. The next request sends it back, which gives the peer an upper limit
+    /// for how long that request was in transit.
     answered_ms: u64,
     runtime: PhantomData<fn() -> R>,
 }
@@ -145,8 +145,8 @@ impl<R: AsyncRuntime> RaftClient<R> {
         let (address, client) = self.client().map_err(|e| unreachable(&e))?;
         let payload = encode(request).into();
         let answered_ms = self.answered_ms;
-        // Omit the age of the last quorum confirmation from the first request. The peer cannot use the age yet, because
-        // it cannot tell how long that request was in transit.
+        // The first request to a peer does not say how long ago a quorum last confirmed this node's state. The peer
+        // would have to add the request's transit time, which it cannot estimate until it has replied once.
         let majority_ago_ms = if answered_ms == 0 { NEVER_MS } else { self.peers.quorum.ago_ms() };
         let route = Some(self.route().map_err(|e| unreachable(&e))?);
         let message = RaftRequest { route, payload, majority_ago_ms, answered_ms, disks: Bytes::new() };

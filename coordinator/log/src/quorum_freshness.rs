@@ -1,8 +1,8 @@
-//! Tracks how recently a quorum confirmed this node's state.
+//! Tracks how long ago a quorum last confirmed that this node's state was up to date.
 //!
-//! A leader derives this from its followers' responses. A follower gets it from the leader, which sends the age of its
-//! own confirmation with each append. Contact with a leader is not enough: a leader partitioned together with a
-//! follower keeps sending to it. This is used for display and checks only, never for elections.
+//! The leader computes this age from its followers' responses, and sends it to them with each append. A follower cannot
+//! rely on contact with the leader alone: if both are cut off from the majority, the leader still keeps sending to it.
+//! The age is used for display and checks only, never for elections.
 
 use std::sync::{Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
@@ -61,15 +61,16 @@ impl<I: Instant> QuorumConfirmationTracker<I> {
     /// Records that a quorum confirmed all entries up to `committed`. `ago` is the confirmation's age.
     pub(crate) fn record_confirmation(&self, committed: u64, ago: Duration) {
         let mut confirmations = self.lock_and_advance();
-        // Do not replace a confirmation that is still waiting for its entries to be applied. On a lagging node, a newer
-        // one would always arrive first, and none would ever take effect.
+        // Do not replace a confirmation that is still waiting for its entries to be applied. On a lagging node, each
+        // confirmation would be replaced before its entries were applied, so none would ever take effect.
         if confirmations.pending.is_none() {
             confirmations.pending = Some(QuorumConfirmation { committed, received: I::now(), ago });
         }
     }
 
-    /// Records the quorum confirmation carried by a leader's append request. The request was sent after this node's
-    /// last reply, so the time of that reply bounds how long the request was delayed.
+    /// Records the quorum confirmation that a leader sent with an append request, adding the request's transit time to
+    /// its age. `answered_ms` is the time of this node's last reply. The leader sent the request after that reply, so
+    /// the transit time is at most the time since then.
     pub(crate) fn record_from_leader(&self, committed: u64, ago_ms: u64, answered_ms: u64) {
         let transit_ms = match answered_ms {
             // Zero means that the leader is an older version, which does not echo the reply timestamp.

@@ -1,6 +1,6 @@
 //! Batches concurrent linearizable reads so that they share one leadership confirmation.
 //!
-//! A read may only join a confirmation that has not started. A quorum may have acknowledged an earlier one before a
+//! A read may only join a confirmation that has not started yet. A confirmation that is already running may predate a
 //! commit that the read must see.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -82,8 +82,9 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftPeerService<A, R> {
         decode(&message.payload)
     }
 
-    /// Validates a vote request. A node with an empty log votes only during bootstrap: it may have lost a log with
-    /// acknowledged entries that the candidate lacks.
+    /// Validates a vote request. A node with an empty log may vote only while the cluster is being bootstrapped. Later,
+    /// an empty log may mean that the node lost acknowledged entries, and it could help elect a candidate that lacks
+    /// them.
     async fn accept_vote(&self, request: Request<RaftRequest>) -> Result<VoteRequest<RaftTypes<R>>, Status> {
         let vote_request: VoteRequest<RaftTypes<R>> = self.accept(request, RaftCallerRole::Other).await?;
         // A candidate that was removed from the cluster would not get the vote anyway. Reject its request explicitly,

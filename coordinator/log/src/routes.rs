@@ -1,8 +1,8 @@
-//! Candidate addresses of each peer, and the channel over which it was last reached.
+//! Tracks the candidate addresses of each peer, and the gRPC channel over which the peer was last reached.
 //!
-//! openraft keeps its client for a node as long as it is the leader, even if the node's address changes. So the channel
-//! is looked up for every call, and after a failed call the next address is tried. An address does not identify the
-//! responding node: each call's route does ([`crate::peer_guard`]).
+//! A leader's openraft instance keeps the same client for a peer, even if the peer's address changes. This module
+//! therefore looks up the channel for every call, and tries the next address after a failed call. A different node may
+//! answer at an address, so each call names its intended receiver in a routing header (see [`crate::peer_guard`]).
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -16,8 +16,8 @@ pub trait PeerConnector: Send + Sync + 'static {
     /// Creates a gRPC channel to node `id`. Fails if the address is invalid.
     fn channel(&self, id: u64, node: &RaftNode) -> Result<Channel, String>;
 
-    /// Returns the addresses at which the peer may be reachable, most likely first. The list is never empty. `node` is
-    /// the peer's entry in the Raft membership at the time of the first call to it.
+    /// Returns the addresses at which the peer may be reachable, most likely first. The list is never empty. `node`
+    /// holds the name and address that the Raft membership listed when the peer was first called.
     fn candidate_addresses(&self, _id: u64, node: &RaftNode) -> Vec<RaftNode> {
         vec![node.clone()]
     }

@@ -55,8 +55,8 @@ const DISK: &str = "disk";
 const LINEAGE: &str = "lineage";
 const ROLLED_BACK: &str = "rolled_back";
 const REPLACED_IDS: &str = "left";
-/// The metadata key that is set if the file was corrupt and redb rolled back to an older commit. The store refuses to
-/// open a file with this key.
+/// The metadata key that marks the file as damaged. It is set when redb has repaired a corrupt file by rolling back to
+/// an older commit. The store refuses to open a file that has this key.
 const DAMAGED: &str = "damaged";
 
 /// Version of the file format.
@@ -149,8 +149,9 @@ impl LogStore {
             let number = member_number(proposed);
             let is_own = |(name, id): &(String, u64)| name == cluster && member_number(*id) == number;
             node_id = match read_metadata::<(String, u64)>(&metadata, OWNER)? {
-                // Older versions used the configured member number as the node id. If such a log is still unused, give
-                // it a new generated id, because this member's previous disk may have used the same number.
+                // Keep the stored node id, with one exception. Older versions used the configured member number as the
+                // id, so this member's previous disk may have had the same id. If such a log is still unused, it gets a
+                // newly generated id below.
                 Some(owner) if is_own(&owner) && (is_generated(owner.1) || !is_unused) => owner.1,
                 Some((name, id)) if !is_unused => {
                     return Err(RaftLogError::Storage(format!(
@@ -250,11 +251,10 @@ impl<R: AsyncRuntime> RaftLogStorage<RaftTypes<R>> for LogStore {
         Ok(())
     }
 
-    /// Records the committed log id in memory only. It is written to disk with the next change, which avoids an extra
-    /// fsync.
+    /// Records the committed log id in memory only. It goes to disk with the next write, which avoids an extra fsync.
     ///
-    /// After a crash the state machine therefore starts slightly behind. The leader catches it up before any
-    /// linearizable read.
+    /// After a crash, the stored value may therefore be slightly behind, and so is the state machine. The leader brings
+    /// the state machine up to date before any linearizable read.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         let mut cache = self.cache();
         cache.committed = committed;
@@ -315,8 +315,9 @@ impl<R: AsyncRuntime> RaftLogStorage<RaftTypes<R>> for LogStore {
     }
 }
 
-/// Verifies the checksum of every database page. redb does this only after a crash, but a flipped bit in a log entry
-/// would silently make this node diverge. Recovery from a power loss has already happened when the file was opened.
+/// Verifies the checksum of every database page. redb does this by itself only after a crash, but a flipped bit in a
+/// log entry would silently make this node diverge. A failure here is not caused by a power loss, because redb already
+/// recovered from that when it opened the file.
 fn check_integrity(database: &mut Database) -> Result<(), RaftLogError> {
     match database.check_integrity() {
         Ok(true) => {}

@@ -1,8 +1,8 @@
-//! The built-in `adopt` runbook. It updates Baton's record after the primary role was moved, or a standby was rejoined,
-//! outside Baton.
+//! The built-in `adopt` runbook. It updates Baton's record after a change that was made outside Baton: the primary role
+//! was moved, or a member was rejoined as a standby.
 //!
-//! It sends no orders to hosts. If a group's applications must move too, the group defines its own runbook with this
-//! name.
+//! The runbook runs nothing on the hosts. If a group's applications must move too, the group defines its own runbook
+//! with this name.
 
 use std::collections::BTreeSet;
 
@@ -21,12 +21,13 @@ const REJOIN_STEP: &str = "  - name: Record that ${new.name} has rejoined
 const DETACH_OLD_PRIMARY: &str = "\n      detach_old: true
       because: ${old.name} was unreachable when ${new.name} was found to be primary";
 
-/// Builds the `adopt` runbook, which records a change of primary made outside Baton. `is_detached` is whether the new
-/// primary is currently recorded as detached.
+/// Builds the `adopt` runbook, which records a change of primary made outside Baton. `is_detached` says whether Baton
+/// still records the new primary as detached (removed from replication).
 pub fn runbook(drift: &PrimaryRoleDrift, is_detached: bool) -> Runbook {
     let rejoined = if is_detached { REJOIN_STEP } else { "" };
     let transfer = match drift.recorded_report {
-        // The old primary is unreachable and its state is unknown, so the runbook detaches it.
+        // The old primary is unreachable and its state is unknown, so the runbook marks it as detached (removed from
+        // replication).
         RecordedPrimaryStatus::Unreachable | RecordedPrimaryStatus::UnreachableAfterSplitBrain => DETACH_OLD_PRIMARY,
         RecordedPrimaryStatus::NotPrimary | RecordedPrimaryStatus::SplitBrain => " {}",
     };
@@ -36,7 +37,7 @@ pub fn runbook(drift: &PrimaryRoleDrift, is_detached: bool) -> Runbook {
     ))
 }
 
-/// Builds the `adopt` runbook variant that records that these members were rejoined as standbys outside Baton.
+/// Builds the `adopt` runbook for members that were rejoined as standbys outside Baton. It only updates Baton's record.
 pub fn rejoin_runbook(members: &BTreeSet<MemberName>) -> Runbook {
     let step = |member: &MemberName| {
         format!("  - name: Record that {member} is replicating again\n    role.rejoined: {{ member: \"{member}\" }}\n")

@@ -1,5 +1,5 @@
-//! Builds the assignment of each host in a group: its role, the components that its agent monitors, and how the agent
-//! stops components that must not run there. No I/O.
+//! Builds the configuration (role assignment) that is sent to the agent on each host of a group. It gives the host's
+//! role, the components to monitor, and how to stop components that must not run on that host. No I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,12 +14,12 @@ use baton_model::{
 
 use crate::{
     GroupPlanningState,
-    sample::{HostValueResolveError, resolve},
+    sample::{HostTemplateError, resolve},
     scope,
 };
 
-/// Returns the role assignment for each host in the group. The `part` callback gives the role of a member's hosts. Each
-/// assignment's `index` is left at zero, and the code that sends the assignment fills it in.
+/// Returns the role assignment for each host in the group. The `part` callback maps a member to the role of its hosts.
+/// The `index` field of each assignment is left at zero, and is filled in when the assignment is sent.
 pub fn assignments(
     group: &Group,
     state: &GroupPlanningState,
@@ -96,9 +96,9 @@ pub(crate) fn resolve_probe(
     group: &Group,
     component: &MonitoredComponent,
     scope: &ExpressionScope,
-) -> Result<ComponentProbe, HostValueResolveError> {
+) -> Result<ComponentProbe, HostTemplateError> {
     let probe = resolve(group, &component.probe, scope)?;
-    ComponentProbe::parse(probe).map_err(|message| HostValueResolveError::new(message, "probe"))
+    ComponentProbe::parse(probe).map_err(|message| HostTemplateError::new(message, "probe"))
 }
 
 /// Resolves the action that the agent uses to stop an exclusive (primary-only) component on the host in `scope`.
@@ -106,11 +106,10 @@ pub(crate) fn resolve_stop(
     group: &Group,
     component: &MonitoredComponent,
     scope: &ExpressionScope,
-) -> Option<Result<StopAction, HostValueResolveError>> {
+) -> Option<Result<StopAction, HostTemplateError>> {
     let (action, params) = component.stop_action().filter(|_| component.exclusive)?;
     let validated = resolve(group, &params, scope).and_then(|params| {
-        Action::normalize_params(&action, params)
-            .map_err(|error| HostValueResolveError::new(error.to_string(), &action))
+        Action::normalize_params(&action, params).map_err(|error| HostTemplateError::new(error.to_string(), &action))
     });
     Some(validated.map(|params| StopAction { action, params }))
 }
@@ -128,8 +127,8 @@ pub fn unstoppable_components(group: &Group, state: &GroupPlanningState) -> BTre
                     format!("the stop action of component {component} cannot be resolved on host {host}"),
                     "define the variable that the component's stop action or probe reads for this host",
                 ),
-                // In a group with a lease, the primary role moves only after every primary-only component on the host
-                // is confirmed stopped. A stop that cannot be verified would therefore block the move.
+                // If the group uses a lease for fencing, the primary role moves only after every primary-only component
+                // on the host is confirmed stopped. A stop that cannot be verified would therefore block the move.
                 Some(stop)
                     if group.lease.is_some() && is_unchecked_stop(stop) && !probe_proves_stopped(&watched.probe) =>
                 {
@@ -162,15 +161,16 @@ fn probe_proves_stopped(probe: &Result<ComponentProbe, Fault>) -> bool {
     matches!(probe, Ok(ComponentProbe::Command(command)) if command.stopped.is_some())
 }
 
-/// The remedy for a component whose probe only checks a port.
+/// The advice to show if Baton cannot verify that a component has stopped, because its probe only checks a port.
 const ADD_CONDITION_REMEDY: &str =
     "add unless or creates to the exec.run, with a condition that is true once the component's processes have exited";
 
-/// Finds primary-only components that Baton could consider stopped while they are still running. Only groups with a
-/// lease are checked.
+/// Finds primary-only components that Baton could consider stopped while they are still running. Only groups that use a
+/// lease for fencing are checked.
 ///
-/// The risk exists when the stop action has no condition and may return early, and the probe only checks a port.
-/// Components that are unchanged from the stored group `before` are not reported.
+/// A component is reported if both of these are true: its stop action has no condition and may return early, and its
+/// probe only checks a port. `before` is the group's stored definition. Components that are unchanged from it are not
+/// reported.
 pub fn unverifiable_stops(group: &Group, before: Option<&Group>) -> Vec<(String, &'static str)> {
     if group.lease.is_none() {
         return Vec::new();

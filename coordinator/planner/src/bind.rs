@@ -27,7 +27,7 @@ mod tasks;
 mod value;
 mod error;
 
-pub(crate) use error::StepBindingError;
+pub(crate) use error::StepResolutionError;
 pub(crate) use hosts::VALIDATE_ALL_HOSTS_MAX;
 pub(crate) use value::render_expectations;
 
@@ -43,21 +43,22 @@ static TIMEOUTS: LazyLock<BTreeMap<&'static str, TimeSpan>> =
 
 /// Turns runbook steps into plan steps. Holds the inputs shared by all steps, and the state accumulated from earlier
 /// steps.
-pub(crate) struct RunbookStepBinder<'a> {
+pub(crate) struct RunbookStepResolver<'a> {
     group: &'a Group,
     runbook: &'a Runbook,
     group_state: &'a GroupPlanningState,
     new: Option<&'a MemberName>,
     /// The variables that expressions can read. All steps share one scope, because a scope per step would copy the
-    /// whole group. `item` and `host` are set only while a loop iteration or task is bound.
+    /// whole group. The `item` variable is set only while a loop iteration is being processed, and `host` only while a
+    /// task is.
     scope: ExpressionScope,
     /// The time of the plan request. The upcoming openings of a step's maintenance window are computed from this time.
     now: Moment,
-    /// Maps each variable that a step sets with `register` to the hosts of that step. The host list is empty if several
-    /// steps register the same variable.
+    /// Maps each `register` variable (a step's saved result) to the hosts that its step runs on. The host list is empty
+    /// if several steps save to the same variable.
     registered: BTreeMap<String, Vec<HostName>>,
-    /// Names of the variables that have no value yet. They are either registered by a step during the run, or left
-    /// unknown during validation.
+    /// Names of the variables that have no value yet. Either a step sets them during the run with `register`, or they
+    /// are left unknown during validation.
     deferred: BTreeSet<String>,
     /// Maps each host to a class key. Hosts with the same structure share a key, so validation needs to check only one
     /// host per class. `None` outside validation.
@@ -68,7 +69,7 @@ pub(crate) struct RunbookStepBinder<'a> {
     pub(crate) evaluated_tasks: usize,
 }
 
-pub(crate) fn bind_stages(mut binding: RunbookStepBinder<'_>) -> Result<Vec<PlanStage>, Fault> {
+pub(crate) fn bind_stages(mut binding: RunbookStepResolver<'_>) -> Result<Vec<PlanStage>, Fault> {
     let runbook = binding.runbook;
     let mut stages = Vec::new();
     for (id, precheck, block) in blocks(runbook) {
@@ -84,7 +85,8 @@ pub(crate) fn blocks(runbook: &Runbook) -> impl Iterator<Item = (String, bool, &
     prechecks.chain(runbook.steps.iter().enumerate().map(|(number, block)| ((number + 1).to_string(), false, block)))
 }
 
-/// Rejects actions that can lose data unless the runbook is forced, even if the parser accepted the runbook.
+/// Rejects actions that can lose data unless the runbook has `kind: forced`. This check does not rely on the parser to
+/// have rejected them.
 pub(crate) fn check_data_loss_is_forced(runbook: &Runbook) -> Result<(), Fault> {
     let is_forbidden =
         |action: &ActionDefinition| runbook.kind != RunbookKind::Forced && action::loses_data(&action.name);
@@ -102,7 +104,7 @@ pub(crate) fn check_data_loss_is_forced(runbook: &Runbook) -> Result<(), Fault> 
     }
 }
 
-impl<'a> RunbookStepBinder<'a> {
+impl<'a> RunbookStepResolver<'a> {
     pub(crate) fn new(
         group: &'a Group,
         runbook: &'a Runbook,
@@ -145,7 +147,7 @@ impl<'a> RunbookStepBinder<'a> {
         id: &str,
         precheck: bool,
         stages: &mut Vec<PlanStage>,
-    ) -> Result<(), StepBindingError> {
+    ) -> Result<(), StepResolutionError> {
         match block {
             // Each iteration of a `for` loop becomes its own stage, so the iterations run one after another.
             RunbookStepGroup::One(step) => {
@@ -168,8 +170,8 @@ impl<'a> RunbookStepBinder<'a> {
         Ok(())
     }
 
-    /// Declares the variables that the block's steps register. This also happens for a loop with no iterations, so that
-    /// later expressions read those variables as null.
+    /// Declares the `register` variables of the block's steps, that is, the names under which they save their results.
+    /// This is done even for a loop with no iterations, so that later expressions read those variables as null.
     pub(crate) fn end_block(&mut self, block: &RunbookStepGroup) {
         for name in block.steps().iter().filter_map(|step| step.register.as_ref()) {
             self.registered.entry(name.clone()).or_default();
@@ -182,14 +184,14 @@ impl<'a> RunbookStepBinder<'a> {
         &mut self,
         step: &StepDefinition,
         id: &str,
-    ) -> Result<Vec<StepLoopIteration>, StepBindingError> {
+    ) -> Result<Vec<StepLoopIteration>, StepResolutionError> {
         self.clear_item_and_host();
         let only = |is_unknown| StepLoopIteration { id: StepId(id.to_owned()), item: None, label: None, is_unknown };
         let Some(for_each) = &step.for_each else { return Ok(vec![only(false)]) };
         let items = match self.evaluate_now(step, for_each, "for")? {
             Some(Value::Array(items)) => items,
             Some(other) => {
-                return Err(StepBindingError::in_step(
+                return Err(StepResolutionError::in_step(
                     step,
                     format!("for: expected a list that is known before the run starts, found {other}"),
                     &source_text(for_each),
@@ -217,20 +219,20 @@ impl<'a> RunbookStepBinder<'a> {
         }
     }
 
-    fn check_task_limit(&self) -> Result<(), StepBindingError> {
+    fn check_task_limit(&self) -> Result<(), StepResolutionError> {
         if self.iterations.max(self.tasks) <= TASKS_MAX {
             return Ok(());
         }
         let message =
             format!("runbook {} expands to more than {TASKS_MAX} tasks, the limit for one run.", self.runbook.name);
-        Err(StepBindingError::Runbook(Fault::new("BTN-0136", message, "Split it into smaller runbooks.")))
+        Err(StepResolutionError::Runbook(Fault::new("BTN-0136", message, "Split it into smaller runbooks.")))
     }
 
     pub(crate) fn bind_step(
         &mut self,
         step: &StepDefinition,
         iteration: StepLoopIteration,
-    ) -> Result<PlanStep, StepBindingError> {
+    ) -> Result<PlanStep, StepResolutionError> {
         self.clear_item_and_host();
         if iteration.is_unknown {
             self.deferred.insert("item".to_owned());
@@ -262,7 +264,7 @@ impl<'a> RunbookStepBinder<'a> {
             named_window(self.group, self.runbook, name)
                 .map(|window| StepMaintenanceWindow::new(name, window, self.now))
         });
-        let window = window.transpose().map_err(StepBindingError::Runbook)?;
+        let window = window.transpose().map_err(StepResolutionError::Runbook)?;
         let timeout = step.timeout.unwrap_or_else(|| match &step.work {
             StepOperationDefinition::Action(action) => {
                 TIMEOUTS.get(action.name.as_str()).copied().unwrap_or(TimeSpan::from_secs(60))
@@ -304,9 +306,10 @@ impl<'a> RunbookStepBinder<'a> {
         })
     }
 
-    /// Returns the step's `overwrites_data` declaration, or `None` if the step overwrites nothing. A condition that can
-    /// only be evaluated at run time counts as true, because the operator must consent before the run starts.
-    fn overwrite(&self, step: &StepDefinition) -> Result<Option<DataOverwriteDeclaration>, StepBindingError> {
+    /// Returns the step's `overwrites_data` declaration, or `None` if the step overwrites nothing. `overwrites_data`
+    /// may be a condition that can only be evaluated at run time. It then counts as true, because the operator must
+    /// consent before the run starts.
+    fn overwrite(&self, step: &StepDefinition) -> Result<Option<DataOverwriteDeclaration>, StepResolutionError> {
         let Some(text) = &step.overwrites_data else { return Ok(None) };
         if matches!(self.evaluate(step, "overwrites_data", text)?, StepCondition::Never(_)) {
             return Ok(None);
@@ -324,7 +327,7 @@ impl<'a> RunbookStepBinder<'a> {
         step: &StepDefinition,
         hosts: &[HostName],
         skipped: bool,
-    ) -> Result<StepOperation, StepBindingError> {
+    ) -> Result<StepOperation, StepResolutionError> {
         Ok(match &step.work {
             StepOperationDefinition::Action(_) if skipped => StepOperation::Act { tasks: Vec::new() },
             StepOperationDefinition::Action(action) => {
@@ -363,9 +366,9 @@ impl<'a> RunbookStepBinder<'a> {
         self.deferred.insert(name.to_owned());
     }
 
-    /// Builds the blocking precheck from the step's `refuse` key. The key is evaluated before the run exists, so it
-    /// cannot use the results of earlier steps.
-    fn refusal(&self, step: &StepDefinition) -> Result<Option<BlockingPrecheck>, StepBindingError> {
+    /// Builds a precheck that can prevent the run from starting, if the step has a `refuse` key. The precheck is
+    /// evaluated before the run exists, so it cannot use the results of earlier steps.
+    fn refusal(&self, step: &StepDefinition) -> Result<Option<BlockingPrecheck>, StepResolutionError> {
         let Some(text) = &step.refuse else { return Ok(None) };
         let params = match &step.work {
             StepOperationDefinition::Action(action) => action.params.clone(),
@@ -375,25 +378,25 @@ impl<'a> RunbookStepBinder<'a> {
         if let Some(name) = self.registered_reference(&Value::from_iter([params, text.as_str().into(), when.into()])) {
             let message =
                 "a step with refuse is checked before the run starts, so it cannot use results of earlier steps";
-            return Err(StepBindingError::in_step(step, message.to_owned(), name));
+            return Err(StepResolutionError::in_step(step, message.to_owned(), name));
         }
         Ok(Some(BlockingPrecheck { remedy: self.render_text(step, text)?.text, guard: step.guard.clone() }))
     }
 
-    fn condition(&self, step: &StepDefinition) -> Result<StepCondition, StepBindingError> {
+    fn condition(&self, step: &StepDefinition) -> Result<StepCondition, StepResolutionError> {
         step.when.as_ref().map_or(Ok(StepCondition::Always), |text| self.evaluate(step, "when", text))
     }
 
-    fn evaluate(&self, step: &StepDefinition, key: &str, text: &str) -> Result<StepCondition, StepBindingError> {
+    fn evaluate(&self, step: &StepDefinition, key: &str, text: &str) -> Result<StepCondition, StepResolutionError> {
         let expression = Expression::parse(text)
-            .map_err(|error| StepBindingError::in_step(step, format!("{key}: {error}"), text))?;
+            .map_err(|error| StepResolutionError::in_step(step, format!("{key}: {error}"), text))?;
         if expression.reads(&self.deferred) {
             return Ok(StepCondition::Deferred(text.to_owned()));
         }
-        match expression.evaluate(&self.scope).map_err(|error| StepBindingError::unresolved(step, &error))? {
+        match expression.evaluate(&self.scope).map_err(|error| StepResolutionError::unresolved(step, &error))? {
             Value::Bool(true) => Ok(StepCondition::Always),
             Value::Bool(false) => Ok(StepCondition::Never(text.to_owned())),
-            other => Err(StepBindingError::in_step(
+            other => Err(StepResolutionError::in_step(
                 step,
                 format!("{key}: {text} must be true or false, but evaluates to {other}"),
                 text,

@@ -18,7 +18,7 @@ use baton_model::{
 use crate::{GroupPlanningState, PlanRequest};
 
 /// The YAML header of the built-in `catch-up` runbook. Its only step is a placeholder. The real steps are copied from
-/// the skipped tasks, so that their parameters are not evaluated twice.
+/// the skipped tasks instead of being written as YAML, so that their parameters are not evaluated a second time.
 const RUNBOOK_HEADER: &str = "runbook: catch-up
 description: Perform the steps that were skipped on unreachable hosts
 inputs: { host: { type: string, description: only this host } }
@@ -44,7 +44,7 @@ pub fn plan(
         let remedy = format!("Run \"baton status {}\" to list the hosts that need to catch up.", group.name);
         return Err(Fault::new(
             "BTN-0263",
-            format!("there is nothing to catch up: no steps were skipped on {hosts_text}."),
+            format!("there is nothing to catch up: no run has skipped steps on {hosts_text}."),
             remedy,
         ));
     }

@@ -8,11 +8,11 @@ use baton_model::{
     group::Group,
     ids::{HostName, MemberName},
     time::Moment,
-    view::RoleDriftView,
+    view::UnexpectedPrimaryView,
 };
 
-/// One host's recent answers to a role check. The check asks either whether the host is primary or whether it
-/// replicates from the primary.
+/// One host's recent answers to a single yes-or-no question: either "is this host primary?" or "does this host
+/// replicate from the primary?".
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct HostRoleHistory {
     streak: Option<ConsecutiveRoleReports>,
@@ -51,8 +51,7 @@ impl HostRoleHistory {
         self.streak.is_none()
     }
 
-    /// Returns the report times if the host's last two reports both confirmed the role and both came after
-    /// `last_change`.
+    /// Returns the report times if the host answered yes in its last two reports, and both came after `last_change`.
     fn claim(&self, last_change: Moment) -> Option<ConfirmedRoleReportTimes> {
         let ConsecutiveRoleReports { value, since, previous: before, last } = self.streak?;
         let before = before.filter(|before| value && *before > last_change)?;
@@ -78,8 +77,8 @@ pub struct PrimaryRoleDrift {
     pub is_reachable: bool,
     pub recorded: MemberName,
     pub recorded_report: RecordedPrimaryStatus,
-    /// Whether the member that reports being primary is recorded as detached or lost, and has not rejoined. Such a
-    /// member may not know that it was replaced.
+    /// Whether the member that reports being primary is recorded as detached (removed from replication) or lost, and
+    /// has not rejoined. It may be a former primary that does not know that it was replaced.
     pub was_detached: bool,
 }
 
@@ -101,9 +100,9 @@ impl PrimaryRoleDrift {
     pub fn is_ambiguous(&self) -> bool {
         match self.recorded_report {
             RecordedPrimaryStatus::SplitBrain | RecordedPrimaryStatus::UnreachableAfterSplitBrain => true,
-            // The recorded primary is unreachable. The situation is ambiguous only if the member that now reports being
-            // primary is detached. A newly elected coordinator leader has no earlier reports from the recorded primary
-            // to compare with.
+            // The recorded primary is unreachable, so the result is ambiguous only if the other member is recorded as
+            // detached (removed from replication). An earlier split brain cannot be ruled out then, because a newly
+            // elected Raft leader has no earlier reports from the recorded primary.
             RecordedPrimaryStatus::Unreachable => self.was_detached,
             RecordedPrimaryStatus::NotPrimary => false,
         }
@@ -126,8 +125,8 @@ impl PrimaryRoleDrift {
         }
     }
 
-    pub fn view(&self) -> RoleDriftView {
-        RoleDriftView {
+    pub fn view(&self) -> UnexpectedPrimaryView {
+        UnexpectedPrimaryView {
             member: self.member.clone(),
             since: self.since,
             both: self.is_ambiguous(),
@@ -166,8 +165,9 @@ pub fn detect_drift(
     })
 }
 
-/// Returns the detached members that were rejoined outside Baton: every queried host of the member reports that it
-/// replicates from the primary. `detached` lists each member with the time it was detached.
+/// Returns the detached (removed from replication) members that were rejoined as standbys outside Baton. A member
+/// counts as rejoined if each of its queried hosts reports that it replicates from the primary. `detached` lists each
+/// member with the time it was detached.
 pub fn rejoined_members<'m>(
     group: &Group,
     detached: impl IntoIterator<Item = (&'m MemberName, Moment)>,

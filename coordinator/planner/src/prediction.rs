@@ -1,6 +1,8 @@
-//! Uses a dry run to predict which steps would fail after the role transfer, when rollback is no longer possible.
+//! Uses a dry run to predict which steps would fail after the primary role has moved, when rollback is no longer
+//! possible.
 //!
-//! Every dry-run failure counts, unless an earlier step may create the missing resource.
+//! A step that fails in the dry run is predicted to fail in the real run, unless an earlier step may create what it
+//! needs.
 
 use baton_model::{
     action::is_read_only,

@@ -143,8 +143,8 @@ pub(crate) fn check_window(group: &Group, runbook: &Runbook, request: &PlanReque
     if request.overrides.contains_key("window") {
         return Ok(());
     }
-    // Only the runbook's own maintenance window is checked here. If a single step has a maintenance window, the run
-    // waits for it to open.
+    // Only the maintenance window of the whole runbook is checked here. A window on an individual step does not reject
+    // the request: the run waits at that step until the window opens.
     let Some(name) = &runbook.window else { return Ok(()) };
     let window = named_window(group, runbook, name)?;
     if window.is_open(request.now) {

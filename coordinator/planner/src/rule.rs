@@ -5,7 +5,7 @@ use baton_model::{
     expression::{Expression, ExpressionScope, render},
     outcome::Fault,
     plan::{ExecutionPlan, StepCondition, StepFailurePolicy, StepOperation},
-    runbook::{Runbook, RunbookRule},
+    runbook::{Runbook, RunbookPrecondition},
 };
 use serde_json::Value;
 
@@ -15,7 +15,7 @@ use crate::request::PlanRequest;
 const VALUE_CHARS_MAX: usize = 120;
 
 /// Returns the rule's message if the rule is violated.
-pub(crate) fn violation(rule: &RunbookRule, scope: &ExpressionScope) -> Option<String> {
+pub(crate) fn violation(rule: &RunbookPrecondition, scope: &ExpressionScope) -> Option<String> {
     match Expression::parse(&rule.expect).and_then(|expression| expression.holds(scope)) {
         Ok(true) => None,
         Ok(false) => Some(violation_message(rule, scope)),
@@ -34,7 +34,7 @@ pub(crate) fn check_requirements(
         scope.insert("members".to_owned(), members);
     }
     let rules = runbook.require.iter().filter(|rule| !is_overridden(rule, request));
-    let failing: Vec<(&RunbookRule, String)> =
+    let failing: Vec<(&RunbookPrecondition, String)> =
         rules.filter_map(|rule| Some((rule, violation(rule, &scope)?))).collect();
     if failing.is_empty() {
         return Ok(());
@@ -81,7 +81,7 @@ pub(crate) fn check_primary_not_rejoined(plan: &ExecutionPlan) -> Result<(), Fau
 }
 
 /// Whether the operator has overridden the rule for this run.
-pub(crate) fn is_overridden(rule: &RunbookRule, request: &PlanRequest) -> bool {
+pub(crate) fn is_overridden(rule: &RunbookPrecondition, request: &PlanRequest) -> bool {
     rule.guard.as_ref().is_some_and(|guard| request.overrides.contains_key(guard))
 }
 
@@ -95,7 +95,7 @@ pub(crate) fn override_hint(guards: &[&str]) -> String {
 
 /// Renders the message of a violated rule. Falls back to the rule's expression if the message cannot be evaluated, for
 /// example when a member has no site.
-fn violation_message(rule: &RunbookRule, scope: &ExpressionScope) -> String {
+fn violation_message(rule: &RunbookPrecondition, scope: &ExpressionScope) -> String {
     match render(&Value::String(rule.because.clone()), scope, &Default::default()) {
         Ok(rendered) => match rendered.value {
             Value::String(text) => text,
@@ -106,7 +106,7 @@ fn violation_message(rule: &RunbookRule, scope: &ExpressionScope) -> String {
 }
 
 /// Formats a rule with its observed values, such as `hosts[s].site == new.site; new.site is "east"`.
-fn format_with_values(rule: &RunbookRule, scope: &ExpressionScope) -> String {
+fn format_with_values(rule: &RunbookPrecondition, scope: &ExpressionScope) -> String {
     let Ok(expression) = Expression::parse(&rule.expect) else { return rule.expect.clone() };
     // Do not print the values of top-level variables, because they hold the whole group or all of its hosts.
     let paths = expression.paths().into_iter().filter(|path| path.len() > 1);

@@ -1,5 +1,5 @@
-//! Builds the per-host queries for a group's samples and configuration drift checks, and selects the hosts for a
-//! data-loss estimate. No I/O.
+//! Builds the periodic queries for each host of a group: status queries (samples) and configuration drift checks. Also
+//! selects the hosts for a data-loss estimate. No I/O.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -36,7 +36,7 @@ pub struct HostStatusQuery {
     /// The expression that decides from the query result whether the host replicates from the primary. `None` if the
     /// sample definition has none.
     pub follows: Option<Expression>,
-    /// Present only if this query samples the replication status of a member's host.
+    /// Set only if this query reads the replication status, and the host belongs to a member.
     pub replication: Option<ReplicationStatusQuery>,
 }
 
@@ -66,7 +66,7 @@ impl HostStatusQuery {
         Some(role == ReplicationRole::Primary || (role == ReplicationRole::Standalone && replication.of_primary))
     }
 
-    /// Whether this query's results identify the primary.
+    /// Whether this query's result can tell if the host is the primary.
     pub fn identifies_primary(&self) -> bool {
         self.role.is_some()
             || self.replication.as_ref().is_some_and(|replication| replication.source.identifies_primary())
@@ -155,59 +155,60 @@ pub(crate) fn bind_sample(
     group: &Group,
     sample: &HostSampleDefinition,
     scope: &ExpressionScope,
-) -> Result<ResolvedSampleAction, HostValueResolveError> {
+) -> Result<ResolvedSampleAction, HostTemplateError> {
     let (action, params) =
-        sample.action_and_params().ok_or_else(|| HostValueResolveError::new("no action is defined", "action"))?;
+        sample.action_and_params().ok_or_else(|| HostTemplateError::new("no action is defined", "action"))?;
     let params = resolve(group, params, scope)?;
-    let params = Action::normalize_params(action, params)
-        .map_err(|error| HostValueResolveError::new(error.to_string(), action))?;
+    let params =
+        Action::normalize_params(action, params).map_err(|error| HostTemplateError::new(error.to_string(), action))?;
     Ok(ResolvedSampleAction { action: action.to_owned(), params })
 }
 
 /// The error returned when a value in a group file cannot be resolved for a specific host.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct HostValueResolveError {
+pub(crate) struct HostTemplateError {
     message: String,
     /// The source text or key of the offending value.
     pub(crate) subject: String,
 }
 
-impl HostValueResolveError {
+impl HostTemplateError {
     pub(crate) fn new(message: impl Into<String>, subject: &str) -> Self {
         Self { message: message.into(), subject: subject.to_owned() }
     }
 }
 
-impl fmt::Display for HostValueResolveError {
+impl fmt::Display for HostTemplateError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.message)
     }
 }
 
-impl From<ExpressionError> for HostValueResolveError {
+impl From<ExpressionError> for HostTemplateError {
     fn from(error: ExpressionError) -> Self {
         Self::new(error.to_string(), error.expression())
     }
 }
 
 /// Resolves all parameters except secrets for one host. Named connections are replaced by the group's definitions.
-pub(crate) fn resolve(group: &Group, params: &Value, scope: &ExpressionScope) -> Result<Value, HostValueResolveError> {
-    let fill = |value: &Value| Ok::<Value, HostValueResolveError>(render(value, scope, &Default::default())?.value);
+pub(crate) fn resolve(group: &Group, params: &Value, scope: &ExpressionScope) -> Result<Value, HostTemplateError> {
+    let fill = |value: &Value| Ok::<Value, HostTemplateError>(render(value, scope, &Default::default())?.value);
     let mut params = fill(&render_expectations(params, scope, &Default::default())?)?;
     // Replaces a connection name with its definition, evaluated for the same host as the other parameters.
     let look_up = |slot: &mut Value| {
         let Some(name) = slot.as_str() else { return Ok(()) };
         let connection = group.connections.get(name).ok_or_else(|| {
             let known: Vec<&str> = group.connections.keys().map(String::as_str).collect();
-            HostValueResolveError::new(
+            HostTemplateError::new(
                 format!("unknown connection {name:?} (defined connections: {})", format_names(&known)),
                 name,
             )
         })?;
         *slot = fill(connection)?;
-        Ok::<(), HostValueResolveError>(())
+        Ok::<(), HostTemplateError>(())
     };
-    // A connection is either an action parameter or nested in a probe's `sql` query.
+    // A connection name can appear in two places: in the `connection` parameter of an action, or inside the `sql` query
+    // of a probe.
     if let Some(slot) = params.get_mut("connection") {
         look_up(slot)?;
     }
@@ -224,16 +225,16 @@ pub(crate) fn resolve(group: &Group, params: &Value, scope: &ExpressionScope) ->
 pub fn data_loss_hosts_for_plan(group: &Group, plan: &ExecutionPlan) -> FailoverHosts {
     let forced_hosts = plan.losing_hosts();
     let mut failover_hosts = data_loss_hosts(group, &plan.old, plan.new.as_ref());
-    // A forced PostgreSQL promotion runs on the database server's own host. Ignore PostgreSQL status samples that are
-    // not taken on such a host, because they describe unrelated databases.
+    // Ignore PostgreSQL status queries that run on none of the hosts where the plan forces a promotion. A promotion
+    // runs on the database server's own host, so those queries describe unrelated databases.
     let is_postgresql = |name: &SampleName| {
         group.samples[name].action_and_params().is_some_and(|(action, _)| action == POSTGRESQL_STATE_ACTION)
     };
     failover_hosts
         .sampled_hosts
         .retain(|name, hosts| !is_postgresql(name) || hosts.iter().any(|host| forced_hosts.contains(host)));
-    // Use the hosts that run the forced action as the failover target only if Baton samples the status of at least one
-    // of them. Otherwise the action may be managing a database on another machine.
+    // The hosts that run the data-losing action count as the failover target only if Baton polls the status of at least
+    // one of them. Otherwise the action may be managing a database on another machine.
     let mut sampled_hosts = group.samples.values().flat_map(|sample| group.hosts_with_role(&sample.on));
     match sampled_hosts.any(|host| forced_hosts.contains(host)) {
         true => FailoverHosts { target: forced_hosts, ..failover_hosts },

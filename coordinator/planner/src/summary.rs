@@ -55,7 +55,8 @@ pub fn summarize(plan: &ExecutionPlan) -> String {
 /// Returns one sentence per member or shared host whose data a step overwrites.
 fn describe_overwrites(plan: &ExecutionPlan) -> String {
     let mut data = plan.overwritten_data();
-    // Sort so that, if several steps overwrite the same data, `dedup_by_key` keeps a step that saves no backup copy.
+    // If several steps overwrite the same data, the summary must show a step that saves no backup. Sort those steps
+    // first, because `dedup_by_key` keeps the first entry.
     let is_saved =
         |entry: &OverwrittenData<'_>| entry.step.overwrite.as_ref().map(|declared| declared.saved_to.is_some());
     data.sort_by_key(|entry| (entry.owner.clone(), is_saved(entry).is_none(), is_saved(entry)));
@@ -75,7 +76,7 @@ fn describe_overwrites(plan: &ExecutionPlan) -> String {
     data.iter().map(sentence).collect()
 }
 
-/// Describes the members that `role.detached` steps leave detached.
+/// Describes the members that the plan's `role.detached` steps mark as detached (removed from replication).
 fn describe_detached(plan: &ExecutionPlan) -> String {
     let steps = plan.steps().filter(|step| !matches!(step.condition, StepCondition::Never(_)));
     steps

@@ -84,7 +84,8 @@ impl NewPrimaryCandidates<'_> {
                 return Some(format!("it is already primary (epoch {})", self.group_state.epoch));
             }
             let status = self.group_state.member_statuses.get(member);
-            // A detached member is eligible if the runbook rejoins it first. A lost member is not.
+            // A detached member (one removed from replication) is eligible if the runbook first rejoins it as a
+            // standby. A member that was declared lost is never eligible.
             let status = status.filter(|status| !(self.runbook.rejoins_target() && status.can_rejoin()));
             reasons.extend(status.map(|status| format!("it is {status}")));
         }
@@ -120,9 +121,9 @@ impl NewPrimaryCandidates<'_> {
         entries.join(", ")
     }
 
-    /// Builds the remedy text for a target selection error. If a member is excluded only by rules that can be
-    /// overridden, the text lists the `--override` options needed. Only `requested` is considered if it is given;
-    /// otherwise all members are.
+    /// Builds the advice for an error in choosing the new primary. If a member is ineligible only because of rules that
+    /// can be overridden, the advice lists the `--override` options needed. If `requested` is given, only that member
+    /// is considered.
     fn remedy(&self, default_remedy: &str, requested: Option<&MemberName>) -> String {
         let is_usable = |member: &&MemberName| {
             let status = self.group_state.member_statuses.get(*member);

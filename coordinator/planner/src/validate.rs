@@ -1,9 +1,9 @@
 //! Validates a group by planning each runbook, so that errors show at `baton apply` and not during an incident.
 //!
-//! Each runbook is bound by the same code as a real plan, for every direction in which the role can move. Values that
-//! only an operator or another run can supply (required inputs, facts) stay unknown and cause no error. Neither does a
-//! direction that the runbook's own rules reject. If a runbook can be planned in at least one scenario, errors in the
-//! others are warnings.
+//! Validation uses the same code as a real plan. It plans each runbook for every direction, that is, every pair of old
+//! and new primary. Directions that the runbook's own rules reject are skipped. Required inputs, and values saved by
+//! earlier runs (facts), stay unknown and cause no error. If a runbook can be planned in at least one scenario, its
+//! errors in the other scenarios are only warnings.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -160,9 +160,9 @@ impl RunbookValidator<'_> {
                 tried += 1;
                 skipped += usize::from(*budget == 0);
                 let is_valid = match facts {
-                    // This scenario assumes that no earlier run has stored any facts, which may be false at run time.
-                    // Count it as valid only if it has no errors. A separate scenario with unknown facts checks the
-                    // rest of the runbook.
+                    // This scenario assumes that earlier runs have saved no values (facts), so its errors may not occur
+                    // at run time. Even so, it counts as valid only if it has no errors at all. The rest of the runbook
+                    // is checked by a separate scenario that treats the facts as unknown.
                     StoredFactsAssumption::AssumedEmpty if reads_facts => faults.is_empty(),
                     _ => !faults.iter().any(|fault| fault.is_certain),
                 };

@@ -1,6 +1,7 @@
-//! The run that automatic failover would start for a group: its plan, and any blockers.
+//! Plans the run that automatic failover would start for a group, and finds anything that would block it.
 //!
-//! Both `leader/automatic_failover` and the status use this, so that operators see a blocker before an incident.
+//! `leader/automatic_failover` uses this to start the run. The group status uses it too, so that operators see a
+//! blocker before an incident.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +39,7 @@ pub fn plan(
 }
 
 /// Returns a warning if automatic failover is enabled but blocked. Returns `None` if the group status already shows the
-/// cause, such as an open run, a pause or a detached member.
+/// cause, such as an unfinished run, a pause, or a member that is detached from replication.
 pub fn warning(group: &state::Group, definition: &Group, now: Moment) -> Option<String> {
     let Some(AutomaticFailoverSetting::Policy(policy)) = &definition.automatic else { return None };
     let detached = |condition: &MemberUnavailability| matches!(condition, MemberUnavailability::Detached { .. });
@@ -56,8 +57,8 @@ pub fn warning(group: &state::Group, definition: &Group, now: Moment) -> Option<
 
 /// Returns the reason why the group would not fail over automatically, or `None` if nothing prevents it.
 ///
-/// `unproven` is the reason, if any, why an unreachable primary host would prevent the failover. `refusal` checks
-/// whether a plan may start, as in [`find_blocker`].
+/// `unproven` is set if the group could not fail over when the primary's host is unreachable, and says why. The
+/// `refusal` callback checks whether a plan may start, as in [`find_blocker`].
 pub fn inactive_reason(
     group: &state::Group,
     definition: &Group,
@@ -85,8 +86,8 @@ pub fn inactive_reason(
     }
 }
 
-/// Describes the failover that a policy in observe mode would have started, and any reason why it could not have
-/// started.
+/// Describes the failover that would have started if the policy were not in observe mode, which only reports. Includes
+/// anything that would have blocked that failover.
 pub fn describe_observed(policy: &FailoverPolicy, evidence: &str, blocker: Option<&str>) -> String {
     let suffix = blocker.map(|reason| format!("; but it was blocked: {reason}")).unwrap_or_default();
     format!("would have started {}: {evidence}{suffix}", policy.runbook)

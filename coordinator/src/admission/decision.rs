@@ -1,4 +1,5 @@
-//! Pure admission rules: computes the reasons against starting a plan from its trigger and the evidence.
+//! Computes the reasons why a run must not start, from its plan, its initiator and the evidence gathered about the
+//! hosts. No I/O.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -73,7 +74,8 @@ impl RunAdmissionDecision {
         self.blockers.len() == 1 && !self.failures_after_transfer.is_empty()
     }
 
-    /// The first blocker, or else the reason why the failover target is not ready.
+    /// Returns the first error that prevents the run from starting. If there is none, returns the reason why the
+    /// failover target is not ready, if any.
     pub fn first_blocker_or_unready_target(self) -> Option<Fault> {
         self.blockers.into_iter().next().or(self.unready_target)
     }
@@ -186,8 +188,9 @@ fn target_problem<'a>(
     let is_harmless = match problem {
         StandbyProblem::NotSampled => true,
         StandbyProblem::Disconnected => plan.kind == RunbookKind::Forced,
-        // A lagging standby is acceptable if the run verifies that no data is lost. The WAL that it has not applied
-        // must either be on the standby already, or be readable from the stopped primary.
+        // A lagging standby is acceptable if the run itself verifies that no data is lost. For that, the WAL that the
+        // standby has not replayed must be available: either the standby has already received it, or it can be read
+        // from the stopped primary.
         StandbyProblem::Stale | StandbyProblem::Lagging => {
             let is_hung = primary_role == Some(ReplicationRole::Unknown) && evidence.can_stop_old_primary;
             let is_available = is_hung
@@ -195,8 +198,8 @@ fn target_problem<'a>(
                 || target.status.mode == Some(ReplicationMode::Synchronous);
             plan.kind == RunbookKind::Forced && plan.verifies_no_loss() && is_available
         }
-        // A target that already accepts writes is acceptable if this run completes a change of primary. An aborted run
-        // or the database itself must have started that change.
+        // A target that already accepts writes is acceptable if this run only completes a change of primary that is
+        // under way. The change must have been started by an aborted run or by the database itself.
         StandbyProblem::Writable => {
             evidence.continues_aborted_run
                 || (target.status.role, primary_role) == (ReplicationRole::Primary, Some(ReplicationRole::Standby))
@@ -219,8 +222,8 @@ fn target_problem<'a>(
     if is_harmless { None } else { unready(problem, target.status.reason.clone()) }
 }
 
-/// Whether an operator can start the run despite the unready target by accepting data loss. This is false if the target
-/// could not be promoted anyway, or if its data was changed outside replication.
+/// Whether an operator can start the run by accepting data loss, although the target is not ready. This is false if the
+/// target could not be promoted anyway, or if its data was changed outside replication.
 fn is_acceptable_loss(plan: &ExecutionPlan, target: &UnreadyFailoverTarget<'_>) -> bool {
     let can_be_promoted = target.problem != StandbyProblem::Down && target.role != ReplicationRole::Standalone;
     plan.kind == RunbookKind::Forced && !plan.verifies_no_loss() && can_be_promoted
@@ -231,8 +234,11 @@ fn old_primary_refusal(plan: &ExecutionPlan, evidence: &RunAdmissionEvidence<'_>
     let stays_standby = plan.steps().any(|step| matches!(step.work, StepOperation::Transfer { detach_old: false, .. }));
     let primary =
         evidence.replication.get(&plan.old).filter(|_| stays_standby && needs_ready_target(plan, evidence))?;
-    let message =
-        format!("{} could not be a standby after the switchover: {}.", plan.old, primary.cannot_follow.as_ref()?);
+    let message = format!(
+        "the current primary {} would not be able to become a standby after the switchover: {}.",
+        plan.old,
+        primary.cannot_follow.as_ref()?
+    );
     Some(Fault::new(
         "BTN-0262",
         message,
@@ -245,8 +251,8 @@ fn unsaved_overwrites(plan: &ExecutionPlan, evidence: &RunAdmissionEvidence<'_>)
         OverwrittenDataOwner::Member(member) if evidence.with_unreplicated_writes.contains(member) => {
             Some(format!("which may hold the only copy of writes missing on {}", plan.old))
         }
-        // The `catch-up` runbook repeats a step that an earlier run skipped. The member's data may have changed since
-        // then, and the member may even be the primary now.
+        // The `catch-up` runbook runs a step that an earlier run skipped. Overwriting the member's data is a risk now,
+        // because the data may have changed since then. The member may even have become the primary.
         OverwrittenDataOwner::Member(_) if plan.runbook.as_str() == CATCH_UP => {
             Some("whose data may have changed since the step was skipped".to_owned())
         }

@@ -1,9 +1,10 @@
-//! Queries hosts for what a plan would find there now, before a run exists. A dry run covers every step, and a start
-//! only the prechecks that can refuse it. The start of a drill or scheduled run also covers the steps after the role
-//! transfer.
+//! Asks the hosts what a plan's steps would find there now, before a run exists. The queries change nothing on a host.
 //!
-//! The run repeats its prechecks, because conditions may have changed meanwhile. The queries change nothing on a host.
-//! If a host does not respond, the run does not start.
+//! An explicit dry run covers every step. Starting a run covers only the prechecks that can prevent the start. Starting
+//! a drill or scheduled run also covers the steps that follow the move of the primary role. If a host does not respond,
+//! the run does not start.
+//!
+//! The run itself repeats its prechecks, because conditions may have changed in the meantime.
 
 use std::time::Duration;
 
@@ -79,8 +80,8 @@ async fn observe_steps<'a>(
         .await
 }
 
-/// Returns the reason why the dry run skips this task, if any. Only read-only actions are dry-run. A blocking precheck
-/// is never skipped, because the agent prevents it from changing anything.
+/// Returns the reason why the dry run skips this task, if any. The dry run executes only read-only actions. A precheck
+/// that can prevent the run from starting is never skipped, because the agent prevents it from changing anything.
 fn reason_to_skip(step: &PlanStep, task: &PlannedTask) -> Option<String> {
     if step.refusal.is_some() { None } else { sql::dry_run_skip_reason(&task.action, &task.params) }
 }
@@ -99,7 +100,8 @@ fn blocking_prechecks(plan: &ExecutionPlan) -> impl Iterator<Item = (&PlanStep, 
 /// that did not pass.
 pub fn precheck_refusal(plan: &ExecutionPlan, observations: &[TaskDryRunResult]) -> Option<Fault> {
     blocking_prechecks(plan).find_map(|(step, refusal)| {
-        let failures: Vec<String> = step.tasks().iter().filter_map(|task| host_failure(step, &task.host, observations)).collect();
+        let failures: Vec<String> =
+            step.tasks().iter().filter_map(|task| host_failure(step, &task.host, observations)).collect();
         if failures.is_empty() {
             return None;
         }
@@ -120,15 +122,16 @@ pub fn precheck_refusal(plan: &ExecutionPlan, observations: &[TaskDryRunResult])
         let remedy = match &refusal.guard {
             None => format!("{remedy}."),
             Some(guard) => format!(
-                "{remedy}. Or start the run with --override {guard}=REASON: it then halts at that precheck, for you to decide."
+                "{remedy}. Or start the run with --override {guard}=REASON. The run then halts at this \
+                 precheck, and you decide whether to continue."
             ),
         };
         Some(Fault::new("BTN-0106", message, remedy))
     })
 }
 
-/// If a host's policy or a missing secret was the only reason why the precheck failed, returns the first such error.
-/// Its remedy is then more useful than the one in the runbook.
+/// Returns the precheck's first error if all of its failures were caused by a host's policy or by a missing secret. The
+/// advice in that error is then more useful than the advice in the runbook.
 fn policy_fault<'a>(step: &PlanStep, observations: &'a [TaskDryRunResult]) -> Option<&'a Fault> {
     let is_failure =
         |observed: &&TaskDryRunResult| !matches!(observed.observation, Some(DryRunObservation::InPlace { .. }));

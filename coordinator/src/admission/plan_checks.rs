@@ -44,7 +44,7 @@ pub fn check_data_loss_acceptance(
     };
     if !worse.is_empty() {
         let message = format!(
-            "the data-loss estimate has worsened since it was shown: {}. Now {}.",
+            "the data-loss estimate has worsened since it was shown: {}. Current estimate: {}.",
             worse.join("; "),
             estimate.verdict()
         );
@@ -128,8 +128,8 @@ pub fn scheduled_plan_difference(shown: &ExecutionPlan, now: &ExecutionPlan) -> 
     changed.map(|(path, _)| format!("the value of {} has changed", path.join(".")))
 }
 
-/// Returns the group values that steps read only at run time. They are stored in the plan's expression scope, so
-/// comparing the steps alone would miss changes to them.
+/// Returns the values from the group that steps read only at run time. These values are stored in the plan's expression
+/// scope and not in its steps, so comparing the steps of two plans would miss changes to them.
 fn deferred_values(plan: &ExecutionPlan) -> BTreeMap<Vec<String>, Value> {
     let mut read = BTreeMap::new();
     let mut note = |host: Option<&HostName>, expression: &Expression| {
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn scheduled_plan_comparison_detects_changed_run_time_variable() {
+    fn scheduled_plan_differs_if_variable_read_during_the_run_changes() {
         let (_, mut shown) =
             planned(UNFENCED, "steps:\n  - { on: new.database, service.start: { name: db } }\n  - role.transfer: {}\n");
         let StepOperation::Act { tasks } = &mut shown.stages[0].steps[0].work else {

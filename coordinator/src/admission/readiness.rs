@@ -1,8 +1,8 @@
-//! Decides whether a runbook could run if it were started now: which host checks its plan needs, and what their results
-//! mean.
+//! Decides whether a runbook could run if it were started now. Lists the checks that its plan needs on the hosts, and
+//! evaluates their results.
 //!
-//! This module is pure; the leader runs the checks. A runbook that would be rejected at the start is never ready.
-//! Prechecks that hold only during an incident, or that an operator confirms, are listed but do not count against it.
+//! This module does no I/O; the leader runs the checks. A runbook that would be rejected at the start is never ready.
+//! Prechecks that pass only during an incident, or that an operator confirms, are listed but do not affect readiness.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,8 +43,8 @@ pub type HostCheckResults = BTreeMap<HostCheckKey, Result<DryRunObservation, Fau
 #[derive(Debug, Clone, PartialEq)]
 pub struct HostTaskDryRun {
     step: String,
-    /// Whether the task is a precheck, which must pass. Any other task makes the runbook not ready only if it cannot
-    /// run at all.
+    /// Whether the task is a precheck. A precheck must pass for the runbook to be ready. Any other task only has to be
+    /// able to run.
     is_precheck: bool,
     pub task: PlannedTask,
     unreachable: UnreachableHostPolicy,
@@ -52,7 +52,8 @@ pub struct HostTaskDryRun {
     remedy: Option<String>,
 }
 
-/// The plans for one runbook's readiness check, merged over every member that could become primary now.
+/// The errors and host checks for one runbook's readiness check. They are collected from one plan for each member that
+/// could become primary now.
 #[derive(Debug, Default, PartialEq)]
 pub struct RunbookReadinessPlan {
     /// Planning errors, and reasons why a plan would not start.
@@ -124,8 +125,8 @@ pub fn plan(
     }
 }
 
-/// Returns the target members to plan for: all members except the primary and lost members. Returns a single `None` if
-/// the runbook takes no target, or if no member qualifies, in which case the planner reports the error.
+/// Returns the target members to plan for: all members except the primary and those declared lost. Returns `[None]` if
+/// the runbook takes no target. Also returns `[None]` if no member qualifies, so that the planner reports the error.
 fn targets<'a>(group: &state::Group, definition: &'a Group, runbook: &Runbook) -> Vec<Option<&'a MemberName>> {
     let is_lost = |member: &MemberName| matches!(group.standings.get(member), Some(MemberUnavailability::Lost { .. }));
     let others = definition.members.keys().filter(|member| **member != group.primary && !is_lost(member));
@@ -163,7 +164,7 @@ impl RunbookReadinessPlan {
         if let Some(member) = plan.new.as_ref().and_then(|new| definition.members.get(new)) {
             self.successors.extend(member.hosts.values().flat_map(|hosts| hosts.0.iter().cloned()));
         }
-        // A forced runbook assumes that the old primary's hosts are lost.
+        // A forced runbook assumes that the old primary's hosts are lost, so its tasks on those hosts are not checked.
         let is_on_lost_host = |task: &&PlannedTask| {
             plan.kind == RunbookKind::Forced && definition.member_of(&task.host) == Some(&plan.old)
         };
@@ -210,7 +211,8 @@ impl RunbookReadinessPlan {
         let mut problems = self.faults.clone();
         problems.extend(self.checks.iter().filter_map(|check| check.problem(results.get(&check.key())?)));
         problems.extend(drift.iter().filter(|view| self.successors.contains(&view.host)).filter_map(drift_error));
-        // List problems that have no alert of their own first, because they are not reported anywhere else.
+        // Some problems already raise a separate alert. List the others first, because they are not reported anywhere
+        // else.
         problems.sort_by_key(has_own_alert);
         let mut unique: Vec<Fault> = Vec::new();
         for fault in problems {
@@ -271,8 +273,8 @@ impl HostTaskDryRun {
     }
 }
 
-/// Whether the SQL text suggests that the query may write. Periodic readiness checks skip such a query. A real run
-/// executes it once, and the server rolls back its changes.
+/// Whether the SQL text suggests that the query may write. Periodic readiness checks skip such a query. It is still
+/// allowed in a real run, which executes it only once and has the server roll back its changes.
 fn may_write(task: &PlannedTask) -> bool {
     !task.deferred && sql::dry_run_skip_reason(&task.action, &task.params).is_some()
 }

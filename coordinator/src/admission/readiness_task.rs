@@ -1,12 +1,14 @@
 //! Checks whether each group's runbooks are ready to run: plans them, and runs their prechecks on the hosts.
 //!
-//! Each group is checked at fixed wall clock times, so that a new leader continues the schedule. A group is also
-//! checked soon after its file, role or facts change, a run finishes, or an agent reconnects, but never while a run is
-//! open. A runbook counts as not ready only after two consecutive failed checks, because a condition that a run would
-//! wait for may be false briefly.
+//! Each group is checked at fixed wall clock times, so that a new leader continues the schedule. An extra check follows
+//! soon after a run finishes, an agent reconnects, or the group changes (its file, its primary, or the values that runs
+//! have saved). A group is never checked while it has an unfinished run.
 //!
-//! The checks must not delay other work: few hosts are queried concurrently, and planning shares a queue with
-//! operators' requests.
+//! A runbook counts as not ready only after two consecutive failed checks. A single failure may be a brief condition
+//! that a real run would wait out.
+//!
+//! The checks must not delay other work. They query only a few hosts at a time, and their planning waits in the same
+//! queue as operators' requests.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

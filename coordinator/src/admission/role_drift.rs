@@ -1,8 +1,8 @@
-//! Handles a primary that was changed outside Baton (role drift): which runs are refused meanwhile, and the adoption
-//! plan that corrects the record.
+//! Handles a change of primary that was made outside Baton (role drift). Decides which runs to refuse until Baton's
+//! record is corrected, and plans the `baton adopt` run that corrects it.
 //!
-//! A plan based on the stale record would stop the wrong member. The engine does not check this: host samples exist
-//! only in the leader's memory, and an operator may know better.
+//! A plan based on the outdated record would stop the wrong member. The replicated state machine does not check for
+//! this, for two reasons: the hosts' status reports exist only in the leader's memory, and an operator may know better.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -33,11 +33,11 @@ pub fn drift_refusal(state: &ReplicatedState, drift: &PrimaryRoleDrift, plan: &E
     (!drift.is_ambiguous() && !completes_role_move(state, drift, plan)).then(|| Fault::new("BTN-0178", message, remedy))
 }
 
-/// Returns whether the plan completes a failover that has already happened, by recording the actual primary and moving
-/// the applications.
+/// Returns whether the plan only completes a failover that has already happened. Such a plan records the actual primary
+/// and moves the applications to it.
 ///
-/// The recorded primary must be unreachable, or an aborted run must have moved the role. Otherwise an operator must
-/// decide.
+/// This is accepted only if the recorded primary is unreachable, or if an aborted run moved the primary role. In any
+/// other case an operator must decide.
 fn completes_role_move(state: &ReplicatedState, drift: &PrimaryRoleDrift, plan: &ExecutionPlan) -> bool {
     let is_lost = drift.recorded_report == RecordedPrimaryStatus::Unreachable;
     plan.new.as_ref() == Some(&drift.member) && (is_lost || is_from_aborted_run(state, &plan.group, drift))
@@ -59,7 +59,8 @@ pub fn is_blocked_by_drift(plan: &ExecutionPlan) -> bool {
 pub struct ObservedRoleChanges {
     /// Set if a member other than the recorded primary reports that it is primary.
     pub drift: Option<PrimaryRoleDrift>,
-    /// Members that are recorded as detached, but are replicating from the primary again.
+    /// Members that Baton records as detached (removed from replication), but that are replicating from the primary
+    /// again.
     pub rejoined: BTreeSet<MemberName>,
 }
 
@@ -117,8 +118,8 @@ fn resolve_builtin_adoption(
     }
     let is_detached = |condition: &MemberUnavailability| matches!(condition, MemberUnavailability::Detached { .. });
     let runbook = adoption::runbook(&drift, stored.standings.get(&drift.member).is_some_and(is_detached));
-    // Override the safety check that blocks a role transfer while other members are detached. The primary role has
-    // already moved, so waiting for them to rejoin would not help.
+    // A safety check blocks a change of primary while other members are detached from replication. Override it: the
+    // primary has already changed, so waiting for those members to rejoin would not help.
     if stored.standings.iter().any(|(member, condition)| *member != drift.member && is_detached(condition)) {
         let reason = "the role has moved already".to_owned();
         request.overrides.entry("detached".to_owned()).or_insert(reason);
@@ -143,8 +144,10 @@ fn uncertainty_error(group: &Group, drift: &PrimaryRoleDrift) -> Option<Fault> {
         return Some(adoption_error(group, &reason, &remedy));
     }
     let reason = format!("{member} was primary when {host} last responded, but that host is now unreachable");
-    let remedy =
-        format!("Bring that host back and retry. If it is lost, add --to {member}, then fail over from {member}.");
+    let remedy = format!(
+        "Bring that host back and retry. If it is lost, add --to {member} to record that member as primary, \
+         then fail over from {member}."
+    );
     (!drift.is_reachable).then(|| adoption_error(group, &reason, &remedy))
 }
 
@@ -153,8 +156,8 @@ fn adoption_error(group: &Group, reason: &str, remedy: &str) -> Fault {
 }
 
 /// Suggests a runbook to run instead of `baton adopt`, for groups whose applications must move with the primary role.
-/// `baton adopt` only corrects Baton's record. Afterwards no run can target the new primary, because it is already
-/// primary.
+/// `baton adopt` only corrects Baton's record and moves no applications. It is too late to move them afterwards,
+/// because a run cannot target a member that is already primary.
 pub fn suggest_alternative(stored: &state::Group, group: &GroupName, drift: &PrimaryRoleDrift) -> Option<String> {
     let names: Vec<&str> = stored.definition.runbooks.keys().map(|name| name.as_str()).collect();
     let candidates = match drift.recorded_report {

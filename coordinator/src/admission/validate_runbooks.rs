@@ -1,8 +1,8 @@
-//! Validates an applied group by planning its runbooks. A runbook that can never be planned is rejected, unless the
-//! stored group already has the same error.
+//! Validates a group during `baton apply` by planning its runbooks. The group is rejected if one of its runbooks can
+//! never be planned.
 //!
-//! A script that applies the same files every night must not fail because of an existing error. It gets a warning
-//! instead.
+//! If the stored version of the group already has the same error, it is only a warning. Otherwise a script that applies
+//! the same files every night would start to fail.
 
 use std::collections::BTreeMap;
 
@@ -68,7 +68,7 @@ fn file(source: &DefinitionSource) -> ConfigSourceFile<'_> {
     ConfigSourceFile { path: &source.path, text: &source.text }
 }
 
-/// Actions that require feature level 4.
+/// Actions that require feature level 4. The feature level is the cluster-wide compatibility version.
 const LEVEL_4_ACTIONS: [&str; 4] = ["exec.check", "file.digest", "host.room", "wait.pause"];
 /// Parameters of older actions that require feature level 4.
 const LEVEL_4_PARAMETERS: [(&str, &[&str]); 5] = [
@@ -85,8 +85,8 @@ const LEVEL_5_OUTPUT_CHECKS: [(&str, &str); 2] = [("exec.run", "expect"), ("comm
 /// The prefix of the PostgreSQL replication actions, which all require feature level 5.
 const POSTGRESQL_ACTION_PREFIX: &str = "pg.";
 
-/// Returns the cluster feature level that the coordinators need to read the group's files. `None` if Baton's first
-/// release can read them.
+/// Returns the feature level (cluster-wide compatibility version) that the coordinators need to read the group's files.
+/// `None` if Baton's first release can read them.
 pub fn required_level(definition: &GroupDefinition) -> Option<FeatureLevel> {
     let sources = definition.runbooks.values().chain([&definition.source]);
     let roots: Vec<YamlNode> = sources.filter_map(|source| yaml::parse(&source.path, &source.text).ok()).collect();

@@ -1,7 +1,9 @@
-//! The role confirmation sent to an agent with each response: the groups for which the host knows the current primary.
+//! Builds the role confirmation that is sent to an agent with each response. It lists the groups for which the host's
+//! information about the primary is still current.
 //!
-//! Every coordinator sends this, although only the leader renews leases, so a host that cannot reach the leader still
-//! gets it. It covers only quorum-confirmed state, because a partitioned coordinator may know only the old primary.
+//! Only the leader renews leases, but every coordinator sends this confirmation. A host that cannot reach the leader
+//! therefore still gets it. The confirmation uses only state that a quorum has confirmed, because a partitioned
+//! coordinator may know only the old primary.
 
 use std::time::Duration;
 
@@ -12,8 +14,8 @@ use baton_proto::v1::Confirmation;
 
 use crate::{agents::sessions::AgentSessionRegistry, state::replica::StateReplica};
 
-/// Returns the groups for which the host knows the current primary, according to its last lease report. The report's
-/// epoch must equal the group's, because each change of primary increments the epoch.
+/// Returns the groups for which the host's information about the primary is still current. That is the case if the
+/// epoch in the host's last lease report equals the group's epoch, which increases with each change of primary.
 pub fn for_host(log: &RaftLog<StateReplica>, sessions: &AgentSessionRegistry, host: &HostName) -> Confirmation {
     // Read the age of the quorum confirmation before reading the state, so that the state is at least that fresh.
     let Some(ago) = log.quorum_confirmation_age() else { return Confirmation::default() };

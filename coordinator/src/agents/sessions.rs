@@ -39,8 +39,8 @@ const MAX_QUEUED_MESSAGES: usize = 256;
 /// Limit on the chunks of one file that are queued for its reader.
 const MAX_QUEUED_FILE_PARTS: usize = 256;
 
-/// How long agents get to connect before a host without a session counts as unreachable. This is twice an agent's
-/// maximum reconnect delay.
+/// How long to wait for agents to connect. Only after this time does a host without a session count as unreachable. It
+/// is twice an agent's maximum reconnect delay.
 const WARM_UP_PERIOD: Duration = Duration::from_secs(10);
 
 /// A healthy agent reconnects within this time after its connection breaks.
@@ -390,8 +390,8 @@ impl AgentSessionRegistry {
         let state = &mut *locked;
         let Some(session) = state.sessions.get_mut(host).filter(|session| session.id == id) else { return };
         let now = Instant::now();
-        // Check whether two agents use this host name. This must happen before the heartbeat is answered, because the
-        // answer renews the lease.
+        // Check whether two agents are running under this host name. Do so before replying to the heartbeat, because
+        // the reply renews the lease.
         let is_duplicate = state
             .incarnations
             .get_mut(host)

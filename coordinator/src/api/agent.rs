@@ -34,8 +34,8 @@ use crate::{
 const HEARTBEATS_MISSED_MAX: u32 = 5;
 /// Maximum number of coordinator names accepted in an agent's heartbeat. This is more than any cluster has.
 const CONNECTED_COORDINATORS_MAX: usize = 64;
-/// A heartbeat timer that fires later than this shows that the coordinator process itself was stalled. The coordinator
-/// then gets the same amount of time to read pending messages before it disconnects the agent.
+/// If the heartbeat timer fires late by more than this, the coordinator process itself was stalled. It then waits this
+/// long again, to read pending messages before it disconnects the agent.
 const STALL_THRESHOLD: Duration = Duration::from_millis(100);
 /// How long an agent may take for its first message.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
@@ -236,10 +236,11 @@ async fn handle_message(
             let (context, host) = (context.clone(), host.clone());
             tokio::spawn(async move {
                 let _permit = permit;
-                // Retry until the rejection is recorded, because the agent reports a declined task order only once.
+                // The agent reports only once that it declined a task, so retry until that is recorded.
                 while let Err(error) = record(&context, &host, command.clone()).await {
                     tracing::debug!(%error, "cannot record a declined order");
-                    // Give up if this coordinator is no longer leader. The next leader sends the task order again.
+                    // Give up if this coordinator is no longer leader. The next leader sends the task to the agent
+                    // again.
                     if !should_retry(&error, &context) {
                         return;
                     }
@@ -315,11 +316,11 @@ fn require_own_task(host: &HostName, task: TaskId) -> Result<TaskId, Status> {
 /// nothing about the task's outcome.
 fn command_for_declined_order(task: TaskId, fault: Fault, now: Moment) -> Option<LogCommand> {
     match fault.code.as_str() {
-        // Record nothing: the agent follows a newer leader, or has received a newer command for this task. The task
-        // either runs under that newer command or times out.
+        // Record nothing. The agent declined because it follows a newer leader, or has already received a newer command
+        // for this task. The task will either run under that newer command or time out.
         error_code::STALE_LEADER | error_code::UNANNOUNCED_LEADER | error_code::STALE_ORDER => None,
         // The host has already finished this task, but the cluster was recovered from an older state in which the task
-        // is still pending. Record the outcome as unknown, so that aborting the run undoes the task.
+        // is still pending. Record the outcome as unknown. If the run is then aborted, its rollback undoes the task.
         error_code::RUN_FINISHED | error_code::TASK_FINISHED => {
             let remedy = "Check on the host what the step did. Then retry or skip it.".to_owned();
             let report = TaskReport {
@@ -361,8 +362,8 @@ async fn spawn_report(
     });
 }
 
-/// Records and acknowledges the actions that the agent took on its own, without a task order. The agent resends them
-/// until they are acknowledged.
+/// Records and acknowledges the actions that the agent took on its own, without a command from a coordinator. The agent
+/// resends them until they are acknowledged.
 async fn record_interventions(
     context: &Arc<AgentApiContext>,
     host: &HostName,
@@ -442,7 +443,7 @@ mod tests {
 
     /// If pending heartbeats were ignored, a coordinator that stalls for a few seconds would disconnect all its agents.
     #[tokio::test]
-    async fn stalled_coordinator_reads_pending_heartbeats_before_timeout() {
+    async fn stalled_coordinator_reads_pending_heartbeats_before_timing_out_agent() {
         let at = Instant::now();
         std::thread::sleep(STALL_THRESHOLD * 2);
         let heartbeat = async { tokio::time::sleep(STALL_THRESHOLD / 4).await };
@@ -457,7 +458,7 @@ mod tests {
     /// After disaster recovery, the restored state may still wait for a task that ran long ago. If that task were
     /// recorded as declined, aborting the run would not undo it.
     #[test]
-    fn task_declined_as_already_finished_gets_unknown_outcome() {
+    fn task_outcome_is_unknown_if_agent_rejects_it_as_already_finished() {
         let task = TaskId {
             run: "shop-9".parse().expect("a run"),
             step: StepId("1".to_owned()),

@@ -35,7 +35,8 @@ use crate::{
 
 /// Maximum number of group definitions proposed concurrently. Each waits for its own commit.
 const CONCURRENT_DEFINITIONS_MAX: usize = 16;
-/// The reason recorded for pausing automatic failover when a group file enables it after disaster recovery.
+/// The reason that is recorded for pausing automatic failover. The pause applies when a group file enables automatic
+/// failover after a disaster recovery, before the primary has been confirmed.
 const UNCONFIRMED_PRIMARY_REASON: &str = "the primary has not been confirmed since disaster recovery";
 
 /// A group definition to apply, with the request id that makes it idempotent.
@@ -54,16 +55,16 @@ pub(super) fn try_definition(state: &mut ReplicatedState, proposal: &Proposal) -
     let next = LogPosition { index: state.index + 1, term: 0 };
     match apply(state, next, proposal) {
         ProposalResult::Refused { fault } => Err(fault),
-        // Revision 1 counts as "created" even if the group exists, because a retried request must get the original
-        // response.
+        // Report revision 1 as "created" even if the group already exists. The request may be a retry, which must get
+        // the same response as the original.
         ProposalResult::Defined { revision } if before.is_none() || revision == 1 => Ok(("created", revision)),
         ProposalResult::Defined { revision } => Ok(("changed", revision)),
         _ => Ok(("unchanged", before.unwrap_or(0))),
     }
 }
 
-/// Returns the groups for which these files enable automatic failover although their primary has not been confirmed
-/// since disaster recovery.
+/// Returns the groups for which these updates newly enable automatic failover too early: after a disaster recovery, an
+/// operator has not yet confirmed which member is primary.
 fn newly_automatic_unconfirmed_groups(state: &ReplicatedState, updates: &[GroupDefinitionUpdate]) -> Vec<GroupName> {
     let newly_enabled = |updates: &GroupDefinitionUpdate| {
         let LogCommand::DefineGroup { group, definition, .. } = &updates.command else { return None };
@@ -116,7 +117,8 @@ impl OperatorApi {
                 "BTN-0225",
                 format!("cannot apply {}: {name} would lose permission to change the access file.", file.path),
                 &format!(
-                    "Include \"{name}: {{ role: admin }}\" without groups. Another admin can remove that entry later."
+                    "Include \"{name}: {{ role: admin }}\" in the file, without a \"groups\" key. Another \
+                     admin can remove that entry later."
                 ),
             )),
         }
@@ -253,7 +255,7 @@ mod tests {
     /// The applied group file enables automatic failover, and is newer than the backup from which the cluster was
     /// recovered.
     #[test]
-    fn automatic_failover_enabled_after_recovery_starts_paused() {
+    fn enabling_automatic_failover_pauses_it_while_primary_is_unconfirmed() {
         let (group, observes) = stored(&UNFENCED.replace("mode: on", "mode: observe"), FAILOVER);
         let definition = (*stored(UNFENCED, FAILOVER).1.definition).clone();
         let command = LogCommand::DefineGroup { group: group.name.clone(), definition, as_before: None };

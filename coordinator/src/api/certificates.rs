@@ -1,9 +1,10 @@
-//! Relays certificate requests to the CA, and the CA's responses to the requesters. During a CA rotation, also tracks
-//! which CAs each identity trusts.
+//! Relays certificate requests to the certificate authority (CA), and its responses to the requesters. During a CA
+//! rotation, also tracks which CAs each requester trusts.
 //!
 //! A coordinator only stores and forwards these messages. Each is signed by its author, so the recipient would detect
-//! tampering. The messages are kept in memory only, because a requester retries until it gets a response. The CA
-//! rotation is also stored in the data directory, because `baton ca replace` announces its completion only once.
+//! tampering. The messages are kept in memory only, because a requester retries until it gets a response. The exception
+//! is the message that announces a CA rotation. It is also saved in the data directory, because `baton ca replace`
+//! announces its completion only once.
 
 use std::{
     collections::BTreeMap,
@@ -141,7 +142,8 @@ impl CertificatesApi {
         }
     }
 
-    /// Stores a CA rotation. Empty bytes mean that the caller knows of no CA rotation.
+    /// Stores the signed announcement of a CA rotation. Does nothing if `succession` is empty, which means that the
+    /// caller knows of no rotation.
     fn store_ca_rotation(&self, succession: Bytes) -> Result<(), Status> {
         let queue = || self.queue.lock().expect("nothing panics while it holds the requests");
         if succession.is_empty() || queue().ca_rotation == succession {
@@ -268,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn certificate_poll_returns_ca_rotation_and_records_trusted_cas() {
+    fn certificate_poll_exchanges_ca_rotation_data_with_agent() {
         let (mut queue, now) = (CertificateRequestQueue::default(), Instant::now());
         let db1: Identity = "baton://agent/db1".parse().expect("a valid identity");
         let asks = |authorities: &[&str]| AskRequest {

@@ -27,8 +27,9 @@ impl OperatorApi {
 /// Finds the step that `baton confirm` or `baton approve` refers to. If the operator names no step, picks the only step
 /// that is waiting for that command.
 ///
-/// `baton confirm` never answers an approval step. `baton approve` may answer a confirmation step, unless the run still
-/// has an approval step that the operator could mean. For a named step, the engine later checks that it is waiting.
+/// An approval step needs a second person, so `baton confirm` never answers one. `baton approve` may also answer a
+/// confirmation step, but not if the operator could have meant an approval step of the run. If the operator names a
+/// step, the engine checks later that the step is waiting.
 fn resolve_step(run: &Run, named: &str, approves: bool) -> Result<StepId, Fault> {
     if !named.is_empty() {
         let step = StepId(named.to_owned());

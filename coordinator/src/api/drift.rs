@@ -18,8 +18,8 @@ use crate::admission::role_drift::{self, ObservedRoleChanges};
 const SAMPLE_ROUNDS_MAX: usize = 2;
 
 impl OperatorApi {
-    /// Polls the hosts for their current roles before planning the `adopt` runbook, which accepts a primary change made
-    /// outside Baton.
+    /// Polls the hosts for their current roles before the `adopt` runbook is planned. That runbook records a change of
+    /// primary made outside Baton.
     pub(super) async fn refresh_roles_for_adoption(&self, request: &PlanRequest) {
         let Ok(group) = GroupName::new(&*request.group) else { return };
         if request.runbook != ADOPT {
@@ -37,8 +37,8 @@ impl OperatorApi {
         ObservedRoleChanges { drift: self.sampler.drift(group), rejoined: self.sampler.reattached_members(group) }
     }
 
-    /// If the request uses the built-in `adopt` runbook, requires a cluster feature level that supports it. Older
-    /// coordinators do not.
+    /// If the request uses the built-in `adopt` runbook, checks that the cluster's feature level (compatibility
+    /// version) supports it. Older coordinators do not know that runbook.
     pub(super) async fn require_adoption_level(&self, request: &PlanRequest) -> Result<(), Status> {
         if request.runbook != ADOPT {
             return Ok(());
@@ -81,7 +81,7 @@ mod tests {
     use crate::{api::views::tests::api, authorization::VisibleGroups, state::definitions::tests::UNFENCED};
 
     #[tokio::test]
-    async fn external_role_change_blocks_planned_runs_until_adopted() {
+    async fn external_primary_change_blocks_switchover_until_it_is_recorded() {
         let sample = "{ on: database, action: { service.running: { name: db } }, primary: is_primary }";
         let directory = tempfile::tempdir().expect("a directory");
         let api = api(directory.path(), &format!("{UNFENCED}samples: {{ db: {sample} }}\n")).await;

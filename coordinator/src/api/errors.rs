@@ -51,10 +51,10 @@ pub(super) fn run_not_found(state: &ReplicatedState, id: &RunId) -> Status {
     error_status("BTN-0111", message, "List the runs with \"baton runs\".")
 }
 
-/// Returns the time of the disaster recovery in which the run may have been lost, if any.
+/// If the run may have been lost in a disaster recovery, returns the time of that recovery.
 ///
-/// Recovery advances the run counter to a multiple of 1000. A run may therefore be lost if a multiple of 1000 lies
-/// between its number and the next known run.
+/// A recovery advances the run counter to a multiple of 1000. So if there is a multiple of 1000 between this run's
+/// number and that of the next known run, the run may have been lost.
 fn lost_in_recovery(state: &ReplicatedState, id: &RunId) -> Option<Moment> {
     let (recovery, group) = (state.last_recovery?, state.groups.get(&id.group)?);
     let retained = state.runs.keys().filter(|run| run.group == id.group).map(|run| run.number);
@@ -95,7 +95,7 @@ fn status_of_log(error: ProposeError) -> Status {
         | ProposeError::Stopped(_) => Status::unavailable(error.to_string()),
         ProposeError::TooLarge { bytes, limit } => fault::to_status(&Fault::new(
             "BTN-0142",
-            format!("the change of {bytes} bytes exceeds the log entry limit of {limit}."),
+            format!("the change is too large: it needs {bytes} bytes, and the Raft log entry limit is {limit} bytes."),
             "Split the files, or shorten the plan.",
         )),
     }
@@ -154,7 +154,7 @@ mod tests {
 
     /// The restored backup contains runs 1 to 17. Run 18 was in progress when all coordinators were lost.
     #[test]
-    fn run_lost_in_recovery_is_not_reported_as_finished() {
+    fn run_lost_in_disaster_recovery_is_not_reported_as_finished() {
         let mut state = state_after_runs(1040);
         state.last_recovery = Some(RecoveryRecord { at: Moment(0), leap: 100, provisional: false });
         let ended = |number: u64| FinishedRunSummary {

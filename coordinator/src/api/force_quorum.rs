@@ -26,7 +26,7 @@ struct QuorumEvidence {
     /// This coordinator's name.
     own_name: String,
     is_voter: bool,
-    /// The reason why a reachable peer has quarantined this coordinator, if one has.
+    /// Set if a reachable peer excludes this coordinator from Raft traffic (quarantine). Holds the reason.
     quarantined: Option<PeerQuarantineReason>,
     last_position: (u64, u64),
     /// The other coordinators by name. Each entry says whether the coordinator is a voter and, if it is reachable,
@@ -163,11 +163,12 @@ fn check_force_quorum(evidence: &QuorumEvidence, gone: &[String], unheard: u32) 
     }
     if let Some(reason) = quarantined {
         let message =
-            format!("cannot force quorum on {own}: another coordinator is running and has excluded it: {reason}.");
+            format!("cannot force quorum on {own}, because another running coordinator has excluded it: {reason}.");
         return refused(
             "BTN-0295",
             message,
-            "The cluster continues without it. Run \"baton cluster members\" against another coordinator.",
+            "The cluster continues without the excluded coordinator. Run \"baton cluster members\" against \
+             another coordinator.",
         );
     }
     if others.is_empty() {
@@ -192,14 +193,15 @@ fn check_force_quorum(evidence: &QuorumEvidence, gone: &[String], unheard: u32) 
             unreachable.join(", "),
             gone.join(", ")
         );
-        let remedy = "List all unreachable coordinators with --gone. Do so only if none can return with its disk, \
-             because it could restore the old quorum.";
+        let remedy = "List all unreachable coordinators with --gone. Do so only if their disks are permanently lost: if \
+         they come back with their data, they could restore the old quorum.";
         return refused("BTN-0295", message, remedy);
     }
     let ahead = others.iter().filter_map(|(name, (_, end))| Some((name, (*end)?))).filter(|(_, other)| other > end);
     if let Some((name, (_, index))) = ahead.max_by_key(|(_, end)| *end) {
         let message = format!(
-            "cannot force quorum on {own}: {name} has a newer Raft log (last entry {index}, compared with {}).",
+            "cannot force quorum on {own}: {name} has a newer Raft log (last entry {index}, compared with \
+             {} on {own}).",
             end.1
         );
         return refused("BTN-0298", message, "Run force-quorum for that coordinator instead.");

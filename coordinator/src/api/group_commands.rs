@@ -26,8 +26,8 @@ use crate::{
     views::health,
 };
 
-/// The request value for `--anyway`. It lets an operator declare a connected member lost, or confirm a primary while
-/// another member is serving.
+/// The value that a request carries for `--anyway`. With it, an operator can declare a member lost although it is
+/// connected, or confirm one member as primary although another is serving.
 pub(super) const ANYWAY_GUARD: &str = "anyway";
 
 impl OperatorApi {
@@ -36,7 +36,8 @@ impl OperatorApi {
     pub(super) fn check_declare_lost(&self, group: &GroupName, member: &MemberName) -> Result<(), Status> {
         let stored = self.log.with(|replica| replica.state.groups.get(group).cloned());
         let hosts = stored.and_then(|stored| {
-            // Check only a standby of an idle group. The engine reports the errors for all other cases.
+            // This check applies only to a standby in a group with no unfinished run. The engine reports the errors for
+            // all other cases.
             let is_standby = *member != stored.primary && !stored.standings.contains_key(member);
             if stored.open_run.is_some() || !is_standby {
                 return None;
@@ -63,7 +64,8 @@ impl OperatorApi {
     /// primary. An unreachable host counts as serving until its last lease has certainly expired.
     pub(super) fn check_confirm_primary(&self, group: &GroupName, member: &MemberName) -> Result<(), Status> {
         let stored = self.log.with(|replica| replica.state.groups.get(group).cloned());
-        // Check only a group whose primary is unconfirmed. The engine reports the errors for all other cases.
+        // This check applies only if the group's primary has not been confirmed since disaster recovery. The engine
+        // reports the errors for all other cases.
         let Some(stored) = stored.filter(|stored| stored.unsettled.is_some()) else { return Ok(()) };
         let Ok(definition) = definitions::group_of(&stored) else { return Ok(()) };
         let components = health::components(group, &definition, &self.sessions);
@@ -104,7 +106,7 @@ impl OperatorApi {
                 "cannot confirm the primary yet: {host} has not reported on {group} and may hold its lease for \
              another {remaining}."
             ),
-            "Retry when the lease has expired. If you are sure that no exclusive component runs on that \
+            "Retry when the lease has expired. If you are sure that no primary-only component runs on that \
              host, pass --anyway.",
         ))
     }
@@ -124,8 +126,9 @@ impl OperatorApi {
         })
     }
 
-    /// Builds the response to a group command. If the command enables automatic failover, the response says why the
-    /// group still cannot fail over, if it cannot. It also names an aborted run that no longer blocks failover.
+    /// Builds the response to an operator's command for a group. If the command enables automatic failover, the
+    /// response adds two things where they apply: the reason why the group still cannot fail over, and the aborted run
+    /// that no longer blocks failover.
     pub(super) fn group_command_response(&self, request: &ActRequest) -> Value {
         let enables = request.verb == "auto" && request.guard != AutomaticFailoverAction::Pause.as_str();
         let mut response = json!({ "done": true });
@@ -160,7 +163,8 @@ fn is_up(view: &ComponentView) -> bool {
         && matches!(view.health, Some(ComponentHealth::Healthy | ComponentHealth::Intruding))
 }
 
-/// Among the hosts of the other members, returns the one whose lease may last longest, with the lease's remaining time.
+/// Looks at the hosts of all members except `member`, and returns the host whose lease may last longest. Also returns
+/// the remaining time of that lease.
 fn longest_remaining_lease(
     stored: &state::Group,
     member: &MemberName,
@@ -185,7 +189,7 @@ pub(super) fn parse_auto_command(command: &str) -> Result<AutomaticFailoverActio
     let commands = [AutomaticFailoverAction::Pause, AutomaticFailoverAction::Resume, AutomaticFailoverAction::Rearm];
     let known = commands.into_iter().find(|known| known.as_str() == command);
     known.ok_or_else(|| {
-        error_status("BTN-0149", format!("unknown auto command {command:?}."), "Use pause, resume or rearm.")
+        error_status("BTN-0149", format!("unknown \"baton auto\" command {command:?}."), "Use pause, resume or rearm.")
     })
 }
 
@@ -250,7 +254,7 @@ mod tests {
     use crate::state::definitions::tests::{UNFENCED, stored};
 
     #[test]
-    fn only_ineffective_overrides_produce_warnings() {
+    fn safety_check_override_warns_only_if_it_has_no_effect() {
         let warning = |file: &str, failover: &str| {
             let (definition, group) = stored(file, failover);
             let request = PlanRequest {

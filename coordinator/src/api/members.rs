@@ -69,8 +69,9 @@ impl OperatorApi {
         Ok(MembershipChangeView { plan: Vec::new(), done, waits, cluster: self.cluster_view().await })
     }
 
-    /// Records the author and reason of a membership change in the audit trail. The change proceeds even if the
-    /// cluster's feature level is too old for this record, because removing a dead coordinator must always be possible.
+    /// Records the author and reason of a membership change in the audit trail. The change proceeds even if this fails,
+    /// for example because the cluster's compatibility version (feature level) is too old for the record. Removing a
+    /// dead coordinator must always be possible.
     async fn record_membership_change(&self, actor: ChangeActor, request: &ClusterRequest) {
         let what = format!("{} {}", request.verb, request.names.join(" "));
         tracing::info!(who = %actor, reason = request.reason, "changing cluster membership: {what}");
@@ -209,7 +210,7 @@ fn parse_membership_change(request: &ClusterRequest) -> Result<MembershipChange,
         (verb, names) => Err(error_status(
             "BTN-0149",
             format!("\"cluster {verb}\" does not accept {} coordinator names.", names.len()),
-            "Name the coordinators: add C4, replace C2 [C4], remove C4.",
+            "Name the coordinators, as in \"add C4\", \"replace C2\", \"replace C2 C4\" or \"remove C4\".",
         )),
     }
 }

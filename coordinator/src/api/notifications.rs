@@ -13,7 +13,7 @@ use baton_model::{
     lint::{ConfigFileKind, check_values, detect_file_kind},
     notifications::{NotificationConfig, NotificationSeverity},
     parse::parse_notices,
-    view::AppliedNotifications,
+    view::AppliedNotificationConfig,
 };
 use baton_wire::fault::to_status;
 use bytes::Bytes;
@@ -53,7 +53,7 @@ impl OperatorApi {
         reason: &str,
         id: Option<&str>,
         update: NotificationsUpdate,
-    ) -> Result<AppliedNotifications, Status> {
+    ) -> Result<AppliedNotificationConfig, Status> {
         let NotificationsUpdate { source, notices } = update;
         let events = notices.channels.values().any(|channel| channel.from == NotificationSeverity::Info);
         let (known, mut warnings) = self.log.with(|replica| {
@@ -72,7 +72,7 @@ impl OperatorApi {
             Some(_) => "changed",
         };
         let Some(id) = id else {
-            return Ok(AppliedNotifications {
+            return Ok(AppliedNotificationConfig {
                 change: change.to_owned(),
                 revision: revision + u64::from(!is_same),
                 warnings,
@@ -84,7 +84,7 @@ impl OperatorApi {
         if let ProposalResult::Defined { revision: defined } = answer {
             revision = defined;
         }
-        Ok(AppliedNotifications { change: change.to_owned(), revision, warnings })
+        Ok(AppliedNotificationConfig { change: change.to_owned(), revision, warnings })
     }
 
     /// Makes every coordinator send a test notification to a channel.

@@ -112,8 +112,8 @@ impl OperatorApi {
             replica.state.groups.get(name).cloned().ok_or_else(|| {
                 let known: Vec<&str> = replica.state.groups.keys().map(GroupName::as_str).collect();
                 let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
-                // List the known groups only if there is no access file. With one, the operator may not be allowed to
-                // see all groups.
+                // List the known groups only if no access file restricts what operators may see. Otherwise the list
+                // could reveal groups that are hidden from this operator.
                 let known = replica.state.access.is_none().then(|| format!(" (known: {known})"));
                 error_status(
                     "BTN-0110",
@@ -261,8 +261,8 @@ impl Operator for OperatorApi {
     }
 
     async fn act(&self, request: Request<ActRequest>) -> GrpcResult<ActReply> {
-        // Every command requires at least the operator role that may control runs. If the caller lacks that role, check
-        // again so that the error names the role that this particular command needs.
+        // First check the role that is needed to control runs, because every command requires at least that. If the
+        // caller lacks it, repeat the check for this particular command, so that the error names the right role.
         let actor = self.caller(&request, OperatorApiCall::ControlRun.required_role());
         let actor = actor.or_else(|_| self.caller(&request, self.call_of(request.get_ref()).required_role()))?;
         // Wait for up-to-date state, because the required permission depends on the step that the command refers to.
@@ -429,8 +429,9 @@ impl Operator for OperatorApi {
 
     async fn cluster(&self, request: Request<ClusterRequest>) -> GrpcResult<Document> {
         let actor = self.caller(&request, OperatorApiCall::Cluster.required_role())?;
-        // Only a leader enforces the access file, because only a leader is sure to have the latest version. This also
-        // keeps the file from locking out an admin who is repairing a cluster without a leader.
+        // Only a leader enforces the access file (the per-operator permissions), because only a leader is sure to have
+        // the latest version. As a result, the file cannot lock out an admin who is repairing a cluster that has no
+        // leader.
         if self.log.leadership().borrow().ready {
             self.authorize(&actor, OperatorApiCall::Cluster, AuthorizationTarget::default())?;
         }

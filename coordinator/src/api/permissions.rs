@@ -1,4 +1,5 @@
-//! Applies the permission table and the access file to operator API calls.
+//! Authorizes operator API calls. It checks the role that each call requires, and the per-operator permissions in the
+//! access file.
 
 use std::sync::Arc;
 
@@ -70,7 +71,7 @@ impl OperatorApi {
         authorize(&self.log, actor, call, target)
     }
 
-    /// Refuses a command that would reach a host which the access file does not grant to the caller.
+    /// Refuses a command for a group if the access file does not allow the caller to use all of the group's hosts.
     fn authorize_hosts(&self, actor: &ChangeActor, group: &GroupName) -> Result<(), Status> {
         let refused = self.log.with(|replica| host_access::check_run(&replica.state, name_of(actor), group));
         refused.map_or(Ok(()), |fault| Err(to_status(&fault)))
@@ -193,8 +194,8 @@ impl OperatorApi {
             let drills = group.as_ref().filter(|_| request.verb == "drill").and_then(|group| self.drills(group).ok());
             let runbooks: Vec<RunbookName> = match (plan_request, drills) {
                 (Some(plan_request), _) => RunbookName::new(&*plan_request.runbook).into_iter().collect(),
-                // A drill needs permission for both its outbound and its failback runbook. An operator who may not fail
-                // back must not move the primary away.
+                // A drill moves the primary away with one runbook and back with another, and the operator needs
+                // permission for both. An operator who may not move the primary back must not move it away.
                 (None, Some(drills)) => vec![drills.there, drills.back],
                 (None, None) => {
                     self.with_scheduled_run(&request.group, |booking| booking.runbook.clone()).into_iter().collect()
@@ -215,8 +216,8 @@ impl OperatorApi {
         if call == OperatorApiCall::Approve { self.check_second_person(actor, &run) } else { Ok(()) }
     }
 
-    /// Refuses an approval by the person who started the run. The access file may give one person several operator
-    /// names, which the engine cannot detect.
+    /// Refuses an approval by the person who started the run. One person may have several operator names, which the
+    /// access file links. The engine compares only names, so it cannot detect this.
     fn check_second_person(&self, actor: &ChangeActor, run: &RunId) -> Result<(), Status> {
         let started = self.log.with(|replica| replica.state.runs.get(run).map(|run| run.started.who.clone()));
         let (Some(access), Some(ChangeActor::Operator(started))) = (self.access(), started) else { return Ok(()) };
@@ -225,7 +226,8 @@ impl OperatorApi {
             return Ok(());
         }
         let message = format!(
-            "{run} needs approval by a second person: {started} started it, and is the same person as {actor}."
+            "{run} needs approval by a second person: {started} started it, and the access file lists that \
+             operator as the same person as {actor}."
         );
         let remedy = "Ask someone else with the role approver or admin to approve it.";
         Err(to_status(&Fault::new("BTN-0117", message, remedy)))

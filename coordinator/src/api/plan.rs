@@ -172,9 +172,9 @@ impl OperatorApi {
         }
     }
 
-    /// Estimates the data that a plan would lose, from the latest replication status samples. Returns `None` if the
-    /// plan loses no data. Also returns `None` if the operator need not accept a loss and no sample provides an
-    /// estimate.
+    /// Estimates the data that a plan would lose, from the latest replication status of the hosts. Returns `None` if
+    /// the plan loses no data. Also returns `None` if there is no status to estimate from and the plan does not require
+    /// the operator to accept data loss.
     fn estimate_data_loss(
         &self,
         plan: &ExecutionPlan,

@@ -24,10 +24,10 @@ use super::{
 };
 use crate::proposer::ProposalError;
 
-/// The cluster feature level from which certificate revocations carry an ID.
+/// The feature level (cluster-wide compatibility version) from which each certificate revocation has an ID.
 const REVOCATION_IDS: FeatureLevel = GatedClusterFeature::RevocationIds.level();
-/// How long a disaster recovery counts as recent. During this time, an operator may be repeating a revocation that the
-/// recovery lost.
+/// How long a disaster recovery counts as recent. A recovery can lose revocations, so during this time a request to
+/// revoke may be a repeat of a lost one.
 const RECENT_RECOVERY: TimeSpan = TimeSpan::from_secs(30 * 86_400);
 
 impl OperatorApi {
@@ -64,16 +64,16 @@ impl OperatorApi {
         self.log.with(|replica| replica.state.revocation_ids.get(subject.as_str()).cloned())
     }
 
-    /// Returns the ID for a new revocation, or `None` to revoke by issue time. Older coordinators and older `baton`
-    /// versions do not support revocation IDs.
+    /// Returns the ID for a new revocation. Returns `None` if the certificates must instead be revoked by their issue
+    /// time, because older coordinators and older `baton` versions do not support revocation IDs.
     async fn revocation_id(
         &self,
         subject: &CertificateSubject,
         request: &ActRequest,
     ) -> Result<Option<RevocationId>, Status> {
         if request.revocation_id.is_empty() {
-            // The request has no ID. If an earlier revocation of this identity had one, generate a new ID, because
-            // revoking by issue time could make a revoked certificate valid again.
+            // The request has no revocation ID. Generate one if this identity was revoked by ID before. Switching back
+            // to revoking by issue time could make a revoked certificate valid again.
             return Ok(self
                 .stored_revocation_id(subject)
                 .map(|_| RevocationId::generate(&RandomSource::from_system())));
@@ -86,9 +86,9 @@ impl OperatorApi {
         }
     }
 
-    /// Refuses the revocation if the identity's certificate was issued after an earlier revocation that this cluster
-    /// does not know. This happens when restoring a backup loses the earlier revocation, and protects the replacement
-    /// certificate.
+    /// Protects a replacement certificate from being revoked by mistake. Restoring a backup can lose a revocation, and
+    /// an operator may then repeat it. The request is refused if the identity's current certificate was issued after a
+    /// revocation that this cluster does not know.
     fn check_replacement(&self, subject: &CertificateSubject, id: Option<RevocationId>) -> Result<(), Status> {
         let presented = self.reachability.tls().and_then(|tls| tls.presented_revocation(subject));
         let is_known = |id: String| {
@@ -201,7 +201,8 @@ mod tests {
             ("ana", "coordinator/c9", true),
             ("ana", "agent/db1", false),
             ("ana", "coordinator/c1", false),
-            // The requests above have made both of these identities known.
+            // Both of these identities are known by now: the requests above revoked `agent/bd1`, and were made by
+            // `ana`.
             ("ben", "agent/bd1", false),
             ("ben", "operator/ana", false),
         ] {

@@ -37,13 +37,12 @@ use crate::{
     views,
 };
 
-/// The value of a request's `guard` field which means that the scheduled run may start only if it is predicted to
-/// complete.
+/// If a request's `guard` field has this value, the scheduled run starts only if it is predicted to complete.
 const MUST_COMPLETE_GUARD: &str = "end";
 
 impl OperatorApi {
-    /// Schedules a run. Repeating a request id has no further effect. If the request's `guard` is `end`, the run does
-    /// not start while it is predicted to halt after the role transfer.
+    /// Schedules a run. Repeating a request id has no further effect. If the request's `guard` is
+    /// [`MUST_COMPLETE_GUARD`], the run starts only if no step is predicted to fail after the primary role has moved.
     pub(super) async fn schedule_run(&self, actor: ChangeActor, request: ActRequest) -> Result<Bytes, Status> {
         let start = request.start.unwrap_or_default();
         let plan_request =
@@ -65,7 +64,7 @@ impl OperatorApi {
         let not_scheduled = || {
             error_status(
                 "BTN-0353",
-                format!("the run of {} is no longer scheduled.", plan_request.group),
+                format!("the run of group {} is no longer scheduled.", plan_request.group),
                 "List scheduled runs with \"baton schedule list\".",
             )
         };
@@ -104,13 +103,15 @@ impl OperatorApi {
                 if !self.is_already_done(actor, &request.request_id) {
                     self.check_drill_can_start(&group, &drills).await?;
                 }
-                // Use the earlier of the local time and the time that a majority of coordinators report. The scheduler
-                // goes by the majority's time, so a fast local clock would delay the drill.
+                // Schedule the drill for the earlier of two times: the local time, and the time according to a majority
+                // of coordinators. The scheduler uses the majority's time, so a local clock that is ahead would
+                // otherwise delay the drill.
                 let (now, time) = (self.proposer.now(), self.reachability.quick_snapshot().await.time());
                 Ok(schedule_drill_command(&group, &drills, time.map_or(now, |time| time.min(now))))
             }
             "put-off" => {
-                // Check that the group has drills, or a mistyped group name would be reported as postponed.
+                // Check that the group exists and has drills. Otherwise the command would report success for a mistyped
+                // group name.
                 self.drills(&group)?;
                 Ok(LogCommand::PutOffDrill { group })
             }
@@ -133,8 +134,8 @@ impl OperatorApi {
         };
         let trigger = RunTrigger::Scheduled { must_complete: true };
         let decision = self.admission().check_start(&plan, trigger).await;
-        // A prediction that the run will halt after the role transfer is not returned here. It is reported below, with
-        // the drill's own error code.
+        // If the only blocker is a step that is predicted to fail after the primary role has moved, do not return it
+        // yet. It is reported below, with the drill's own error code.
         let (halts, blocker) = (decision.only_predicts_failure(), decision.first_blocker());
         if let Some(fault) = self.log.with(paused).or_else(|| blocker.clone().filter(|_| !halts)) {
             return Err(to_status(&fault));
@@ -355,7 +356,7 @@ mod tests {
         let starts = "  - { on: new.database, service.start: { name: db } }\n";
         let request =
             define_bank_group(&api, &format!("runbook: failover\nsteps:\n  - role.transfer: {{}}\n{starts}")).await;
-        // The new primary's host is unreachable.
+        // Connect only the agent of `db1`, so that the new primary's host is unreachable.
         api.sessions.open(&"db1".parse().expect("a name"), Hello::default());
         let refused = api
             .drill_command(&ChangeActor::Operator("ana".to_owned()), &request)
@@ -367,7 +368,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn predicted_failure_blocks_scheduled_run_only_if_completion_is_required() {
+    async fn scheduled_run_predicted_to_halt_is_blocked_only_if_marked_must_complete() {
         let directory = tempfile::tempdir().expect("a directory");
         let api = api(directory.path(), UNFENCED).await;
         api.proposer.raise_level().await.expect("the feature level is raised");

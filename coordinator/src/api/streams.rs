@@ -54,8 +54,8 @@ impl OperatorApi {
                 return;
             }
             let started = Instant::now();
-            // Track only the last log entry of the run's own group, because entries of other groups do not change the
-            // run's view.
+            // Compare the index of the last Raft log entry that changed this run's group. Entries for other groups do
+            // not change the run's view.
             let now = (self.log.with(|replica| replica.last_change_index(&id.group)), session_version);
             if sent_version != Some(now) {
                 let update = blocking::run_queued(|| {

@@ -349,7 +349,7 @@ pub(super) mod tests {
     }
 
     #[tokio::test]
-    async fn runbook_readiness_is_recorded_only_after_feature_level_upgrade() {
+    async fn runbook_readiness_is_recorded_only_after_cluster_upgrade() {
         let directory = tempfile::tempdir().expect("a directory");
         let api = api(directory.path(), UNFENCED).await;
         let shop: GroupName = "shop".parse().expect("a name");
@@ -396,7 +396,7 @@ pub(super) mod tests {
     }
 
     #[tokio::test]
-    async fn audit_trail_starts_after_feature_level_upgrade() {
+    async fn audit_trail_starts_only_after_cluster_upgrade() {
         let directory = tempfile::tempdir().expect("a directory");
         let api = api(directory.path(), UNFENCED).await;
         let none = api.audit("1").await.expect_err("the feature level is too low");

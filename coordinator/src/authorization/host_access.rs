@@ -1,9 +1,9 @@
-//! Extends the access file's group restrictions to hosts.
+//! Keeps an admin whom the access file limits to some groups from using the hosts of other groups.
 //!
-//! A group file can run commands on its hosts, with access to their secrets and connections. An admin who is restricted
-//! to some groups must therefore not use the hosts of other groups. `baton apply` rejects a change that would newly
-//! share a host across this boundary, in either direction. Groups that already share a host keep running, but raise an
-//! alert, and the restricted operators' commands are refused.
+//! This matters because a group file can run commands on its hosts, with access to their secrets and connections.
+//! `baton apply` rejects a change that would newly share a host between one of that admin's groups and another group,
+//! whichever of the two groups adds it. Groups that already share a host keep running. They raise an alert, and
+//! commands from the limited operators are refused.
 
 use std::collections::BTreeSet;
 
@@ -21,8 +21,8 @@ use baton_model::{
 
 use crate::state::definitions::reuse_stored_paths;
 
-/// The cluster feature level from which an access file can grant hosts to operators. Below this level, host access is
-/// not enforced for existing groups.
+/// The feature level (cluster-wide compatibility version) from which an access file can grant hosts to operators. Below
+/// this level, host access is not enforced for existing groups.
 pub const HOST_GRANTS: FeatureLevel = GatedClusterFeature::HostGrants.level();
 
 /// Returns the first of `hosts` that an operator with these permissions may not use.
@@ -67,7 +67,9 @@ fn find_overlap<'a>(
 fn host_refused(operator: &str, permissions: &OperatorPermissions, group: &GroupName, host: &HostName) -> Fault {
     let reason = match permissions.hosts {
         Some(_) => format!("the access file does not list it under \"hosts\" for {operator}"),
-        None => format!("it also belongs to a group that the access file does not grant to {operator}"),
+        None => format!(
+            "the host also belongs to another group, and the access file does not give {operator} access to that group"
+        ),
     };
     Fault::new(
         "BTN-0341",
@@ -81,8 +83,8 @@ pub fn check_run(state: &ReplicatedState, operator: &str, group: &GroupName) -> 
     let access = state.access.as_deref().filter(|_| state.level.has(GatedClusterFeature::HostGrants))?;
     let permissions = access.permissions_of(operator)?;
     let host = forbidden_host(state, &permissions, &state.groups.get(group)?.definition.hosts)?;
-    // Allow a host that is shared with another group if every admin who can edit this group's runbooks may use that
-    // host.
+    // The host is shared with another group. If the access file does not list hosts for this operator, allow the
+    // command anyway, provided that every admin who can edit this group's runbooks may use the host.
     let is_refused = permissions.hosts.is_some() || find_overlap(state, access, group).is_some();
     is_refused.then(|| host_refused(operator, &permissions, group, host))
 }
@@ -118,8 +120,9 @@ pub fn check_apply(
         }
         let is_added = |host: &&HostName| stored.is_none_or(|stored| !stored.definition.hosts.contains(*host));
         let added: Vec<&HostName> = definition.hosts.iter().filter(is_added).collect();
-        // Also check the other groups that already use an added host, because their health probes and status queries
-        // would keep running on it. Groups in the same `baton apply` command belong to the caller and are exempt.
+        // Adding a host also affects the other groups that already use it, because their health probes and status
+        // queries keep running there. So check those groups too. Skip the groups that are part of the same `baton
+        // apply` command, because they belong to the caller.
         let mut others = state.groups.iter().filter(|(name, _)| !applied.contains(name));
         others.find_map(|(name, other)| {
             let mut shared = added.iter().filter(|host| other.definition.hosts.contains(**host));
@@ -139,8 +142,8 @@ fn host_claimed(group: &GroupName, host: &HostName, other: Option<&GroupName>, a
     Fault::new(
         "BTN-0342",
         format!(
-            "cannot add host {host} to group {group}: the host also belongs to {other}, whose admin \
-             {admin} has no access to {group}."
+            "cannot add host {host} to group {group}: the host also belongs to {other}. {admin} is an admin \
+             of that group, but has no access to {group}."
         ),
         format!("Remove the host from {other} first, or add it to \"hosts\" of {admin} in the access file."),
     )

@@ -2,7 +2,8 @@
 //! no cluster, because operators often forget the flag.
 //!
 //! Operators also often leave the flag in place after the first start. If several coordinators later lose their disks,
-//! they must not create a second cluster, which would treat the last good log as stale and overwrite it.
+//! they must not bootstrap a second cluster. That cluster would treat the only surviving Raft log as stale and
+//! overwrite it.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -61,8 +62,8 @@ pub async fn create_cluster(
             )
         });
         let announcements = join_all(announcements).await.into_iter().collect();
-        // This coordinator is quarantined if a leader has contacted it under the node id of a disk that it has lost. In
-        // that case a cluster already exists.
+        // Check whether a cluster already exists. If this coordinator has lost its disk, that cluster's leader contacts
+        // it under its former node id. This coordinator then lists itself as quarantined.
         let is_missed = log.quarantined().borrow().contains_key(&log.id());
         match founding_members(&members, (!is_missed).then_some(log.id()), &announcements) {
             // A coordinator without configured peers has nobody to query. It waits in case the leader of an existing
@@ -94,8 +95,9 @@ pub async fn create_cluster(
     tracing::info!("--bootstrap: the cluster exists already");
 }
 
-/// Returns the members of the new cluster by node id. On failure, returns the reason why each member blocks
-/// bootstrapping, by member number. `own_id` is `None` if this coordinator belonged to a cluster that still exists.
+/// Returns the members of the new cluster, keyed by node id. On failure, returns the members that block bootstrapping,
+/// keyed by member number, each with the reason. `own_id` is `None` if this coordinator was a member of a cluster that
+/// still exists.
 fn founding_members(
     members: &BTreeMap<u64, RaftNode>,
     own_id: Option<u64>,

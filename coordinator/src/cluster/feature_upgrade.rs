@@ -1,4 +1,5 @@
-//! Raises the cluster's feature level ([`baton_engine::level`]) once every coordinator supports a higher one.
+//! Raises the cluster's feature level once every coordinator supports a higher one. The feature level is the
+//! cluster-wide compatibility version (see [`baton_engine::level`]).
 //!
 //! Each new leader resumes polling the coordinators, so the upgrade still happens if a leader fails before committing
 //! it.

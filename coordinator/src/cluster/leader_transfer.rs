@@ -1,11 +1,12 @@
-//! Transfers Raft leadership when the leader cannot reach a primary that holds a lease, but other coordinators can.
+//! Transfers Raft leadership when the leader cannot reach a database primary that holds a lease, but other coordinators
+//! can.
 //!
-//! Only the leader renews leases, so that primary would stop although it is healthy. No failover would start either,
-//! because a majority of coordinators still reach it. If a majority cannot reach the host, leadership stays and a
-//! failover is the right response.
+//! Only the leader renews leases. Without a transfer, that primary would stop although it is healthy. No failover would
+//! start either, because a majority of coordinators still reach it. If a majority cannot reach the host, leadership
+//! does not move, and a failover is the right response.
 //!
-//! The new leader must reach every lease holder that the current leader reaches, so that leadership does not bounce
-//! back and forth.
+//! The new leader must reach every lease-holding host that the current leader reaches, so that leadership does not
+//! bounce back and forth.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -45,7 +46,7 @@ pub struct LeaderTransferTask {
 impl LeaderTask for LeaderTransferTask {
     const NAME: &'static str = "leadership handover";
     const INTERVAL: Duration = TICK_INTERVAL;
-    /// For each disconnected lease holder: when it was first found to have no session.
+    /// Maps each disconnected host that holds a lease to the time when it was first seen without a session.
     type TermState = BTreeMap<HostName, Instant>;
 
     async fn tick(&mut self, _: LeaderTaskActivation, missing: &mut Self::TermState) -> Duration {
@@ -97,8 +98,8 @@ impl LeaderTransferTask {
     }
 }
 
-/// Finds a coordinator that would be a better leader. It must reach every lease holder that this coordinator reaches,
-/// and at least one more lease holder that a majority of coordinators can reach.
+/// Finds a coordinator that would be a better leader. It must reach every lease-holding host that this coordinator
+/// reaches. It must also reach at least one more such host, which a majority of coordinators can reach too.
 fn better_connected_peer(
     local_name: &str,
     holders: &BTreeSet<HostName>,
@@ -134,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn leadership_is_transferred_only_if_majority_still_reaches_primary() {
+    fn leader_cut_off_from_primary_steps_down_only_if_majority_reaches_it() {
         let db = ["db1"];
         assert_eq!(successor(&db, &[("c1", &[]), ("c2", &["db1"]), ("c3", &["db1"])]).as_deref(), Some("c2"));
         assert_eq!(successor(&db, &[("c1", &["db1"]), ("c2", &["db1"]), ("c3", &["db1"])]), None);

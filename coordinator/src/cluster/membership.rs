@@ -63,8 +63,8 @@ pub enum MembershipChange {
         old: String,
         new: String,
     },
-    /// Removes coordinators. `down_to` is the number of remaining voters that the operator accepts, even though the
-    /// cluster then tolerates fewer failures.
+    /// Removes coordinators. If that reduces fault tolerance, the operator must agree by setting `down_to` to the
+    /// number of voters that remain.
     Remove {
         names: Vec<String>,
         down_to: usize,
@@ -124,8 +124,8 @@ impl ClusterMembership {
                 }
                 let step = self.removal_step(&self.find(old).into_iter().collect(), std::slice::from_ref(new));
                 if let MembershipStep::SetVoters(after) = &step {
-                    // If the replacement is already a voter, this change only removes a voter, so check the fault
-                    // tolerance.
+                    // If the replacement is already a voter, the cluster loses a voter and gains none. Check that this
+                    // does not reduce fault tolerance.
                     self.check_fault_tolerance(after, 0).map_err(|fault| {
                         if fault.code != error_code::FAULT_TOLERANCE_REDUCED {
                             return fault;
@@ -232,8 +232,8 @@ impl ClusterMembership {
                 _ if !member.is_up => wait(format!("{name} is unreachable")),
                 None => wait(format!("{name} is receiving the log")),
                 Some(behind) if behind > MAX_PROMOTION_LAG => wait(format!("{name} is {behind} log entries behind")),
-                // Do not promote the learner until the agents have connected to it. As a voter, it would vote to
-                // declare their hosts unreachable.
+                // Do not promote the learner until the agents have connected to it. Otherwise it would report their
+                // hosts as unreachable, and as a voter it would count towards the majority that decides this.
                 Some(_) if !member.unreachable_hosts.is_empty() => {
                     let named =
                         member.unreachable_hosts.iter().take(MAX_LISTED_HOSTS).cloned().collect::<Vec<_>>().join(", ");
@@ -260,8 +260,8 @@ impl ClusterMembership {
                 format!("Set a different id in the coordinator.toml of {name}, also under [members], and restart it."),
             ));
         }
-        // The joining coordinator must support at least feature level 7. At lower levels, a coordinator with a new Raft
-        // log reuses the node id of its previous log.
+        // The joining coordinator must support the cluster's feature level (compatibility version), and at least level
+        // 7. Below level 7, a coordinator with a new Raft log reuses the node id of its previous log.
         if joining.level < self.level.max(GatedClusterFeature::UniqueNodeIds.level()) {
             return Err(Fault::new(
                 "BTN-0201",
@@ -282,7 +282,7 @@ impl ClusterMembership {
                     "BTN-0198",
                     format!("cannot replace {name}: it is still a voter with its original disk."),
                     "If its disk is lost or was rolled back, start it with an empty data directory first. \
-                     To replace it with another coordinator, name that one too.",
+                     To replace it with another coordinator, give both names to \"baton cluster replace\".",
                 ));
             }
             if !begun && self.find(name).is_none() && !self.waiting.contains_key(name) {

@@ -64,8 +64,8 @@ impl LeaderTask for MembershipRepairTask {
 }
 
 impl MembershipRepairTask {
-    /// Contacts members that lost their disks to learn their new node ids. Such a member cannot announce itself if its
-    /// configuration does not list this leader.
+    /// Contacts members that have lost their disks, in order to learn their new node ids. Such a member normally
+    /// announces its new id itself, but cannot do so if its configuration does not list this leader.
     async fn contact_members_with_lost_disks(&self) {
         let quarantined = self.log.quarantined().borrow().clone();
         for (id, member) in self.log.status().members {
@@ -89,7 +89,8 @@ impl MembershipRepairTask {
         if *recorded == announced || announcement.message.empty {
             return;
         }
-        // Keep the recorded address as long as it still reaches the member, because operators may rely on it.
+        // Try the recorded address before the newly announced one. Keep it as long as the member still responds there,
+        // because operators may rely on it.
         let candidates = [RaftNode { address: recorded.address.clone(), ..announced.clone() }, announced];
         for node in candidates {
             if !self.responds_at(&node.address, announcement).await {

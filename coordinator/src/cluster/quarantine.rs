@@ -19,8 +19,9 @@ pub fn to_view(reason: PeerQuarantineReason) -> QuarantineReason {
     }
 }
 
-/// Name of the marker file which records that disaster recovery excluded this coordinator. After a restart, the marker
-/// keeps the coordinator from sending commands to agents before its peers have refused it again.
+/// Name of the marker file which records that disaster recovery excluded this coordinator. After a restart, the
+/// coordinator would otherwise not know this until its peers reject it again, and could send commands to agents in the
+/// meantime.
 const EXCLUDED_MARKER_FILE: &str = "left-behind";
 
 /// Waits until the cluster has been recovered without this coordinator. Records the reason in the `data` directory and
@@ -109,7 +110,8 @@ fn quarantine_fault(name: &str, reason: PeerQuarantineReason) -> Fault {
             format!("{name} is no longer a member: the cluster was recovered without it."),
             format!(
                 "Move its data directory elsewhere and keep it: it may hold changes that the new cluster \
-                 lacks. Start it with an empty one, then run \"baton cluster add {name} --reason …\"."
+                 lacks. Start {name} with an empty data directory, then run \"baton cluster add {name} \
+                 --reason …\"."
             ),
         ),
         PeerQuarantineReason::ForeignLineage => Fault::new(

@@ -1,8 +1,9 @@
-//! Detects that the replicated state is older than what the agents have seen, and recovers by advancing the cluster's
-//! counters past those that the agents report.
+//! Detects that the replicated state is older than what the agents have seen. Recovers by advancing the cluster's
+//! counters, such as epochs and run numbers, past the values that the agents report.
 //!
 //! The state becomes outdated when the coordinators are rolled back, restored from a backup, or bootstrapped again. A
-//! restored backup stays provisional until the agents confirm that no other cluster is running.
+//! cluster that was restored from a backup is provisional at first: it takes over only once the agents confirm that no
+//! other cluster is running.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -83,13 +84,14 @@ impl LeaderTask for ClusterRecovery {
 
 impl ClusterRecovery {
     async fn take_over_if_safe(&self) {
-        // A missing session means nothing until agents and coordinators have had time to connect.
+        // A missing agent session proves nothing until agents and coordinators have had time to connect.
         let is_settled = self.sessions.is_warmed_up();
         if self.log.former_member_called_within(FORMER_MEMBER_WINDOW)
             || is_settled && self.session_survey().await.other_coordinator().is_some()
         {
-            // Another cluster is running, so from now on only an operator may let this restored cluster take over. Even
-            // if the other cluster becomes unreachable later, it may only be restarting.
+            // Another cluster is running. Mark all groups as disputed, so that this restored cluster can no longer take
+            // over automatically, but only on an operator's command. This holds even if the other cluster becomes
+            // unreachable later, because it may only be restarting.
             let undisputed: Vec<GroupName> = self.log.with(|replica| {
                 let groups = replica.state.groups.iter().filter(|(_, group)| group.disputed.is_none());
                 groups.map(|(name, _)| name.clone()).collect()
@@ -98,7 +100,7 @@ impl ClusterRecovery {
         } else if is_settled
             && let Err(error) = self.take_over(self.proposer.local_actor(), "no other cluster is running", 0).await
         {
-            tracing::debug!(%error, "the restored backup does not take over yet");
+            tracing::debug!(%error, "the restored cluster cannot take over from the former cluster yet");
         }
     }
 
@@ -164,8 +166,8 @@ impl ClusterRecovery {
         }
     }
 
-    /// Returns evidence from a connected host that `member` was not the primary in the newest epoch that the group's
-    /// hosts have seen.
+    /// Returns evidence that `member` was not the most recent primary, if a connected host has any. Only the newest
+    /// epoch that the group's hosts have seen is considered.
     pub fn evidence_against_primary(&self, group: &Group, member: &MemberName) -> Option<String> {
         let reports = self.sessions.high_water_marks();
         let of_hosts = reports.iter().filter(|(host, _)| group.hosts.contains_key(host));
@@ -212,34 +214,38 @@ impl ClusterRecovery {
         )
     }
 
-    /// Fails if another cluster may still be running. `unheard` is the accepted number of disconnected hosts.
+    /// Fails if another cluster may still be running. `unheard` is the number of disconnected hosts that the caller is
+    /// willing to ignore.
     pub async fn check_no_other_cluster(&self, unheard: u32) -> Result<(), Fault> {
         if self.is_provisional() && self.log.former_member_called_within(FORMER_MEMBER_WINDOW) {
             return Err(Fault::new(
                 "BTN-0295",
                 "a coordinator of the former cluster is still running, and has newer state than the backup.",
-                "If a majority of that cluster is running, empty this coordinator's data directory and add \
-                 it back with \"baton cluster replace\". Otherwise force a quorum on the running \
-                 coordinator, or stop it.",
+                "If a majority of the former cluster is running, empty this coordinator's data directory \
+                 and add this coordinator back with \"baton cluster replace\". Otherwise run \"baton \
+                 cluster force-quorum\" for the former cluster's running coordinator, or stop that \
+                 coordinator.",
             ));
         }
         self.session_survey().await.check(unheard)
     }
 
-    /// Computes the counters that a disaster recovery on this coordinator would use: the new cluster generation, and
-    /// how far to advance epochs and run numbers.
+    /// Computes the counters that a disaster recovery on this coordinator would use. They are the new cluster
+    /// generation, which every recovery increases, and the amount by which to advance epochs and run numbers.
     pub fn target(&self) -> RecoveredClusterCounters {
         let (reports, now) = (self.sessions.high_water_marks(), self.proposer.now());
         let number = node_id::member_number(self.log.id());
         self.log.with(|replica| RecoveredClusterCounters::above(&replica.state, &reports, number, now))
     }
 
-    /// Makes a restored backup the cluster that hosts follow, unless another cluster may still be running.
+    /// Makes this cluster, which was restored from a backup, the one that the hosts obey. Fails if another cluster may
+    /// still be running.
     pub async fn take_over(&self, actor: ChangeActor, reason: &str, unheard: u32) -> Result<(), ProposalError> {
         self.check_no_other_cluster_was_seen().map_err(ProposalError::Refused)?;
         self.check_no_other_cluster(unheard).await.map_err(ProposalError::Refused)?;
-        // Choose the new generation before checking that the restore is still provisional. If another caller takes over
-        // after that check, the engine then refuses this attempt.
+        // The order matters: choose the new generation first, then check that this cluster has not taken over yet. If a
+        // concurrent caller takes over after the check, the generation chosen here is outdated and the engine refuses
+        // this attempt.
         let target = self.target();
         if !self.is_provisional() {
             return Ok(());

@@ -1,9 +1,10 @@
 //! Implements `baton-coordinator --may-restart`. A coordinator may be restarted unattended if its peers are healthy and
-//! its time slot has come.
+//! it is its turn.
 //!
-//! Machines are often upgraded together. Without time slots, each coordinator would see its peers running, and all
-//! would stop at once. Each slot is derived from the coordinator's position in the member list and from the wall clock.
-//! With a wrong clock the slots may overlap, but the peers' health is still checked.
+//! Machines are often upgraded together. Each coordinator would then see its peers running, and all would stop at once.
+//! To prevent this, the coordinators take turns in time slots. A coordinator computes its slot from its position in the
+//! member list and from the wall clock. With a wrong clock the slots may overlap, but the peers' health is still
+//! checked.
 
 use std::time::Duration;
 
@@ -19,9 +20,9 @@ use tonic_health::pb::{HealthCheckRequest, health_check_response::ServingStatus,
 
 use crate::config::{CoordinatorConfig, CoordinatorMemberConfig};
 
-/// Length of a restart slot: the time for one coordinator to stop, start and catch up.
+/// Length of the time slot in which one coordinator may restart. It allows the coordinator to stop, start and catch up.
 const SLOT_MS: u64 = 20_000;
-/// The initial part of a slot in which a restart may begin. Later requests wait for the next slot.
+/// A restart may begin only this early in the coordinator's time slot. A later request waits for its next slot.
 const START_WINDOW_MS: u64 = 5_000;
 /// Number of slots to wait for the peers, which may be restarting for an upgrade too.
 const MAX_ATTEMPTS: u32 = 2;
@@ -120,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn restart_slots_of_coordinators_do_not_overlap() {
+    fn coordinators_are_assigned_non_overlapping_restart_times() {
         for members in [2, 3, 5] {
             for now_ms in (0..SLOT_MS * members * 2).step_by(500) {
                 let begins = |position| now_ms + until_slot_ms(now_ms, position, members);

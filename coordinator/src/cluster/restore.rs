@@ -1,8 +1,8 @@
-//! Disaster recovery: creates a new single-coordinator cluster, from a backup or from the coordinator's own state after
-//! the quorum is lost.
+//! Disaster recovery: creates a new single-coordinator cluster. The source is either a backup or, after the quorum is
+//! lost, the coordinator's own state.
 //!
-//! Both write a new log. A restored backup is provisional: the running coordinator takes over from the former cluster
-//! only after the checks in [`crate::cluster::recovery`].
+//! In both cases a new Raft log is written. A coordinator that is restored from a backup does not take over from the
+//! former cluster right away. It must first pass the checks in [`crate::cluster::recovery`].
 
 use std::{
     fs::{self, File},
@@ -146,7 +146,8 @@ fn apply_recovery_commands(
     Ok(())
 }
 
-/// The cluster that recovery replaces, and how its coordinators are recognised.
+/// The old cluster that a recovery replaces. Each variant holds the information that is needed to recognise that
+/// cluster's coordinators.
 enum AbandonedCluster<'a> {
     /// The former coordinators are identified by the ids stored in the backup.
     FromBackup(Vec<String>),

@@ -108,7 +108,7 @@ impl CoordinatorConfig {
         Some(InvalidSetting::new(&["members", key, "address"], message))
     }
 
-    /// Whether this entry is the local coordinator, whose address only its peers use.
+    /// Whether `member` is the local coordinator. Its address is used only by its peers, never by itself.
     fn is_own(&self, member: &CoordinatorMemberConfig) -> bool {
         let own = self.members.iter().find(|(key, _)| key.parse::<u64>() == Ok(self.id));
         own.is_some_and(|(_, own)| own.name == member.name)

@@ -1,8 +1,9 @@
-//! The dispatcher sends each task that is ready to run to its host's agent, as a task order. It has no authoritative
-//! state. After a leader or session change, it asks the engine again which tasks are ready, and sends those that the
-//! session has not received.
+//! The dispatcher sends each task that is ready to run to the agent on the task's host. The message that carries a task
+//! is called a task order.
 //!
-//! An agent receives task orders only after it has acknowledged this leader's term.
+//! The dispatcher has no authoritative state. After a leader or session change, it asks the engine again which tasks
+//! are ready, and sends those that the session has not received. An agent receives task orders only after it has
+//! acknowledged this leader's term.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -61,7 +62,8 @@ const MAX_TASKS_PER_RECORD: usize = 256;
 /// Limit on the dispatcher's own proposals in flight.
 const MAX_PROPOSALS_IN_FLIGHT: usize = 64;
 
-/// The leader task that sends task orders, role assignments and fence requests to agents.
+/// The leader task that sends agents their tasks, their hosts' roles, and fence requests, which cancel tasks that were
+/// sent earlier.
 pub struct AgentTaskDispatcher {
     log: RaftLog<StateReplica>,
     proposer: RaftProposer,
@@ -79,8 +81,8 @@ pub struct AgentTaskDispatcher {
     /// State of the current leader term. Dropped when the term ends.
     term_state: Option<DispatcherTermState>,
     proposals: Arc<Semaphore>,
-    /// The running Raft proposals, if any, that record whether each lease-holding host can be fenced by waiting for its
-    /// lease to expire.
+    /// The background task, if any, that is proposing Raft log entries about lease-holding hosts. Each entry records
+    /// whether a host can be fenced by waiting for its lease to expire.
     holder_records: Option<JoinHandle<()>>,
 }
 
@@ -103,9 +105,10 @@ struct DispatcherTermState {
     /// Set if some agent sessions may not have been told about this leader term yet.
     unannounced: bool,
     fences: FenceRequestTracker,
-    /// Tasks on unreachable hosts that were skipped because they cannot be running, each with the evidence.
+    /// Tasks that the leader decided to skip, because their host is unreachable and they cannot be running there. Each
+    /// has the evidence for that decision.
     ///
-    /// These tasks are never dispatched again in this leader term, because a proposal to skip them may be committed
+    /// These tasks are never dispatched again in this leader term. The proposal to skip one may have been committed
     /// even if it appeared to fail.
     skipped: HashMap<TaskId, String>,
     /// Tasks with a proposal in flight, to avoid duplicate proposals.
@@ -124,7 +127,8 @@ struct UnsentTaskOrders {
     disconnected: Vec<PendingTaskOrder>,
     /// Tasks whose dispatch must first be recorded in the Raft log.
     unrecorded: Vec<TaskId>,
-    /// Tasks that were already skipped but are not yet recorded as such, with the evidence.
+    /// Tasks that the leader decided to skip earlier, each with the evidence. The Raft log does not record these skips
+    /// yet.
     skipped: Vec<(TaskId, String)>,
 }
 
@@ -296,8 +300,8 @@ impl AgentTaskDispatcher {
         }
         let leases = std::mem::take(&mut duties.leases);
         self.evaluate_lease_holders(&leases);
-        // Send tasks before fence requests. A fence cancels every task that was sent with an older fencing token, so a
-        // host must first receive the new version of each task that should still run.
+        // Send tasks before fence requests. A fence request cancels every task that the host received with an older
+        // fencing token. A task that should keep running must therefore first be resent with the new token.
         let UnsentTaskOrders { disconnected, unrecorded, skipped } = self.send_orders(duties.orders);
         self.record_dispatch(unrecorded);
         self.retry_skips(skipped);
@@ -323,8 +327,9 @@ impl AgentTaskDispatcher {
         assigner.send(fence, known, &self.sessions, &self.lease_renewal);
     }
 
-    /// Evaluates the hosts that hold leases and proposes the resulting Raft commands. These record that the leases
-    /// which a role transfer waits for have ended, or that a host can be fenced by lease expiry.
+    /// Checks the hosts that hold leases, and proposes the resulting Raft commands. Some commands record that a lease
+    /// has ended, so that a waiting role transfer can proceed. Others record whether a host can be fenced by waiting
+    /// for its lease to expire.
     fn evaluate_lease_holders(&mut self, leases: &[PendingLeaseExpiryWait]) {
         let settled = self.holder_records_done();
         let Some(state) = &mut self.term_state else { return };
@@ -357,8 +362,8 @@ impl AgentTaskDispatcher {
     /// Announces the leader term to every session that has not received it yet.
     fn announce_term(&mut self) {
         let Some(state) = &mut self.term_state else { return };
-        // Do not announce the term while this cluster is only a provisionally restored backup, because agents must not
-        // abandon a working cluster for it.
+        // Do not announce the term if this cluster was restored from a backup and has not taken over yet. The old
+        // cluster may still work, and agents must not abandon it.
         if !std::mem::take(&mut state.unannounced) || self.log.with(|replica| replica.state.is_provisional()) {
             return;
         }
@@ -446,7 +451,8 @@ impl AgentTaskDispatcher {
                 continue;
             }
             let fence = FencingToken { generation: state.term.generation, term: state.term.term, index: order.index };
-            // Send a fence first only if the host does not have this task yet, because the fence would cancel the task.
+            // Before sending this task, cancel older tasks on the host with a fence request. Skip that if the host
+            // already has this task, because the request would cancel it too.
             if order.fences_older_orders() && state.sent_orders.fence_index(&order.task).is_none() {
                 let request = self.sessions.next_request();
                 let run = order.task.run.to_string();

@@ -30,7 +30,8 @@ pub struct PeerCoordinatorChecks {
     proposer: RaftProposer,
     reachability: ReachabilityPoller,
     in_flight: Arc<Mutex<BTreeSet<PeerCoordinatorCheckId>>>,
-    /// Maintenance window openings for which a disagreement between the coordinators' clocks has already been logged.
+    /// The pending maintenance windows for which a warning was already logged, because the coordinators' clocks
+    /// disagree on whether the window is open.
     logged_disagreements: Arc<Mutex<BTreeSet<PendingMaintenanceWindowOpening>>>,
 }
 
@@ -57,8 +58,8 @@ impl PeerCoordinatorChecks {
         Self { log, proposer, reachability, in_flight: Arc::default(), logged_disagreements: Arc::default() }
     }
 
-    /// Proposes to open a stage's maintenance windows if they are open according to a majority of the coordinators'
-    /// clocks.
+    /// Checks whether the maintenance windows of a run's stage are open according to a majority of the coordinators'
+    /// clocks. If so, proposes to record them as open.
     pub fn open_window(&self, due: PendingMaintenanceWindowOpening) {
         let Some(guard) = self.try_start(PeerCoordinatorCheckId::Clocks(due.run.clone())) else { return };
         let checks = self.clone();

@@ -1,8 +1,9 @@
-//! Tracks the fence requests sent to hosts until their acknowledgements are committed to the Raft log.
+//! Tracks fence requests until the hosts' acknowledgements are committed to the Raft log. A fence request tells a host
+//! to cancel tasks that have an older fencing token.
 //!
-//! The replicated state lists a fence as pending until its acknowledgement is applied, which takes a while. Without
-//! this tracking, every dispatch pass would resend the fence to thousands of hosts, and each response would add another
-//! log entry.
+//! The replicated state lists a request as pending until its acknowledgement is applied, which takes a while. Without
+//! this tracking, every dispatch pass would resend the request to thousands of hosts, and each response would add
+//! another log entry.
 
 use std::collections::{HashMap, HashSet};
 
@@ -26,7 +27,7 @@ struct SentFenceRequest {
 }
 
 impl FenceRequestTracker {
-    /// The fences in `due` that have not been sent in the host's current session.
+    /// Returns the fence requests in `due` that have not been sent to their host in its current session.
     pub fn unsent<'d>(
         &self,
         due: &'d [PendingFenceRequest],
@@ -76,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn fence_is_sent_once_per_host_until_committed() {
+    fn fencing_request_is_sent_only_once_per_host_while_uncommitted() {
         let due = ["h1", "h2", "h3"].map(|host| fence(host, 7));
         let mut fences = FenceRequestTracker::default();
         let mut entries = 0;
@@ -98,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn fence_is_resent_after_mismatched_acknowledgement_or_new_session() {
+    fn fencing_request_is_resent_after_wrong_acknowledgement_or_reconnect() {
         let due = [fence("h1", 7)];
         let host = &due[0].host;
         let other: HostName = "h2".parse().expect("a host");

@@ -1,9 +1,10 @@
 //! Tracks which tasks each host has received in its current session. A task that a host has not received must be sent
 //! again.
 //!
-//! A host may also hold a task from an earlier session. In a group with a lease, an agent does not start a task that it
-//! received before it lost the leader or restarted, so that task must be resent too. It is resent even if the run has
-//! halted, because a halted run sends no new tasks but still waits for the tasks that hosts hold.
+//! A host may also still have a task from an earlier session. In a group with a lease, such a task must be resent too,
+//! because an agent does not start a task that it received before it restarted or lost contact with the leader. This
+//! applies even if the run has halted. A halted run sends no new tasks, but it still waits for the tasks that hosts
+//! already have.
 
 use std::collections::HashMap;
 
@@ -11,8 +12,8 @@ use baton_model::ids::{HostName, TaskId};
 
 use crate::agents::sessions::SessionId;
 
-/// A placeholder for the fencing token's log index, used for a task that the host received in an earlier session. 0 is
-/// never a real log index.
+/// Each sent task is stored with the Raft log index of its fencing token. This placeholder is stored instead if the
+/// host received the task in an earlier session. 0 is never a real log index.
 const INDEX_FROM_EARLIER_SESSION: u64 = 0;
 
 /// The tasks that have been sent to each host during one leader term.

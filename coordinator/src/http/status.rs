@@ -1,11 +1,11 @@
 //! HTTP status endpoints for load balancers. They report each host's role, based on this coordinator's copy of the
 //! replicated state and on the reports of the host's agent.
 //!
-//! Every coordinator responds, not only the leader. In a group with a lease, a host is reported as primary only while
-//! its agent is reporting, because only the agent knows that its lease is valid.
+//! Every coordinator responds, not only the leader. In a group with a lease, only the agent knows whether its lease is
+//! valid. A host therefore counts as primary only while its agent is sending reports.
 //!
-//! A coordinator that has not recently confirmed a quorum reports no host as primary, and marks the response as in
-//! doubt. It may be partitioned and know only the old primary.
+//! A coordinator that has had no recent contact with a quorum may be partitioned and know only the old primary. It
+//! reports no host as primary, and marks its response as in doubt.
 
 use std::{sync::Arc, time::Duration};
 
@@ -73,8 +73,8 @@ impl HttpStatusProvider {
                 }
                 let member = definitions::group_of(group).ok()?.member_of(host).cloned();
                 let part = assign::host_role_with(group, yielding, member.as_ref());
-                // A host holds a lease only if it runs a component that must stop when the lease expires. The member's
-                // other hosts are reported with the member's role, without a lease check.
+                // Check the lease only for a host that holds one, that is, a host with a component that must stop when
+                // the lease expires. The member's other hosts are reported with the member's role.
                 let holds = assign::lease_holders(group).any(|holder| holder == host);
                 let status = self.build_role_status(name, group, part, Some(host).filter(|_| holds));
                 Some(HostRoleStatus { member: member.map(|member| member.to_string()), ..status })

@@ -44,8 +44,8 @@ struct CachedRoleAssignments {
     epoch: Epoch,
     yielding: bool,
     hosts: BTreeMap<HostName, RoleAssignment>,
-    /// The group's hosts, if its primary is unconfirmed after disaster recovery. These hosts receive no new role
-    /// assignments for any group, and keep their last ones.
+    /// Lists the group's hosts if its primary has not been confirmed since disaster recovery, and is empty otherwise.
+    /// These hosts keep their last role assignments, and receive no new ones for any group.
     withheld_hosts: BTreeSet<HostName>,
     /// Hosts of a group whose stored YAML no longer parses. They keep their last role assignment for this group, but
     /// still get updates for other groups.
@@ -200,8 +200,8 @@ impl RoleAssignmentSender {
             if sent.is_some_and(|sent| sent.list == list) {
                 continue;
             }
-            // Record a primary's lease as granted before telling the host its role, because the host may serve briefly
-            // before its first lease renewal.
+            // Record the lease as granted before telling a host that it is primary. The host may start serving right
+            // away, before its first lease renewal.
             for assignment in list.assignments.iter().filter(|assignment| assignment.part == HostRole::Primary) {
                 if let Some(lease) = &assignment.lease {
                     lease_renewal.record_grant(&assignment.group, &host, lease);
@@ -219,8 +219,8 @@ impl RoleAssignmentSender {
     /// Returns the host's role assignments, and the Raft log index of the newest group definition that they depend on.
     /// Returns `None` if nothing may be sent.
     ///
-    /// The index causes a resend after each new definition, even if the roles are unchanged. The host's reports then
-    /// show that it has the new group file.
+    /// The caller resends the assignments whenever that index increases, even if the roles are unchanged. The leader
+    /// can then tell from the host's reports that it has the new group file.
     fn assignments_for(&self, host: &HostName) -> Option<(HostRoleAssignments, u64)> {
         // Send nothing if the primary of one of the host's groups is unconfirmed. A list without that group would make
         // the agent stop the group's running components.
@@ -249,8 +249,9 @@ fn newly_removed_groups(
     let is_new = |name: &GroupName| cached.get(name).is_none_or(|cached| !cached.removed);
     let new = state.removed.iter().filter(|(name, _)| is_new(name));
     let released = new.map(|(name, removed)| {
-        // Below feature level 4, the Raft log does not record a removed group's hosts. Also take them from the cache,
-        // which only the leader at the time of the removal has.
+        // Add the hosts from the cache too. In an older cluster (below feature level 4), the Raft log does not record
+        // the hosts of a removed group. Only the coordinator that was leader at the time of the removal knows them,
+        // from its cache.
         let known = cached.get(name).into_iter().flat_map(|cached| cached.hosts.keys());
         let hosts: BTreeSet<HostName> = removed.hosts.iter().chain(known).cloned().collect();
         (name.clone(), CachedRoleAssignments::released(name, removed, &hosts))
@@ -301,7 +302,7 @@ mod tests {
     use crate::state::definitions::tests::{UNFENCED, stored};
 
     #[test]
-    fn unparsable_group_keeps_role_assignments_only_for_possible_primaries() {
+    fn only_possible_primaries_keep_their_role_when_group_file_is_unparsable() {
         let runbook = "runbook: failover\nsteps:\n  - role.transfer: {}\n";
         let names = |file: &str| -> Vec<String> {
             hosts_keeping_assignment(&stored(file, runbook).1).iter().map(ToString::to_string).collect()
@@ -363,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn truncating_role_assignments_keeps_groups_where_host_is_primary() {
+    fn host_over_group_limit_keeps_groups_where_it_is_primary() {
         let host: HostName = "h1".parse().expect("a name");
         let sent = |number: usize, part: HostRole| RoleAssignment {
             group: format!("g{number}").parse().expect("a name"),
@@ -406,7 +407,8 @@ mod tests {
             .collect();
         assert_eq!(sent, [("db1", HostRole::Shared, 0), ("db2", HostRole::Shared, 0)]);
         assert!(newly_removed_groups(&state, &cached).is_empty(), "the release is computed only once");
-        // Below feature level 4 only the former leader knows the group's hosts.
+        // Simulate an older cluster (below feature level 4). Its Raft log does not record the removed group's hosts, so
+        // only the former leader knows them.
         state.removed.get_mut(&group.name).expect("a removed group").hosts.clear();
         cached.get_mut(&group.name).expect("a cache entry").removed = false;
         assert_eq!(newly_removed_groups(&state, &cached)[0].1.hosts.len(), 2);

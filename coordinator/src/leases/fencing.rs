@@ -1,12 +1,12 @@
-//! Decides whether the old primary's hosts are guaranteed to have stopped serving. A role transfer waits for this
-//! guarantee, and a step may rely on it to skip an unreachable host.
+//! Decides whether the old primary's hosts are guaranteed to have stopped serving. The primary role moves only once
+//! this is guaranteed. A step may also rely on the guarantee to skip an unreachable host.
 //!
-//! The leader compares the agents' reports with the leases that it granted. An unreachable host counts as fenced by
-//! lease expiry only if its agent had acknowledged the lease, and its last report showed no running component that must
-//! be stopped.
+//! The leader compares the agents' reports with the leases that it granted. An unreachable host counts as fenced once
+//! its lease has expired, but only under two conditions. Its agent must have acknowledged the lease, and its last
+//! report must show no running component that should have been stopped.
 //!
-//! The Raft log records which hosts qualify ([`LogCommand::RecordHolding`], [`LogCommand::DoubtHolding`]), so that the
-//! result survives a retry, another run or a leader change.
+//! The Raft log records which hosts meet these conditions ([`LogCommand::RecordHolding`],
+//! [`LogCommand::DoubtHolding`]), so that the result survives a retry, another run or a leader change.
 
 use std::{collections::HashMap, time::Duration};
 
@@ -30,7 +30,7 @@ use crate::{
 mod pre_transfer_check;
 mod unreachable_host;
 
-use pre_transfer_check::PreRoleTransferDecision;
+use pre_transfer_check::RoleTransferClearance;
 pub use unreachable_host::{UnreachableHostRisk, format_stop_failure, has_task_stopped, recorded_fencing_risk};
 
 /// Retry delay for a proposal that has not been committed.
@@ -42,17 +42,18 @@ type LeaseHolderKey = (GroupName, Epoch, HostName);
 /// Tracks the fencing of old primaries during one leader term.
 pub struct FencingTracker {
     term_started: Instant,
-    /// For each host that a role transfer waits for, when the leader last proposed to record that its lease has ended.
+    /// The time of the last proposal to record that a host's lease has ended. There is one entry for each host that a
+    /// role transfer is waiting for.
     end_proposed: HashMap<(RunId, u64, HostName), Instant>,
-    /// For each host whose lease had already ended, when the leader last proposed that the role transfer must wait for
-    /// it again.
+    /// The time of the last proposal to make a role transfer wait for a host again, although that host's lease had
+    /// already ended.
     reopen_proposed: HashMap<(RunId, u64, HostName), Instant>,
-    /// When the leader last proposed to record that a lease holder can (`true`) or cannot (`false`) be fenced by lease
-    /// expiry.
+    /// The time of the last proposal to record whether a host can be fenced by waiting for its lease to expire. The
+    /// `bool` in the key is the proposed answer.
     record_proposed: HashMap<(LeaseHolderKey, bool), Instant>,
     forget_proposed: HashMap<GroupName, Instant>,
-    /// Lease holders that reported running a component which they must not run, each with the time it began. An entry
-    /// is removed when the host reports that the component has stopped or that it holds a lease.
+    /// Lease-holding hosts that reported running a component which they must not run, each with the time when this
+    /// began. An entry is removed when the host reports that it has stopped the component, or that it holds a lease.
     still_running: HashMap<LeaseHolderKey, Instant>,
     /// Runs that were halted just before the role transfer, each with the log index at which the transfer began
     /// waiting.
@@ -101,10 +102,11 @@ impl LeaseWaitRestartReason {
 }
 
 impl FencingTracker {
-    /// Returns the fencing commands to propose now, for both waiting and future role transfers.
+    /// Returns the fencing commands to propose now. They cover role transfers that are already waiting, and records
+    /// that future transfers will rely on.
     ///
-    /// `settled` means that no earlier proposal about a lease holder is still in flight. New proposals about lease
-    /// holders wait until then, so that they are committed in sequence.
+    /// `settled` is true if no earlier proposal about a lease-holding host is still in flight. New proposals of that
+    /// kind are returned only then, so that they are committed in order.
     pub fn evaluate(
         &mut self,
         context: &FencingContext<'_>,
@@ -154,8 +156,8 @@ impl FencingTracker {
         awaited: Option<&PendingLeaseExpiryWait>,
     ) {
         let within = stop_within(group);
-        // If no role transfer is waiting, a component that runs where it must not counts only after the host's normal
-        // stop timeout has passed.
+        // A report of a component that must not be running counts at once if a role transfer is waiting for this host.
+        // Otherwise it counts only after the host's normal stop timeout has passed.
         let too_long = report.misplaced_since.filter(|since| report.received_at.duration_since(*since) >= within);
         let since = match awaited {
             Some(due) if self.is_still_running(due, host, report) => Some(report.received_at),
@@ -171,8 +173,9 @@ impl FencingTracker {
 
     /// Whether the host has acknowledged its demotion but is still running an exclusive component.
     fn is_still_running(&self, due: &PendingLeaseExpiryWait, host: &HostName, report: &LastGroupReport) -> bool {
-        // A host that had already stopped counts as running again only if a report from this leader term shows a
-        // running component. An agent that has just been given a new role may not have checked its components yet.
+        // If the host's lease was already recorded as ended, require positive evidence that it is running again: a
+        // report from this leader term must show a running component. An agent that has just been given a new role may
+        // simply not have checked its components yet.
         let again =
             !due.ended.contains(host) || report.misplaced_since.is_some() && report.received_at >= self.term_started;
         report.lease_report.index >= due.index && !report.lease_report.quiet && again
@@ -205,7 +208,8 @@ impl FencingTracker {
             return due.then(|| LogCommand::RecordHolding { group: name, host: host.clone(), epoch, index });
         };
         let within = stop_within(group);
-        // A connected host that is still stopping its components will report when it is done.
+        // Record nothing yet for a connected host that is still stopping its components. It will report when it is
+        // done.
         let is_stopping = report.lease_report.unable.is_none()
             && context.sessions.session_of(host).is_some()
             && self.still_running.get(&holder).is_some_and(|since| since.elapsed() < within);
@@ -215,7 +219,8 @@ impl FencingTracker {
         due.then(|| LogCommand::DoubtHolding { group: name, host: host.clone(), epoch, why: reason })
     }
 
-    /// Returns the commands that forget leases removed from their group files, once none of them can still be valid.
+    /// Returns the commands that delete the record of a lease which was removed from its group file. This happens only
+    /// after the lease has expired on every host.
     fn forget_removed_leases(&mut self, context: &FencingContext<'_>) -> Vec<LogCommand> {
         let dropped: Vec<(GroupName, u64, Vec<HostName>)> = context.log.with(|replica| {
             let state = &replica.state;
@@ -270,15 +275,16 @@ impl FencingTracker {
             }
             let outcomes: Vec<(&HostName, Result<String, String>)> =
                 due.hosts.iter().map(|host| (host, self.lease_end_evidence(context, due, host))).collect();
-            // Recording the end of the last lease moves the primary role. So first check that no other host has
-            // restarted a component, including hosts whose lease end has only just been proposed.
+            // Once the last host's lease is recorded as ended, the primary role moves. So first check that no other
+            // host has restarted a component. Include the hosts for which the end of the lease has been proposed but
+            // not yet committed.
             let end_invalidated =
                 outcomes.iter().any(|(host, outcome)| outcome.is_err() && self.end_proposed.contains_key(&key(host)));
             let mut blocked = end_invalidated || !blockers.is_empty();
             if !blocked && outcomes.iter().all(|(_, outcome)| outcome.is_ok()) {
                 let check = self.check_before_transfer(context, due);
-                blocked = check != PreRoleTransferDecision::Clear;
-                if let PreRoleTransferDecision::Halt(reason) = check {
+                blocked = check != RoleTransferClearance::Clear;
+                if let RoleTransferClearance::Halt(reason) = check {
                     commands.push(LogCommand::GiveUpLease { run: run.clone(), step: step.clone(), index, why: reason });
                 }
             }
@@ -313,7 +319,8 @@ impl FencingTracker {
         host: &HostName,
     ) -> Option<LeaseWaitRestartReason> {
         let connected = context.sessions.session_of(host).is_some();
-        // An operator's lease override applies only to unreachable hosts.
+        // If an operator has overridden the lease check, do not wait for an unreachable host. The override does not
+        // apply to connected hosts.
         if !connected && due.overridden.is_some() {
             return None;
         }
@@ -363,8 +370,8 @@ pub fn is_holder_record(command: &LogCommand) -> bool {
     matches!(command, LogCommand::RecordHolding { .. } | LogCommand::DoubtHolding { .. })
 }
 
-/// Whether the current group file places no primary-only (exclusive) components on this lease holder, and the host has
-/// received that file. Such a host has nothing to stop, so only the leases it was granted earlier matter.
+/// Whether this lease-holding host has no primary-only (exclusive) components in the current group file, and has
+/// received that file. Such a host has nothing to stop, so only the leases that it was granted earlier matter.
 fn has_no_exclusive_components(group: &Group, host: &HostName, report: &LastGroupReport) -> bool {
     let mut held = group.definition.lease.iter().filter_map(|rule| rule.holders.get(&group.primary));
     group.defined > 0 && report.lease_report.index >= group.defined && !held.any(|hosts| hosts.contains(host))

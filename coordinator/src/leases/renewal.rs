@@ -1,8 +1,8 @@
 //! Renews primary leases, and determines when a lease is guaranteed to have expired.
 //!
-//! The leader renews a lease in reply to a heartbeat, but only after a quorum has confirmed its leadership since that
-//! heartbeat arrived. The agent measures the lease from when it sent the heartbeat, which is earlier still. Once a new
-//! leader has been in office for one lease duration, no lease from an earlier leader can therefore be valid.
+//! The leader renews a lease in reply to a heartbeat. Before it replies, a quorum must confirm that it is still the
+//! leader. The agent counts the lease from the moment it sent the heartbeat, which is before that confirmation. So once
+//! a new leader has led for one lease duration, every lease from an earlier leader has expired.
 //!
 //! Only the monotonic clock is used. It cannot jump, and at worst makes the leader wait longer.
 
@@ -219,7 +219,8 @@ impl LeaseRenewalManager {
             else {
                 continue;
             };
-            // If two agents use this host name, a lease would let both of them serve.
+            // Do not renew the lease if two agents are running under this host name, because both would then serve as
+            // primary.
             let may_rely = if yields { !lease_report.quiet } else { !has_duplicate_agent };
             if !may_rely {
                 continue;

@@ -1,12 +1,12 @@
-//! Compares the requirements that two versions of a group file place on a lease holder: which components must stop when
-//! the lease expires, how, and how soon.
+//! Checks whether a new version of a group file has stricter lease requirements than the old one. The requirements are
+//! which components a host must stop when its lease expires, how, and how soon.
 //!
-//! If the file changes while a host is unreachable, the host keeps following the old version. The engine must know
-//! whether that version is at least as strict as the new one, but it stores files only as text.
+//! A host that is unreachable during the change keeps following the old file. The engine must know whether that is
+//! still strict enough. It cannot compare the files itself, because it stores them only as text.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use baton_engine::{command::HostsWithUnchangedLeaseTerms, level::GatedClusterFeature, state::ReplicatedState};
+use baton_engine::{command::HostsWithUnchangedLeaseRequirements, level::GatedClusterFeature, state::ReplicatedState};
 use baton_model::{
     assignment::{HostRole, RoleAssignment, StopAction},
     group::Group,
@@ -16,16 +16,17 @@ use baton_planner::{GroupPlanningState, assign::assignments};
 
 use crate::state::definitions;
 
-/// Returns the hosts on which the new group file places no stricter lease requirements than the current file. `None` if
-/// there is no current file, or if the feature level is too low to record this.
-pub fn unchanged_requirements(state: &ReplicatedState, new: &Group) -> Option<HostsWithUnchangedLeaseTerms> {
+/// Returns the hosts whose lease requirements do not become stricter with the new group file. Returns `None` if the
+/// group has no stored file, or if the cluster's feature level (its Raft log format version) is too old to store the
+/// result.
+pub fn unchanged_requirements(state: &ReplicatedState, new: &Group) -> Option<HostsWithUnchangedLeaseRequirements> {
     let known = state.groups.get(&new.name).filter(|_| state.level.has(GatedClusterFeature::LeaseAcknowledgement))?;
     let old = definitions::group_of(known);
     // If the old file no longer parses, its requirements are unknown.
     let hosts = old
         .map(|old| hosts_with_no_stricter_requirements(&old, new, &definitions::situation_of(known)))
         .unwrap_or_default();
-    Some(HostsWithUnchangedLeaseTerms { defined: known.defined, hosts })
+    Some(HostsWithUnchangedLeaseRequirements { defined: known.defined, hosts })
 }
 
 fn hosts_with_no_stricter_requirements(old: &Group, new: &Group, situation: &GroupPlanningState) -> BTreeSet<HostName> {
@@ -47,7 +48,7 @@ fn is_no_stricter(now: &RoleAssignment, before: &RoleAssignment) -> bool {
     new_stops.is_empty() || no_later && new_stops.iter().all(|(component, stop)| old_stops.get(component) == Some(stop))
 }
 
-/// The exclusive components, and how each is stopped.
+/// The components that may run only on the primary, and how each is stopped.
 fn stop_methods(assignment: &RoleAssignment) -> BTreeMap<&ComponentName, Option<&StopAction>> {
     let exclusive = assignment.components.iter().filter(|watched| watched.exclusive);
     exclusive.map(|watched| (&watched.component, watched.stop.as_ref())).collect()
@@ -93,7 +94,7 @@ runbooks: { move: move.yaml }
     }
 
     #[test]
-    fn old_role_assignment_suffices_unless_lease_requirements_become_stricter() {
+    fn agents_outdated_configuration_is_acceptable_unless_lease_rules_became_stricter() {
         for (old, new, expected) in [
             ("as it was", "better told", "db1 db2"),
             ("lasts: 10s", "lasts: 5s", "db1 db2"),

@@ -180,8 +180,8 @@ impl ConfigDriftChecker {
     }
 }
 
-/// Returns the host that the other hosts are compared with. It is the primary member's first host with the host role
-/// being compared, or else the first shared host with that role.
+/// Returns the baseline host for a configuration comparison. Among the hosts with the role in `comparison.on`, this is
+/// the primary member's first host. If the primary has none, it is the group's first such host.
 fn reference_host<'a>(group: &'a Group, primary: &MemberName, comparison: &HostComparison) -> Option<&'a HostName> {
     group.hosts_of(primary, &comparison.on).first().or_else(|| group.hosts_with_role(&comparison.on).into_iter().next())
 }
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn drift_query_records_errors_except_for_unreachable_host() {
+    fn config_drift_check_records_all_errors_except_host_unreachable() {
         let refused = |code: &str| parse_response(Err(Fault::new(code, "no", "")));
         assert_eq!((refused("BTN-0140"), refused("BTN-0141")), (None, None));
         assert!(matches!(refused("BTN-0404"), Some(Err(reason)) if reason.contains("BTN-0404")));

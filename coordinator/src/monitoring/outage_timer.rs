@@ -44,12 +44,12 @@ pub struct OutageTimer {
 struct GroupOutageState {
     revision: u64,
     /// `None` if no component indicates whether the group is serving.
-    component: Option<DowntimeIndicatorComponent>,
-    healthy: HealthyIntervalsByEpoch,
+    component: Option<ComponentForMeasuringDowntime>,
+    healthy: PrimaryHealthyIntervalsByEpoch,
 }
 
 /// The component whose health determines the downtime, and its hosts.
-struct DowntimeIndicatorComponent {
+struct ComponentForMeasuringDowntime {
     served_by: ComponentName,
     hosts: BTreeMap<MemberName, Vec<HostName>>,
     /// The maximum time between two healthy probes.
@@ -67,7 +67,7 @@ struct GroupRoleSnapshot {
 
 /// When the primaries of the current and the previous epoch were healthy.
 #[derive(Debug, Default)]
-struct HealthyIntervalsByEpoch(BTreeMap<Epoch, HealthyInterval>);
+struct PrimaryHealthyIntervalsByEpoch(BTreeMap<Epoch, HealthyInterval>);
 
 #[derive(Debug)]
 struct HealthyInterval {
@@ -121,7 +121,9 @@ impl OutageTimer {
             if let Some(group) = changed {
                 // Parse the group file outside the Raft log lock.
                 let serving = blocking::run_now(|| {
-                    definitions::group_of(&group).ok().and_then(|group| DowntimeIndicatorComponent::for_group(&group))
+                    definitions::group_of(&group)
+                        .ok()
+                        .and_then(|group| ComponentForMeasuringDowntime::for_group(&group))
                 });
                 let intervals = tracked.remove(&name).map(|tracked| tracked.healthy).unwrap_or_default();
                 tracked.insert(
@@ -154,7 +156,7 @@ impl OutageTimer {
     }
 }
 
-impl DowntimeIndicatorComponent {
+impl ComponentForMeasuringDowntime {
     fn for_group(group: &Group) -> Option<Self> {
         let served_by = group.served_by()?.clone();
         let component = group.components.get(&served_by)?;
@@ -191,7 +193,7 @@ impl DowntimeIndicatorComponent {
     }
 }
 
-impl HealthyIntervalsByEpoch {
+impl PrimaryHealthyIntervalsByEpoch {
     /// Records one observation: when this epoch's primary was last known to be healthy, or `None` if it is not healthy
     /// now.
     fn record(&mut self, epoch: Epoch, healthy: Option<Moment>, now: Moment) {
@@ -202,8 +204,8 @@ impl HealthyIntervalsByEpoch {
         }
     }
 
-    /// Builds the Raft commands that record the downtime of the group's runs, unless it is already recorded. If the
-    /// primary moved again before service resumed, the downtime counts for each of those runs.
+    /// Builds the Raft commands that record the downtime of the group's runs. Downtime that is already recorded is
+    /// skipped. If several runs moved the primary during one outage, the downtime counts for each of them.
     fn unrecorded_outages(&self, state: &ReplicatedState, group: &GroupName, within: TimeSpan) -> Vec<LogCommand> {
         let unserved: Vec<&Run> = state.runs_with_open_outage(group).collect();
         let since = unserved.first().and_then(|run| run.outage).map(|outage| outage.from);
@@ -253,7 +255,7 @@ mod tests {
 
     #[test]
     fn outage_start_and_end_are_both_recorded() {
-        let mut intervals = HealthyIntervalsByEpoch::default();
+        let mut intervals = PrimaryHealthyIntervalsByEpoch::default();
         intervals.record(Epoch(4), Some(Moment(10)), Moment(20));
         intervals.record(Epoch(4), None, Moment(30));
         intervals.record(Epoch(5), None, Moment(40));
@@ -266,7 +268,7 @@ mod tests {
         assert_eq!(intervals.outage(Epoch(4), Some(&ongoing), None, WITHIN), Some(ended));
         assert_eq!(intervals.outage(Epoch(4), Some(&ended), None, WITHIN), None);
         // A coordinator that never observed the old primary knows only when the outage ended.
-        let mut late_starter = HealthyIntervalsByEpoch::default();
+        let mut late_starter = PrimaryHealthyIntervalsByEpoch::default();
         late_starter.record(Epoch(5), Some(Moment(65)), Moment(70));
         assert_eq!(late_starter.outage(Epoch(4), None, None, WITHIN), None);
         assert_eq!(
@@ -279,7 +281,7 @@ mod tests {
     fn outage_spanning_two_transfers_counts_for_both_runs() {
         let mut fixture = RunFixture::start(UNFENCED, "steps:\n  - role.transfer: {}\n");
         let (shop, plan) = (fixture.run.group.clone(), fixture.run().plan.clone());
-        let record = |fixture: &mut RunFixture, intervals: &HealthyIntervalsByEpoch| -> Vec<(u64, Outage)> {
+        let record = |fixture: &mut RunFixture, intervals: &PrimaryHealthyIntervalsByEpoch| -> Vec<(u64, Outage)> {
             let mut recorded = Vec::new();
             for command in intervals.unrecorded_outages(&fixture.state, &shop, WITHIN) {
                 let LogCommand::RecordServing { run, outage } = &command else { panic!("{command:?}") };
@@ -288,7 +290,7 @@ mod tests {
             }
             recorded
         };
-        let mut intervals = HealthyIntervalsByEpoch::default();
+        let mut intervals = PrimaryHealthyIntervalsByEpoch::default();
         intervals.record(Epoch(1), Some(Moment(10)), Moment(20));
         let ongoing = Outage { from: Moment(10), to: None, within: WITHIN };
         assert_eq!(record(&mut fixture, &intervals), [(1, ongoing)]);
@@ -315,7 +317,7 @@ mod tests {
     fn last_healthy_time_ignores_standbys() {
         let file = format!("{UNFENCED}objective: {{ served_by: db }}\n");
         let (group, _) = stored(&file, "runbook: failover\nsteps:\n  - role.transfer: {}\n");
-        let serving = DowntimeIndicatorComponent::for_group(&group).expect("the group has an objective");
+        let serving = ComponentForMeasuringDowntime::for_group(&group).expect("the group has an objective");
         assert_eq!(
             serving.max_probe_gap,
             TimeSpan(10_500),

@@ -1,11 +1,11 @@
-//! Polls hosts for samples, the periodic status queries that a group file defines, such as replication status. Stores
-//! the responses in the Raft log.
+//! Polls hosts for status samples and stores them in the Raft log. A sample is the result of a periodic query that the
+//! group file defines, such as replication status.
 //!
-//! A response is committed if it has changed, or if the last committed response is a minute old. A host's last response
-//! is also committed when the host stops responding, because the data-loss estimate is based on it.
+//! A response is committed if it has changed, or if the last committed response is a minute old. When a host stops
+//! responding, its last response is also committed, because the data-loss estimate is based on it.
 //!
-//! Between commits, the leader remembers when each response was last confirmed, so that its age is accurate without a
-//! log entry per query. A new leader continues from the log.
+//! Between commits, the leader remembers when it last received each response. It thus knows the age of a sample without
+//! writing a log entry per query. A new leader starts from the samples in the log.
 //!
 //! Sampling must not invalidate a plan or delay a task. A host has at most one query per sample in flight.
 
@@ -46,7 +46,7 @@ use crate::{
 
 mod replication;
 
-use replication::SampleCutoffTimes;
+use replication::ReplicationSampleCutoffs;
 
 /// Interval between checks for hosts that are due to be polled.
 const TICK_INTERVAL: Duration = Duration::from_millis(500);
@@ -100,9 +100,9 @@ struct HostStatusPollState {
     next: Option<Instant>,
     busy: bool,
     latest: Option<TimestampedHostSample>,
-    /// When the latest completed request was sent.
+    /// The send time of the newest request that has completed.
     last_request: Moment,
-    /// When the newest request was sent.
+    /// The send time of the newest request, which may still be in flight.
     last_sent: Moment,
     /// The error of the last request, if it failed.
     fault: Option<Fault>,
@@ -226,9 +226,17 @@ impl HostStatusSampler {
             limit_sample_size(data)
                 .map(|data| self.annotate(&key.0, query, TimestampedHostSample::new(requested_at, data)))
                 .map_err(|bytes| {
-                    let message =
-                        format!("sample {} from {} was discarded: {bytes} bytes exceeds the size limit.", key.1, key.2);
-                    Fault::new("BTN-0173", message, "Split it into several samples with fewer databases each.")
+                    let message = format!(
+                        "the result of periodic query {} from {} was discarded: {bytes} bytes exceeds the \
+                         size limit.",
+                        key.1, key.2
+                    );
+                    Fault::new(
+                        "BTN-0173",
+                        message,
+                        "Split the query into several entries under \"samples\" in the group file, with fewer \
+                     databases in each.",
+                    )
                 })
         });
         let committed = self.committed(&key);
@@ -250,8 +258,8 @@ impl HostStatusSampler {
                     poll.fault = None;
                     poll.record_response(query, &response, committed.as_ref());
                     poll.latest = Some(response.clone());
-                    // If the host is no longer primary, commit its last response as primary, which determines when the
-                    // outage began.
+                    // If the host has stopped being primary, also commit the last response in which it still was. That
+                    // response determines when the outage began.
                     let last_as_primary = uncommitted.filter(|last| last.is_primary() && !response.is_primary());
                     last_as_primary
                         .into_iter()
@@ -275,8 +283,8 @@ impl HostStatusSampler {
         }
     }
 
-    /// Adds replication progress to a host's status sample, computed from its earlier samples. Does nothing below
-    /// feature level 7, where the Raft log cannot store the progress.
+    /// Adds replication progress to a host's status sample, computed from its earlier samples. Does nothing if the
+    /// cluster still uses a Raft log format that cannot store the progress (below feature level 7).
     fn annotate(
         &self,
         group: &GroupName,
@@ -298,13 +306,13 @@ impl HostStatusSampler {
         self.query_cache.get(Some(group)).pop().map(|(_, questions)| questions).unwrap_or_default()
     }
 
-    fn primary_and_times(&self, name: &GroupName) -> Option<(MemberName, SampleCutoffTimes)> {
+    fn primary_and_times(&self, name: &GroupName) -> Option<(MemberName, ReplicationSampleCutoffs)> {
         self.log.with(|replica| {
             let (state, group) = (&replica.state, replica.state.groups.get(name)?);
             let (last_run_end, last_success) = (state.last_change(name), state.last_success(name));
             Some((
                 group.primary.clone(),
-                SampleCutoffTimes { primary_since: group.primary_since, last_run_end, last_success },
+                ReplicationSampleCutoffs { primary_since: group.primary_since, last_run_end, last_success },
             ))
         })
     }
@@ -412,10 +420,11 @@ impl HostStatusSampler {
         (!reports.is_empty()).then_some(reports)
     }
 
-    /// Returns the group and the time of its last change, for detecting a primary change made outside Baton.
+    /// Returns the group and the time of its last change. The caller uses them to detect that the primary was changed
+    /// outside Baton.
     ///
-    /// Returns `None` while a run is active, because the run records its own role changes. Also returns `None` below
-    /// feature level 4, where the recorded primary cannot be corrected.
+    /// Returns `None` while a run is active, because the run records its own role changes. Also returns `None` if the
+    /// cluster's Raft log format has no command to correct the recorded primary (below feature level 4).
     fn idle_group(&self, name: &GroupName) -> Option<(state::Group, Moment)> {
         self.log.with(|replica| {
             let can_adopt = replica.state.level.has(GatedClusterFeature::Adopt);
@@ -432,7 +441,8 @@ impl HostStatusSampler {
         detect_drift(&definition, &group.primary, touched, |member| group.standings.contains_key(member), &reports)
     }
 
-    /// The members that are recorded as detached but, according to their hosts, replicate from the primary again.
+    /// Returns the members that are recorded as detached (not replicating), although their hosts report that they
+    /// replicate from the primary again.
     pub fn reattached_members(&self, name: &GroupName) -> BTreeSet<MemberName> {
         let found = || {
             let reports = self.host_reports(name, |query, poll| query.follows.as_ref().map(|_| poll.follows))?;
@@ -499,7 +509,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn host_sample_is_committed_on_change_or_once_per_minute() {
+    fn host_status_is_committed_when_changed_or_once_per_minute() {
         let sample = |requested_at: u64, lsn: u64| {
             TimestampedHostSample::new(Moment(requested_at), json!({ "taken_ms": requested_at, "lsn": lsn }))
         };

@@ -145,8 +145,8 @@ impl NotificationSender {
             build_request(channel, notifications, key).map_err(|error| {
                 Fault::new(
                     "BTN-0248",
-                    format!("cannot render the body of the notification channel: {error}."),
-                    "Correct the body and apply the file again.",
+                    format!("cannot render the webhook body of the notification channel: {error}."),
+                    "Correct the channel's \"body\" and apply the notification file again.",
                 )
             })?;
         let (url, body) = (Secret::joined(&[url, Secret::new(path)]), body.to_string());

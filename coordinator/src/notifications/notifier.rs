@@ -23,7 +23,7 @@ use baton_model::{
     outcome::Fault,
     parse::parse_notices,
     time::Moment,
-    view::{FailingNotificationChannelView, MonitorHeartbeatView, NotificationTestResultView},
+    view::{ExternalMonitorHeartbeatView, FailingNotificationChannelView, NotificationTestResultView},
 };
 use baton_platform::supervisor::spawn_child;
 use baton_proto::v1::{TryChannelRequest, coordinators_client::CoordinatorsClient};
@@ -54,7 +54,7 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(300);
 const MAX_BATCH_SIZE: usize = 20;
 /// After this many failed deliveries, a notification channel is reported as failing through the other channels.
 const FAILURE_THRESHOLD: u32 = 3;
-/// A leader without quorum confirmation for this long may have lost leadership.
+/// If a majority has not confirmed this coordinator as leader for this long, it may no longer be the leader.
 const MAX_QUORUM_AGE: Duration = Duration::from_secs(15);
 /// Retry delay after a failed liveness ping.
 const PING_RETRY_DELAY: Duration = Duration::from_secs(10);
@@ -95,7 +95,7 @@ struct NotificationDeliveryState {
     channels: BTreeMap<ChannelName, ChannelDeliveryState>,
     /// When the next liveness ping is due.
     next_ping_at: Option<Instant>,
-    alive: MonitorHeartbeatView,
+    alive: ExternalMonitorHeartbeatView,
 }
 
 impl NotificationDeliveryState {
@@ -159,7 +159,7 @@ impl AlertNotifier {
         Self { log, proposer, sender, local_name, peers: None, term_state: Arc::default() }
     }
 
-    /// Sets the peers that also send test notifications.
+    /// Sets the other coordinators. When a channel is tested, each of them sends a test notification too.
     pub fn with_peers(self, peers: PeerClients) -> Self {
         Self { peers: Some(peers), ..self }
     }
@@ -188,7 +188,7 @@ impl AlertNotifier {
             term_state.file = Some((revision, read.ok()));
             // Discard the channel state of the old file, so that a corrected channel is tried immediately.
             term_state.channels.clear();
-            (term_state.next_ping_at, term_state.alive) = (None, MonitorHeartbeatView::default());
+            (term_state.next_ping_at, term_state.alive) = (None, ExternalMonitorHeartbeatView::default());
         }
         term_state.file.as_ref().and_then(|(_, file)| file.clone())
     }
@@ -356,7 +356,7 @@ impl AlertNotifier {
                 return;
             }
             match result {
-                Ok(()) => term_state.alive = MonitorHeartbeatView { at: Some(now), why: None },
+                Ok(()) => term_state.alive = ExternalMonitorHeartbeatView { at: Some(now), why: None },
                 Err(fault) => {
                     tracing::warn!("liveness ping failed: {fault}");
                     term_state.alive.why = Some(fault.to_string());
@@ -366,7 +366,7 @@ impl AlertNotifier {
         });
     }
 
-    pub fn alive(&self) -> MonitorHeartbeatView {
+    pub fn alive(&self) -> ExternalMonitorHeartbeatView {
         self.lock().alive.clone()
     }
 

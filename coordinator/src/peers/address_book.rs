@@ -1,5 +1,5 @@
-//! Lists the addresses to try for each of the other coordinators: first the one it last announced, then the one in this
-//! coordinator's configuration, then the one in the Raft log.
+//! Lists the addresses at which to try to reach a peer coordinator, in order: the address that the peer last announced,
+//! the address in the local configuration, and the address in the Raft log.
 //!
 //! Addresses can change, so they do not identify a peer. Raft checks the node id on every call, and all other services
 //! check the certificate.
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn announced_peer_address_is_tried_before_configured_and_recorded_addresses() {
+    fn address_announced_by_peer_is_tried_first() {
         let at = |address: &str| RaftNode { name: "c2".to_owned(), address: address.to_owned() };
         let candidates = |announced: Option<&str>, configured: Option<&str>| {
             let found = ordered_candidates(&at("log:1"), announced.map(str::to_owned), configured.map(at).as_ref());

@@ -149,7 +149,7 @@ fn find_gaps(directory: &Path, head: &AuditChainHead) -> io::Result<Vec<AuditTra
     Ok(gaps)
 }
 
-/// The number and the digest of the line before this one.
+/// Returns the line number and digest of the audit line that precedes `line`.
 fn previous_line(line: &str) -> Option<AuditChainHead> {
     let line: AuditRecord = serde_json::from_str(line).ok()?;
     Some(AuditChainHead { lines: line.line.checked_sub(1)?, digest: line.before })

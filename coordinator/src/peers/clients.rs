@@ -1,7 +1,7 @@
 //! gRPC clients for the other coordinators in the Raft membership. Each client checks its peer's identity.
 //!
-//! If an address is wrong, one coordinator may respond in place of another. It would then count twice, and could form a
-//! majority alone or be mistaken for an upgraded peer. Such responses are ignored.
+//! If an address is wrong, the wrong coordinator may respond. That coordinator would count twice, so it could form a
+//! majority alone. It could also make a peer look upgraded when it is not. Such responses are ignored.
 
 use std::{
     collections::BTreeMap,
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn peer_responding_at_wrong_address_is_not_counted_twice() {
+    async fn coordinator_answering_at_another_peers_address_is_not_counted_twice() {
         baton_platform::tls::install_crypto_provider();
         let directory = tempfile::tempdir().expect("a directory");
         let options = CaOptions::named("test".parse().expect("a name"));

@@ -1,8 +1,8 @@
-//! Determines the time that a majority of the coordinators' clocks has reached, from the latest reading of each peer's
-//! clock.
+//! Determines the cluster's time from the latest reading of each coordinator's clock. It is the latest time that a
+//! majority of the clocks has reached.
 //!
-//! Each reading is extrapolated with this machine's monotonic clock, so the peers immediately outvote a jump of the
-//! local wall clock.
+//! Each reading is advanced with this machine's monotonic clock, not its wall clock. If the local wall clock jumps, the
+//! peers' readings therefore outvote it immediately.
 
 use std::collections::{BTreeMap, BTreeSet};
 

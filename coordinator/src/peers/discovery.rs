@@ -25,10 +25,11 @@ const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Initial interval between announcements. It doubles up to the maximum.
 const INITIAL_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_INTERVAL: Duration = Duration::from_secs(30);
-/// Maximum interval while the Raft log is empty. `cluster add` and the disaster recovery checks wait for these
-/// announcements.
+/// Maximum interval between announcements while this coordinator's Raft log is empty. `cluster add` and the disaster
+/// recovery checks wait for these announcements.
 const MAX_INTERVAL_WITH_EMPTY_LOG: Duration = Duration::from_secs(5);
-/// Announcements expire after this time: the peer is down or has stopped announcing.
+/// How long a peer's announcement stays valid. If no new one arrives in this time, the peer is down or has stopped
+/// announcing.
 const ANNOUNCEMENT_TTL: Duration = Duration::from_secs(90);
 /// Maximum number of stored peer announcements. This is far more than the coordinators of any cluster.
 const MAX_ANNOUNCEMENTS: usize = 64;

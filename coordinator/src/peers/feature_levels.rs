@@ -1,12 +1,13 @@
-//! The feature levels ([`baton_engine::level`]) that the coordinators have reported.
+//! Tracks the feature level that each coordinator supports. A feature level is a version of the Raft log format: see
+//! [`baton_engine::level`].
 
 use std::{collections::BTreeMap, fmt};
 
 use baton_engine::level::FeatureLevel;
 use baton_model::{outcome::Fault, view::FeatureLevelUpgradeBlocker};
 
-/// The feature level of every cluster member, including non-voters, because they read the same log. `None` if the
-/// member did not respond.
+/// The feature level (Raft log format version) that each coordinator supports, or `None` if it did not respond.
+/// Non-voters are included, because they read the same log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MemberFeatureLevels(BTreeMap<String, Option<FeatureLevel>>);
 
@@ -31,7 +32,8 @@ impl MemberFeatureLevels {
         self.0.values().copied().min().flatten()
     }
 
-    /// Returns why the named coordinator keeps the cluster below the feature level `level`, or `None` if it does not.
+    /// Returns why the named coordinator blocks a cluster upgrade to `level`: it runs an older version, or it did not
+    /// respond. Returns `None` if it does not block the upgrade.
     pub fn behind(&self, name: &str, level: FeatureLevel) -> Option<FeatureLevelUpgradeBlocker> {
         match self.0.get(name)? {
             Some(known) if *known >= level => None,
@@ -62,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn common_feature_level_is_minimum_of_all_members() {
+    fn cluster_supports_only_features_that_all_members_support() {
         assert_eq!(levels(&[("c1", 3), ("c2", 2), ("c3", 3)]).common(), Some(FeatureLevel(2)));
         assert_eq!(levels(&[("c1", 3), ("c2", 3)]).common(), None);
         // A coordinator that is not a member is ignored.
@@ -71,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn feature_level_error_names_only_outdated_or_unreachable_members() {
+    fn unsupported_feature_error_names_only_outdated_or_unreachable_members() {
         let message = levels(&[("c1", 2), ("c2", 1)]).unsupported_level_error(FeatureLevel(2)).to_string();
         assert!(
             message.contains("BTN-0188") && message.contains("c2 runs an older version, c3 is unreachable"),

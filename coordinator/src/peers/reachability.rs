@@ -1,5 +1,5 @@
-//! Determines which hosts the coordinators can reach. Every verdict needs a majority, so one coordinator's broken
-//! uplink decides nothing.
+//! Determines which hosts the coordinators can reach. A host counts as unreachable only if a majority agrees, so a
+//! network failure on one coordinator is not enough.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -62,7 +62,8 @@ pub struct ReachabilityPoller {
 pub struct ReachabilitySnapshot {
     /// For each coordinator that responded, the hosts whose agents are connected to it.
     pub connected_hosts: BTreeMap<String, BTreeSet<HostName>>,
-    /// The connected hosts of non-voting coordinators, which may become voters next.
+    /// For each non-voting coordinator, the hosts whose agents are connected to it. They matter because the coordinator
+    /// may be promoted to voter.
     pub learner_hosts: BTreeMap<String, BTreeSet<HostName>>,
     /// The wall clock time of each coordinator that responded.
     pub clocks: BTreeMap<String, Moment>,
@@ -127,7 +128,8 @@ impl ReachabilitySnapshot {
         self.time().is_some_and(|time| time >= moment)
     }
 
-    /// The coordinators that have no session with the host, if they form a majority.
+    /// Returns the coordinators that have no connection to the host's agent. Returns `None` unless they are a majority,
+    /// which makes the host unreachable.
     pub fn unreachable(&self, host: &HostName) -> Option<Vec<String>> {
         let without = self.not_reached_by(host);
         (without.len() > self.coordinators / 2).then_some(without)
@@ -254,7 +256,7 @@ impl ReachabilityPoller {
         self.log.status().members.values().filter(|member| member.voter).count()
     }
 
-    /// Polls every coordinator for its current view.
+    /// Asks every coordinator which hosts it can currently reach.
     pub async fn snapshot(&self) -> ReachabilitySnapshot {
         self.snapshot_with_timeout(PEER_TIMEOUT).await
     }
@@ -389,8 +391,8 @@ mod tests {
         ReachabilitySnapshot { connected_hosts, coordinators, ..ReachabilitySnapshot::default() }
     }
 
-    /// If one clock could advance the cluster time, a leader with a fast clock would start scheduled runs early, or
-    /// drop them as late.
+    /// Cluster time must not follow a single fast clock. Otherwise a leader with such a clock would start scheduled
+    /// runs early, or skip them as overdue.
     #[test]
     fn single_fast_clock_does_not_advance_cluster_time() {
         let is_past = |clocks: &[u64]| {

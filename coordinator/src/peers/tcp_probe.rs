@@ -123,7 +123,8 @@ pub fn to_wire(observed: EndpointConnectionResult) -> TriedConnection {
     TriedConnection { endpoint: observed.endpoint, result: result.into(), why: detail }
 }
 
-/// Converts a gRPC probe result. A value that this version does not know is inconclusive.
+/// Converts a probe result from its gRPC form. A result kind that is unknown to this Baton version counts as
+/// inconclusive.
 pub fn from_wire(tried: TriedConnection) -> EndpointConnectionResult {
     let detail = truncate_reason(&tried.why);
     let connection = match tried.result() {
@@ -187,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn untried_address_makes_tcp_probe_inconclusive() {
+    fn tcp_probe_is_inconclusive_if_one_address_cannot_be_tried() {
         let attempt =
             |address: &str, kind| FailedConnectAttempt { address: address.to_owned(), error: io::Error::from(kind) };
         let timed_out = attempt("10.0.0.1", io::ErrorKind::TimedOut);

@@ -1,10 +1,11 @@
 //! The audit trail on this coordinator's disk.
 //!
-//! The log purges the entries covered by a snapshot, so their lines are written to a file before the snapshot is
-//! persisted. Newer lines are only in memory, and are recomputed from the log after a restart. Files are replaced
-//! atomically, so that a power cut leaves no partial line.
+//! Audit lines are derived from Raft log entries, and a snapshot purges those entries. The lines are therefore written
+//! to a file before the snapshot is persisted. Newer lines are only in memory, and are recomputed from the log after a
+//! restart. Files are replaced atomically, so that a power cut leaves no partial line.
 //!
-//! A coordinator that receives a snapshot instead of entries fetches their lines from its peers: see [`backfill`].
+//! A coordinator that catches up from a snapshot never sees the entries. It fetches the missing audit lines from its
+//! peers: see [`backfill`].
 
 use std::{
     collections::VecDeque,
@@ -92,7 +93,7 @@ impl AuditTrail {
             let start = files.partition_point(|(first, _)| *first <= from).saturating_sub(1);
             for (_, path) in &files[start..] {
                 for line in fs::read_to_string(path).map_err(unusable)?.lines() {
-                    // A line without a valid number is returned at its position in the file.
+                    // If an audit line has no valid line number, treat it as the next line in sequence.
                     if !part.try_push(audit::record_number(line).unwrap_or(part.next), line, &mut budget) {
                         return Ok(part);
                     }

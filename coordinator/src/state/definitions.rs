@@ -79,8 +79,8 @@ pub fn read(
     Ok(groups)
 }
 
-/// Checks a group file for missing fencing that could allow split brain. This is an error, but only a warning if the
-/// stored group has the same problem, so that reapplying an unchanged file keeps working.
+/// Checks a group file for missing fencing that could allow split brain. A new problem is an error. A problem that the
+/// stored group already has is only a warning, so that an unchanged file can still be reapplied.
 pub fn check_fencing_gaps(
     group: &Group,
     source: &DefinitionSource,
@@ -107,7 +107,7 @@ pub fn reuse_stored_paths(new: GroupDefinition, stored: Option<&state::Group>) -
     }
 }
 
-/// The text of the group's file, and that of each runbook under its name.
+/// Returns the text of the group file, and the name and text of each runbook.
 fn texts(definition: &GroupDefinition) -> (&str, Vec<(&RunbookName, &str)>) {
     let runbooks = definition.runbooks.iter().map(|(name, source)| (name, source.text.as_str()));
     (&definition.source.text, runbooks.collect())
@@ -138,7 +138,8 @@ pub fn check_groups_per_host(new: &[(Group, GroupDefinition)], state: &Replicate
     })
 }
 
-/// Whether the file uses `two_primaries`, which coordinators below feature level 3 cannot parse.
+/// Whether the automatic failover policy sets `two_primaries`. Older coordinators (below feature level 3) cannot parse
+/// that key.
 pub fn accepts_two_primaries(group: &Group) -> bool {
     matches!(&group.automatic, Some(AutomaticFailoverSetting::Policy(policy)) if policy.two_primaries.is_some())
 }
@@ -152,7 +153,8 @@ fn check_stoppable(path: &str, group: &Group, stored: Option<&Group>) -> Vec<Con
         facts: BTreeMap::new(),
         member_statuses: BTreeMap::new(),
     };
-    // Building role assignments is only necessary if the group has an exclusive component.
+    // Skip this check unless a component is primary-only (`exclusive`), because the check has to build the hosts' role
+    // assignments.
     let is_exclusive = group.components.values().any(|component| component.exclusive);
     let unstoppable = is_exclusive.then(|| baton_planner::assign::unstoppable_components(group, &situation));
     let problems = unstoppable.into_iter().flatten().chain(baton_planner::assign::unverifiable_stops(group, stored));
@@ -227,7 +229,7 @@ pub fn situation_of(group: &state::Group) -> GroupPlanningState {
     }
 }
 
-/// A short description of a member's condition, for the list of candidates in a plan.
+/// Describes why a member is unavailable. A plan shows this text in its list of failover candidates.
 fn describe_condition(condition: &MemberUnavailability) -> baton_planner::MemberUnavailableReason {
     use baton_planner::MemberUnavailableReason::{Detached, Lost};
     match condition {

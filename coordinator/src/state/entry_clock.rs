@@ -1,8 +1,9 @@
 //! The clock for Raft log entry timestamps. It never goes backwards and never stands still.
 //!
-//! All deadlines, delays and cooldowns in the replicated state depend on this clock. If the wall clock is an hour ahead
-//! for one entry and is then corrected, those timers must not stall for an hour. Log time therefore keeps advancing
-//! from the latest entry. It never exceeds both the wall clock and that entry by more than the elapsed time.
+//! All deadlines, delays and cooldowns in the replicated state depend on this clock. Suppose that the wall clock is an
+//! hour ahead when one entry is written, and is then corrected. Those timers must not stall for an hour, so this clock
+//! keeps advancing from that entry's timestamp. While it is ahead of the wall clock, it advances no faster than real
+//! time.
 
 use baton_model::time::Moment;
 
@@ -10,8 +11,8 @@ use baton_model::time::Moment;
 /// never early, and the wall clock catches up.
 const SLOWDOWN_FACTOR: u64 = 2;
 
-/// Computes timestamps for Raft log entries. If the latest entry is ahead of the wall clock, it remembers that entry's
-/// time and when this was noticed.
+/// Computes timestamps for Raft log entries. If the latest entry is ahead of the wall clock, this clock counts forward
+/// from that entry's timestamp, starting when it first saw the entry.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LogEntryClock {
     latest: Moment,
@@ -19,7 +20,8 @@ pub struct LogEntryClock {
 }
 
 impl LogEntryClock {
-    /// The current log time. `monotonic_ms` comes from a monotonic clock.
+    /// Returns the timestamp for a new Raft log entry. `latest` is the timestamp of the latest entry, and
+    /// `monotonic_ms` comes from a monotonic clock.
     pub fn now(&mut self, wall: Moment, latest: Moment, monotonic_ms: u64) -> Moment {
         let elapsed = monotonic_ms.saturating_sub(self.noticed_ms) / SLOWDOWN_FACTOR;
         let mut computed = Moment(self.latest.0.saturating_add(elapsed));
@@ -49,7 +51,7 @@ mod tests {
         assert_eq!(at(11 * HOUR, 1_005), 11 * HOUR, "an hour ahead");
         assert_eq!(at(10 * HOUR + 2_000, 2_005), 11 * HOUR, "noticed when it is back");
         assert_eq!(at(10 * HOUR + 4_000, 4_005), 11 * HOUR + 1_000);
-        // Frequent calls lose no time by rounding.
+        // Read the clock every millisecond, to check that rounding errors do not accumulate.
         for ms in 4_005..6_005 {
             at(10 * HOUR + ms, ms);
         }

@@ -1,7 +1,8 @@
 //! Error messages for a Raft log that cannot be opened or has stopped: which log, where, why, and what to do.
 //!
-//! The log crate has no error codes or remedies. These are the last messages that the process prints. They do not
-//! mention data loss, because the other coordinators have every acknowledged entry.
+//! They are built here because the log crate's errors have no error codes or remedies. The process prints one of these
+//! messages just before it exits. They do not mention data loss, because the other coordinators have every acknowledged
+//! entry.
 
 use std::{io, path::Path};
 
@@ -32,7 +33,7 @@ pub fn cannot_open_log(name: &str, data: &Path, error: &RaftLogError) -> String 
             "BTN-0163",
             format!("the Raft log of {name} in {} is corrupt: {detail}.", file.display()),
             "Baton will not use or repair it. Keep the file, and follow \"A coordinator's disk is lost\" in \
-             docs/disaster.md. The other coordinators have all acknowledged entries.",
+             docs/disaster.md. Every acknowledged log entry is also stored on the other coordinators.",
         ),
         other => Fault::new(
             "BTN-0162",

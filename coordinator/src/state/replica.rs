@@ -20,7 +20,7 @@ use crate::{blocking, state::audit_files::AuditTrail};
 mod changes;
 mod digests;
 
-use changes::LastChangeIndexByGroup;
+use changes::LastChangeLogIndexes;
 use digests::RecentStateDigests;
 
 /// This node's copy of the replicated state.
@@ -29,7 +29,7 @@ pub struct StateReplica {
     pub state: ReplicatedState,
     pub audit: Arc<AuditTrail>,
     pub digests: RecentStateDigests,
-    changes: LastChangeIndexByGroup,
+    changes: LastChangeLogIndexes,
     observer: Option<Arc<dyn ApplyObserver>>,
 }
 
@@ -59,10 +59,10 @@ impl StateReplica {
         ReplicatedState { groups: self.state.groups.clone(), ..self.header_only() }
     }
 
-    /// Copies one group and its relevant runs, so that a view can be built outside the Raft log lock.
+    /// Copies one group and some of its runs, so that a view can be built outside the Raft log lock.
     ///
-    /// The relevant runs are the unfinished run, the last run that moved the primary role or left changes behind, and
-    /// the run that disarmed automatic failover.
+    /// Up to three runs are copied. One is the unfinished run. Another is the last run that moved the primary role or
+    /// left partial changes. The third is the run that disabled automatic failover.
     pub fn group(&self, name: &GroupName) -> ReplicatedState {
         let group = self.state.groups.get_key_value(name);
         let open = group.and_then(|(_, group)| group.open_run.as_ref());
@@ -108,8 +108,8 @@ impl StateReplica {
 /// The error for a coordinator whose version is too old for its log.
 fn decode_error(item: &str, error: &StateCodecError) -> String {
     let message = format!("cannot decode {item} with this binary (version {}): {error}.", env!("CARGO_PKG_VERSION"));
-    let remedy = "Install the same version as on the other coordinators, and restart this one. No entry was skipped, and \
-     it resumes at this point. If the versions already match, report this as a bug.";
+    let remedy = "Install the same version as on the other coordinators, and restart this coordinator. It has skipped no \
+     log entry, and will resume at this point. If the versions already match, report this as a bug.";
     Fault::new("BTN-0199", message, remedy).to_string()
 }
 
@@ -151,7 +151,7 @@ impl RaftApplication for StateReplica {
         // rarely more than a few.
         self.audit.flush();
         self.state = codec::decode_state(snapshot).map_err(|error| decode_error("the snapshot", &error))?;
-        self.changes = LastChangeIndexByGroup::at(self.state.index);
+        self.changes = LastChangeLogIndexes::at(self.state.index);
         self.audit.request_backfill();
         self.digests = RecentStateDigests::default();
         self.digests.record(&self.state);
@@ -183,7 +183,7 @@ mod tests {
     };
 
     #[test]
-    fn copying_a_group_includes_only_its_relevant_runs() {
+    fn state_copy_for_one_group_omits_its_older_runs() {
         let (group, shop) = stored(UNFENCED, "runbook: failover\nsteps:\n  - role.transfer: {}\n");
         let state =
             ReplicatedState { index: 1, groups: [(group.name.clone(), shop)].into(), ..ReplicatedState::default() };

@@ -56,7 +56,7 @@ pub fn coordinators(revoked: &BTreeMap<String, Moment>) -> HashMap<String, u64> 
     revoked.iter().filter_map(convert).collect()
 }
 
-/// Returns the revocation ID of each revoked coordinator, by name.
+/// Returns the id of each coordinator certificate revocation, keyed by coordinator name.
 pub fn coordinator_ids(ids: &BTreeMap<String, String>) -> HashMap<String, String> {
     ids.iter()
         .filter_map(|(subject, id)| Some((subject.strip_prefix("coordinator/")?.to_owned(), id.clone())))

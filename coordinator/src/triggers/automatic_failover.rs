@@ -81,8 +81,8 @@ struct GroupFailureDetector {
     /// `None` if the group is not monitored.
     policy: Option<Arc<MonitoredFailoverPolicy>>,
     detector: FailureDetector,
-    /// The decision already recorded for this failure: what a policy in observe mode would do, or why the failover is
-    /// blocked.
+    /// The decision already written to the Raft log for this failure. It says why the failover is blocked or, if the
+    /// policy only observes, what a failover would have done.
     recorded_decision: Option<String>,
     /// After a rejected start, the earliest time of the next attempt.
     retry_at: Moment,
@@ -296,7 +296,8 @@ impl AutomaticFailoverMonitor {
         };
         match started {
             Ok(run) => tracing::warn!(%run, group = %name, "automatic failover started: {evidence}"),
-            // The proposal timed out, or this node lost leadership. The next check detects the same failure.
+            // The proposal timed out, or this node lost leadership. Nothing needs to be done, because the next check
+            // will detect the primary's failure again.
             Err(None) => {}
             Err(Some(fault)) => {
                 match waits_for_target {
@@ -437,8 +438,9 @@ impl AutomaticFailoverMonitor {
     }
 }
 
-/// Whether automatic failover is suspended for the group. It is also suspended after disaster recovery until the
-/// primary is confirmed. Otherwise a failover would start right after the confirmation.
+/// Whether automatic failover is suspended for the group: it is paused or disabled, or a run is open. After disaster
+/// recovery it is also suspended until an operator confirms the primary. If failure detection ran during that time, a
+/// failover would start right after the confirmation.
 fn is_failover_suspended(group: &state::Group) -> bool {
     let automatic = &group.automatic;
     let is_stopped = automatic.paused.is_some() || automatic.limited.is_some();
@@ -472,7 +474,7 @@ mod tests {
     use crate::state::definitions::tests::{UNFENCED, stored};
 
     #[test]
-    fn unconfirmed_primary_suspends_automatic_failover() {
+    fn automatic_failover_is_suspended_until_operator_confirms_primary() {
         let (_, mut group) = stored(UNFENCED, "runbook: failover\nsteps:\n  - role.transfer: {}\n");
         assert!(!is_failover_suspended(&group));
         group.unsettled = Some(Moment(1));

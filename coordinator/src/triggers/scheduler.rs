@@ -1,9 +1,9 @@
 //! Starts scheduled runs on time. Each run is planned again, and starts only if the new plan is equivalent to the plan
 //! that the operator saw when scheduling it.
 //!
-//! If the plan differs, the run never starts. If the run is blocked (another run is unfinished, a host is unreachable,
-//! or it would halt after the role transfer), it is retried for 15 minutes; a later start would be unexpected. Both
-//! cases raise an alert.
+//! If the plan differs, the run never starts. A run is blocked if another run is unfinished, a host is unreachable, or
+//! it would halt after moving the primary role. A blocked run is retried for only 15 minutes, because operators would
+//! not expect a later start. A run that does not start raises an alert.
 //!
 //! The scheduler also schedules the failover drills configured in group files. It does so a week in advance, so that
 //! operators can cancel them.
@@ -61,8 +61,8 @@ const MAX_START_DELAY: TimeSpan = TimeSpan::from_secs(15 * 60);
 /// The reason recorded when an outdated drill is cancelled.
 const OUTDATED: &str =
     "the drill settings in the group file have changed, or the primary role has moved since the drill was scheduled";
-/// The key that marks a scheduled plan whose run must be able to finish without halting: see [`require_completion`]. It
-/// is stored among the plan's expression variables, where older coordinators ignore it.
+/// If a scheduled plan has this key, its run starts only if it can finish without halting: see [`require_completion`].
+/// The key is stored among the plan's expression variables, where older coordinators ignore it.
 const MUST_COMPLETE_KEY: &str = "must_end";
 
 /// Starts scheduled runs and schedules drills. Cheap to clone.
@@ -144,8 +144,8 @@ impl LeaderTask for SchedulerTask {
 }
 
 impl RunScheduler {
-    /// Starts the runs concurrently, so that an unreachable host does not delay other groups. Returns the number and
-    /// the reason for each run that must be retried.
+    /// Starts the due runs concurrently, so that an unreachable host does not delay other groups. For each run that
+    /// must be retried, returns its schedule number and why it did not start.
     pub async fn start_all(&self, due: &[(GroupName, ScheduledRun)], alerts: &[Alert]) -> Vec<(u64, String)> {
         let mut starting = Vec::new();
         for (name, scheduled) in due {
@@ -207,8 +207,8 @@ impl RunScheduler {
         Ok(())
     }
 
-    /// Checks that the operator who scheduled the run still has permission to start it. A drill's failback is checked
-    /// together with its first run.
+    /// Checks that the operator who scheduled the run still has permission to start it. Before a failover drill starts,
+    /// this also checks the permission for its failback.
     fn check_permission(&self, name: &GroupName, scheduled: &ScheduledRun) -> Result<(), ScheduledRunBlocker> {
         let ChangeActor::Operator(operator) = &scheduled.by.who else { return Ok(()) };
         let refused = self.log.with(|replica| {
@@ -241,7 +241,7 @@ impl RunScheduler {
         .await;
     }
 
-    /// Proposes a command in the coordinator's own name. If that fails, a later tick retries.
+    /// Proposes a command with this coordinator as its author. If that fails, a later tick retries.
     async fn propose_as_coordinator(&self, reason: &str, command: LogCommand) {
         if let Err(error) = self.proposer.propose(self.proposer.local_actor(), reason, None, command).await {
             tracing::debug!(%error, "failed to record the schedule change");
@@ -270,8 +270,8 @@ impl RunScheduler {
     }
 }
 
-/// Marks a plan that is about to be scheduled, so that its run starts only if it would not halt after moving the
-/// primary role. Runs scheduled by older Baton versions lack this mark and start without the check.
+/// Marks a plan that is about to be scheduled. A marked run does not start if it is predicted to halt after moving the
+/// primary role. Runs scheduled by older Baton versions lack the mark and start without this check.
 pub fn require_completion(plan: &mut ExecutionPlan) {
     plan.scope.insert(MUST_COMPLETE_KEY.to_owned(), true.into());
 }

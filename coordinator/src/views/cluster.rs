@@ -29,8 +29,8 @@ pub fn view(
     let revocation_ids = log.with(|replica| replica.state.revocation_ids.clone());
     let levels = &snapshot.levels;
     let quarantined = log.quarantined().borrow().clone();
-    // An unreachable coordinator is not reported as too old for a feature level that the cluster has already reached.
-    // The cluster's feature level never decreases, so that coordinator must support it.
+    // Do not report any coordinator as too old if the cluster is already at this binary's feature level (Raft log
+    // format version). The level never decreases, so even an unreachable coordinator must support it.
     let behind =
         |name: &str| if level < FeatureLevel::SUPPORTED { levels.behind(name, FeatureLevel::SUPPORTED) } else { None };
     let is_member = |name: &str| status.members.values().any(|member| member.node.name == name);

@@ -8,7 +8,7 @@ use baton_model::{
     assignment::{AssignedComponent, ComponentHealth, HostRole},
     group::{ComponentProbe, Group},
     plan::RunbookKind,
-    view::{ComponentView, ExpectedDownReason},
+    view::{ComponentView, ExpectedDowntimeReason},
 };
 use baton_planner::assign::{assignments, components_without_alert};
 use serde_json::Value;
@@ -32,9 +32,9 @@ pub fn mark(components: &mut [ComponentView], definition: &Group, group: &state:
         let mut watched = assigned.get(&view.host).into_iter().flat_map(|assignment| &assignment.components);
         let watched = watched.find(|watched| watched.component == view.component);
         if without_alert.contains(&view.component) {
-            view.expected_down = Some(ExpectedDownReason::Configured);
+            view.expected_down = Some(ExpectedDowntimeReason::Configured);
         } else if run.zip(watched).is_some_and(|(run, watched)| is_stopped_by(run, view, watched)) {
-            view.expected_down = Some(ExpectedDownReason::ByRun);
+            view.expected_down = Some(ExpectedDowntimeReason::ByRun);
         }
     }
 }
@@ -70,7 +70,7 @@ fn may_stop(action: &str, params: &Value, watched: &AssignedComponent, moves_rol
         _ => None,
     };
     match action {
-        // In a run that moves the primary role, any stopped service may take other components down with it.
+        // While the primary role moves, stopping one service may take other components down too, so any stop counts.
         "service.stop" | "service.restart" => moves_role || service.is_none_or(|service| params["name"] == service),
         "process.stop" | "pg.stop" | "pg.follow" | "slony.stop" => true,
         _ => moves_role && !is_read_only(action) && !action.starts_with("file."),
@@ -86,7 +86,7 @@ mod tests {
 
     #[test]
     fn failed_component_raises_no_alert_if_its_alert_condition_is_false() {
-        for (home, expected) in [("a", None), ("b", Some(ExpectedDownReason::Configured))] {
+        for (home, expected) in [("a", None), ("b", Some(ExpectedDowntimeReason::Configured))] {
             let file = group_file()
                 .replace("name: db } } }", &format!("name: db }} }}, alert_when: \"group.primary == '{home}'\" }}"));
             let (definition, group) = stored(&file, "runbook: failover\nsteps:\n  - role.transfer: {}\n");

@@ -16,7 +16,7 @@ use baton_model::{
     group::Group,
     ids::{ComponentName, GroupName, HostName, StepId},
     time::{Moment, TimeSpan},
-    view::{LeaseHolderView, RunCommandView, RunView, StepWaitConditionView},
+    view::{AvailableRunCommandView, LeaseHolderView, RunView, StepWaitConditionView},
 };
 
 use super::run_commands;
@@ -33,7 +33,7 @@ pub struct PendingRoleTransfer {
     /// possible at the start of a run.
     guards: Option<Vec<String>>,
     /// The `baton` commands that override the safety checks for unreachable hosts.
-    commands: Vec<RunCommandView>,
+    commands: Vec<AvailableRunCommandView>,
     holders: Vec<HostAwaitingFencing>,
 }
 
@@ -59,7 +59,7 @@ pub fn pending_transfer(state: &ReplicatedState, run: &Run) -> Option<PendingRol
     let timeout = run.planned_step(&step).map_or(TimeSpan(0), |planned| planned.timeout);
     let max_wait = if timeout.0 == 0 { due::DEFAULT_LEASE_WAIT } else { timeout };
     let definition = definitions::group_of(group).ok();
-    // If the group file no longer has a lease, only previously granted leases count, and they simply expire.
+    // If the lease setting was removed from the group file, wait only for the leases already granted to expire.
     let has_lease = group.definition.lease.is_some();
     let holders =
         assign::lease_holders(group).filter(|host| !ended.contains_key(*host)).map(|host| HostAwaitingFencing {
@@ -359,15 +359,15 @@ mod tests {
         assert_eq!(wait.command.as_deref(), Some(override_command));
         let commands: Vec<&str> = view.words.iter().map(|offered| offered.command.as_str()).collect();
         assert_eq!(commands, [override_command, "baton abort shop-1 --reason …"]);
-        // Remove the lease from the group file. The role transfer then waits only for the granted lease to expire, even
-        // if the agent never acknowledged that lease.
+        // Remove the lease setting from the group file. The role transfer then just waits for the last granted lease to
+        // expire. It no longer matters whether the agent acknowledged that lease.
         let mut dropped = world.clone();
         for group in dropped.state.groups.values_mut() {
             group.lease_before = Arc::make_mut(&mut group.definition).lease.take();
             group.holding.clear();
         }
         assert_eq!(shown(&dropped).steps[0].waits[0].until, Some(Moment(9_000)));
-        // At feature level 2, the lease override is accepted only at the start of a run.
+        // An older cluster (feature level 2) accepts an override of the lease check only when a run starts.
         world.state.level = baton_engine::level::FeatureLevel(2);
         let view = shown(&world);
         let [abort] = &view.words[..] else { panic!("only abort should be offered: {view:?}") };
@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn remaining_lease_time_is_hidden_if_expiry_cannot_fence_host() {
+    fn lease_countdown_is_hidden_if_operator_must_verify_fencing() {
         let describe = |risk, over| {
             let (reason, left) = describe_unreachable_host(&pending_transfer_with_risk(risk).holders[0], over);
             (reason.contains("an operator must check"), left)

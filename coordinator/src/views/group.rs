@@ -1,4 +1,4 @@
-//! The view of a group: its primary, its restrictions, and which hosts are connected.
+//! The view of a group: its primary, what blocks a failover or switchover, and which hosts are connected.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use baton_model::{
     runbook::{Runbook, StepOperationDefinition},
     time::{Moment, TimeSpan},
     view::{
-        AutoFailoverView, FailoverDisarmedView, GroupView, HostView, LastTransferView, MemberView, RunbookView,
+        AutoFailoverView, FailoverDisarmedView, GroupView, HostView, LastPrimaryChangeView, MemberView, RunbookView,
         SkippedHostView,
     },
 };
@@ -76,7 +76,7 @@ pub fn view(
                 by,
                 way_back_moves: rejoin.as_ref().is_some_and(|(_, moves)| *moves),
                 way_back: rejoin.map(|(command, _)| command),
-                // The sampler later sets whether the member replicates from the primary.
+                // Placeholder. `HostStatusSampler` later fills in whether the member replicates from the primary.
                 follows: false,
                 replication: None,
                 hosts: hosts.iter().map(host_view).collect(),
@@ -194,10 +194,10 @@ fn outage(state: &ReplicatedState, name: &GroupName, group: &Group) -> Option<Ou
 }
 
 /// The last successful run of this runbook that moved the role.
-fn last_successful_transfer(name: &GroupName, group: &Group, runbook: &RunbookName) -> Option<LastTransferView> {
+fn last_successful_transfer(name: &GroupName, group: &Group, runbook: &RunbookName) -> Option<LastPrimaryChangeView> {
     let last = group.ended.iter().rev().find(|run| run.is_successful_transfer() && run.runbook == *runbook)?;
     let run = RunId { group: name.clone(), number: last.number };
-    Some(LastTransferView { run, at: last.ended, drill: last.drill, outage: last.outage })
+    Some(LastPrimaryChangeView { run, at: last.ended, drill: last.drill, outage: last.outage })
 }
 
 /// Returns when the next failover drill is due: the last successful role transfer plus the `drill_every` interval of
@@ -237,8 +237,8 @@ pub fn disconnected_since(host: &HostName, sessions: &AgentSessionRegistry, now:
 /// Lists what blocks the next role transfer, and which members cannot become primary. Monitoring tools read this list.
 fn restrictions(automatic: Option<&AutoFailoverView>, group: &Group) -> Vec<String> {
     let conditions = group.standings.iter().map(|(member, condition)| describe_restriction(member, condition));
-    // Do not list automatic failover as disarmed while the run that disarmed it is still in progress, because the
-    // outcome of that run is not known yet.
+    // An automatic failover run disables (disarms) further automatic failovers. Do not list that while the run is still
+    // in progress, because its outcome is not known yet.
     let has_finished = |limited: &&FailoverDisarmedView| group.open_run.as_ref() != Some(&limited.by);
     let limited = automatic.and_then(|automatic| automatic.limited.as_ref()).filter(has_finished);
     let limited = limited.map(|limited| format!("{}, since {}", limited.describe(), limited.since.utc()));
@@ -270,7 +270,8 @@ fn required_inputs(runbook: &Runbook) -> impl Iterator<Item = &str> {
     required.map(|(name, _)| name.as_str())
 }
 
-/// The arguments with which the runbook rejoins the member. `None` if it does not rejoin it, or needs further inputs.
+/// Returns the command-line arguments that make the runbook rejoin this member as a standby. Returns `None` if the
+/// runbook cannot do that, or needs other inputs as well.
 fn rejoin_arguments(runbook: &Runbook, member: &MemberName, group: &Group) -> Option<String> {
     let needs_input = |except: Option<&str>| required_inputs(runbook).any(|name| Some(name) != except);
     runbook.all_steps().find_map(|step| {
@@ -291,7 +292,8 @@ fn rejoin_arguments(runbook: &Runbook, member: &MemberName, group: &Group) -> Op
     })
 }
 
-/// Describes the restriction caused by a detached or lost member, with its time and cause.
+/// Builds the status message for a member that is detached (not replicating) or was declared lost, with the time and
+/// cause.
 fn describe_restriction(member: &MemberName, condition: &MemberUnavailability) -> String {
     match condition {
         MemberUnavailability::Detached { by, since, because } => {
@@ -354,7 +356,7 @@ mod tests {
     };
 
     #[test]
-    fn lost_member_is_listed_even_if_another_standby_exists() {
+    fn status_reports_lost_member_even_if_another_standby_exists() {
         let limits_of = |members: &str| {
             let file = UNFENCED.replace("  b: { hosts: { database: db2 } }\n", members);
             let file = file.replace("db2: {", "db3: { address: 10.0.0.3 }, db2: {");

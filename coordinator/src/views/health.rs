@@ -106,8 +106,8 @@ pub fn fencing_warnings(name: &GroupName, group: &state::Group, sessions: &Agent
     }
     let reason = |host: &HostName| {
         let report = sessions.last_report(host, name).filter(|report| report.lease_report.epoch == group.epoch);
-        // An agent that has just connected may not have reported yet. For a connected host, warn only if the Raft log
-        // records a specific doubt about its fencing.
+        // A missing report is no reason to warn about a connected host, because its agent may have just connected. Warn
+        // only if the Raft log records a specific reason why the host might not fence itself.
         let is_connected = sessions.session_of(host).is_some();
         let recorded = if is_connected { group.doubted.get(host).cloned() } else { recorded_fencing_risk(group, host) };
         report.and_then(|report| report.lease_report.unable.as_deref().map(format_stop_failure)).or(recorded)
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn exclusive_component_on_standby_is_reported_as_split_brain() {
+    fn primary_only_component_on_standby_is_reported_as_split_brain() {
         let primary: MemberName = "a".parse().expect("a name");
         let found = |views: &[ComponentView]| dual_active(views, &primary).join("; ");
         let good = [
@@ -287,7 +287,7 @@ mod tests {
         assert_eq!(found(&[shared]), "");
     }
 
-    /// The replicated state marks automatic failover as disarmed before the failover run's first step. The status must
+    /// An automatic failover run disables (disarms) further automatic failovers before its first step. The status must
     /// not show this until the run ends.
     #[test]
     fn automatic_failover_is_not_shown_as_disarmed_during_failover() {

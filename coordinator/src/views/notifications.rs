@@ -9,8 +9,8 @@ use baton_model::{
     notifications::{NotificationChannel, NotificationConfig},
     time::Moment,
     view::{
-        FailingNotificationChannelView, LastNotificationDeliveryView, MonitorHeartbeatView, NotificationChannelView,
-        NotificationsView,
+        ExternalMonitorHeartbeatView, FailingNotificationChannelView, LastNotificationDeliveryView,
+        NotificationChannelView, NotificationsView,
     },
 };
 
@@ -21,7 +21,7 @@ pub fn view(
     notices: &NotificationState,
     file: &NotificationConfig,
     failing: &[FailingNotificationChannelView],
-    alive: MonitorHeartbeatView,
+    alive: ExternalMonitorHeartbeatView,
     now: Moment,
 ) -> NotificationsView {
     let channel = |(name, channel): (&ChannelName, &NotificationChannel)| NotificationChannelView {

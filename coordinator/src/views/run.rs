@@ -165,7 +165,7 @@ fn describe_waits(run: &Run, now: Moment) -> String {
     descriptions.collect::<Vec<_>>().join("; ")
 }
 
-/// A step's prompt, with the values that earlier steps registered.
+/// Returns a step's prompt for the operator, with the results of earlier steps filled in.
 fn prompt(step: &PlanStep, state: &StepState) -> Option<String> {
     match &step.work {
         StepOperation::Confirm { text } | StepOperation::Approval { text } => {

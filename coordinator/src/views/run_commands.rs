@@ -10,15 +10,15 @@ use baton_model::{
     action::is_read_only,
     ids::{HostName, StepId},
     plan::StepOperation,
-    view::RunCommandView,
+    view::AvailableRunCommandView,
 };
 
-/// Limit on the hosts of one step that get their own skip command.
+/// If a step has failed on several hosts, offer a separate skip command for at most this many of them.
 const MAX_HOSTS_PER_STEP: usize = 3;
 
 /// Returns the commands that an operator can give for this run, in their usual order, with abort last. Commands for
 /// hosts that a role transfer waits for are added separately.
-pub fn available_commands(run: &Run, level: FeatureLevel) -> Vec<RunCommandView> {
+pub fn available_commands(run: &Run, level: FeatureLevel) -> Vec<AvailableRunCommandView> {
     if run.phase.is_finished() {
         return Vec::new();
     }
@@ -43,23 +43,23 @@ pub fn available_commands(run: &Run, level: FeatureLevel) -> Vec<RunCommandView>
 }
 
 /// The command that overrides a safety check of this run.
-pub fn override_command(run: &Run, guard: &str, description: &str) -> RunCommandView {
+pub fn override_command(run: &Run, guard: &str, description: &str) -> AvailableRunCommandView {
     let command = format!("baton override {} {} --reason …", run.id, shell_quote(guard));
-    RunCommandView { command, ..command_view(run, "override", None, None, description) }
+    AvailableRunCommandView { command, ..command_view(run, "override", None, None, description) }
 }
 
 /// The confirm and approve commands for the steps that are waiting for an operator.
-pub fn confirm_commands(run: &Run) -> impl Iterator<Item = RunCommandView> + '_ {
+pub fn confirm_commands(run: &Run) -> impl Iterator<Item = AvailableRunCommandView> + '_ {
     run.current_steps().into_iter().filter_map(move |id| confirm_command(run, &id))
 }
 
 /// Returns `None` if the step is not waiting for an operator.
-pub fn confirm_command(run: &Run, id: &StepId) -> Option<RunCommandView> {
+pub fn confirm_command(run: &Run, id: &StepId) -> Option<AvailableRunCommandView> {
     run.steps.get(id).filter(|step| step.verdict == StepVerdict::Waiting)?;
     match run.planned_step(id)?.work {
         StepOperation::Approval { .. } => {
             let description = format!("approve the step; the approver must not be {}", run.started.who);
-            Some(RunCommandView {
+            Some(AvailableRunCommandView {
                 role: "approver".to_owned(),
                 ..command_view(run, "approve", Some(id), None, &description)
             })
@@ -70,7 +70,7 @@ pub fn confirm_command(run: &Run, id: &StepId) -> Option<RunCommandView> {
 
 /// Returns the commands that skip a blocked step. If some hosts are still running the step, one command is offered per
 /// failed host. Otherwise one command skips all unfinished hosts.
-fn skip_commands(run: &Run, blocker: &RunBlocker) -> Vec<RunCommandView> {
+fn skip_commands(run: &Run, blocker: &RunBlocker) -> Vec<AvailableRunCommandView> {
     let (work, state) = (run.planned_step(&blocker.step).map(|step| &step.work), run.steps.get(&blocker.step));
     // A role transfer step cannot be skipped.
     if matches!(work, Some(StepOperation::Transfer { .. })) {
@@ -79,7 +79,7 @@ fn skip_commands(run: &Run, blocker: &RunBlocker) -> Vec<RunCommandView> {
     let role = if matches!(work, Some(StepOperation::Approval { .. })) { "approver" } else { "operator" };
     let skip = |host: Option<&HostName>, description: &str| {
         let offered = command_view(run, "skip", Some(&blocker.step), host, description);
-        RunCommandView { role: role.to_owned(), ..offered }
+        AvailableRunCommandView { role: role.to_owned(), ..offered }
     };
     let others_running = state.is_some_and(|state| state.tasks.iter().any(|task| !task.status.is_finished()));
     if blocker.hosts.is_empty() || !others_running {
@@ -104,7 +104,7 @@ fn describe_skip(work: Option<&StepOperation>, host: Option<&HostName>) -> Strin
     }
 }
 
-fn abort_command(run: &Run) -> Option<RunCommandView> {
+fn abort_command(run: &Run) -> Option<AvailableRunCommandView> {
     let description = match &run.phase {
         RunPhase::Checking | RunPhase::Running | RunPhase::Halted { .. } if run.transferred => {
             let new = run.plan.new.as_ref().map_or("the target", |new| new.as_str());
@@ -136,7 +136,7 @@ fn command_view(
     step: Option<&StepId>,
     host: Option<&HostName>,
     description: &str,
-) -> RunCommandView {
+) -> AvailableRunCommandView {
     let mut command = format!("baton {verb} {}", run.id);
     if let Some(step) = step {
         command.push_str(&format!(" {}", shell_quote(&step.0)));
@@ -145,7 +145,7 @@ fn command_view(
         command.push_str(&format!(" --host {host}"));
     }
     command.push_str(" --reason …");
-    RunCommandView {
+    AvailableRunCommandView {
         verb: verb.to_owned(),
         step: step.cloned(),
         host: host.cloned(),

@@ -11,7 +11,7 @@ use baton_engine::{
 use baton_model::{
     plan::PlanStep,
     time::Moment,
-    view::{RunCommandView, StepWaitConditionView},
+    view::{AvailableRunCommandView, StepWaitConditionView},
 };
 
 use super::{group::disconnected_since, run_commands};
@@ -48,7 +48,7 @@ impl RunWaitContext<'_> {
             StepVerdict::AwaitsWindow => {
                 let window = step.window.as_ref()?;
                 let until = window.next_opening(self.now).map(|opening| opening.opens);
-                let RunCommandView { command, .. } = run_commands::override_command(self.run, "window", "");
+                let AvailableRunCommandView { command, .. } = run_commands::override_command(self.run, "window", "");
                 Some(StepWaitConditionView { until, command: Some(command), ..wait(window.describe_wait(self.now)) })
             }
             StepVerdict::Open

@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn hint_names_lookalike_character_in_error_message() {
+    fn error_hint_names_character_that_looks_like_ascii() {
         let hint = |value: &str| hint_for_message(&format!("unknown key {value:?} in \"hosts\"")).unwrap_or_default();
         assert_eq!(hint("port\u{a0}"), r"\u{a0} is a no-break space: remove it or replace it with a normal space");
         assert_eq!(hint("“a”"), "“ is a typographic quote: write \" or '");

@@ -15,7 +15,8 @@ pub struct AccessRules {
     /// The permissions of each user or program, keyed by the name in its certificate.
     #[serde(rename = "access")]
     pub operators: BTreeMap<OperatorName, OperatorPermissions>,
-    /// The highest role for operators not listed. By default, their certificates decide.
+    /// The highest role allowed for operators that this file does not list. By default, they have the role in their
+    /// certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub others: Option<OperatorRole>,
 }
@@ -28,7 +29,7 @@ pub struct OperatorPermissions {
     /// The groups that the operator may view and use; `*` is a wildcard. Default: all groups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub groups: Option<Vec<WildcardNamePattern>>,
-    /// The hosts that these groups may use. Default: any host that no other group uses.
+    /// The hosts that may be part of this operator's groups. Default: any host that no other group uses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hosts: Option<Vec<WildcardNamePattern>>,
     /// The runbooks that the operator may start and control. Default: all runbooks.
@@ -37,7 +38,8 @@ pub struct OperatorPermissions {
     /// Set to false for a script, which then cannot answer prompts, approve runs or accept data loss.
     #[serde(default = "default_true", skip_serializing_if = "is_true")]
     pub person: bool,
-    /// Another identity of the same person, so that they cannot approve their own runs.
+    /// The name of another certificate that belongs to the same person. This prevents the person from starting a run
+    /// under one name and approving it under the other.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub same_as: Option<OperatorName>,
 }

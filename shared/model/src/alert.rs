@@ -37,7 +37,7 @@ pub use debounce::reminder_interval;
 
 /// Maximum number of names listed in a message; the rest are counted.
 const NAMED_MAX: usize = 4;
-/// Number of leading words of a warning that form its alert key.
+/// A warning's alert key is built from this many words at the start of its message.
 const KEY_WORDS: usize = 5;
 
 /// The text that every split-brain alert message starts with.
@@ -257,7 +257,8 @@ fn automatic_failover_alerts(group: &GroupView) -> Vec<Alert> {
             Alert::for_group(group, "automatic/paused", AlertSeverity::Warning, message).with_since(Some(paused.when));
         alert.with_command(format!("baton auto resume {}", group.name))
     });
-    // Do not report automatic failover as disarmed while the run that disarmed it is still in progress.
+    // An automatic failover run disables (disarms) further automatic failovers. Do not alert about that while the run
+    // is still in progress.
     let is_running = |by: &RunId| group.open_run.as_ref().is_some_and(|run| run.id == *by);
     let limited = automatic.limited.as_ref().filter(|limited| !is_running(&limited.by)).map(|limited| {
         let message = format!("limited: {}", limited.describe());
@@ -266,12 +267,12 @@ fn automatic_failover_alerts(group: &GroupView) -> Vec<Alert> {
             .with_since(Some(limited.since))
             .with_command(rearm)
     });
-    // A blocked automatic failover is reported only while a component that triggers failover is still unhealthy, and
-    // the primary has not changed since. Older coordinators do not list these components, so then every component
-    // counts.
+    // Alert about a blocked automatic failover only while it is still needed: the primary is unchanged, and a component
+    // that triggers failover is still unhealthy. Older coordinators do not report which components trigger failover, so
+    // assume that all do.
     let is_relevant = |view: &&ComponentView| {
         let is_watched = automatic.watches.is_empty() || automatic.watches.contains(&view.component);
-        // A component on a host that belongs to no member is shared, so it always counts.
+        // Consider the components on the primary's hosts, and those on shared hosts, which belong to no member.
         is_watched && view.member.as_ref().is_none_or(|member| *member == group.primary)
     };
     let healthy = group.components.iter().filter(is_relevant).all(|view| view.health == Some(ComponentHealth::Healthy));

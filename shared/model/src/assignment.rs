@@ -1,5 +1,6 @@
-//! The role assignments that an agent receives (its host's role in each group), and the status that it reports back.
-//! The agent persists its role assignments and follows them even when disconnected.
+//! The role assignments that an agent receives, and the status that it reports back. A role assignment tells a host its
+//! role in one group, such as primary or standby. The agent persists its assignments and follows them even when
+//! disconnected.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -27,8 +28,8 @@ pub struct RoleAssignmentList {
     pub request: u64,
     pub fence: FencingToken,
     pub assignments: Vec<RoleAssignment>,
-    /// If true, the host has left every group that is not listed. Otherwise its role assignments for those groups
-    /// remain valid.
+    /// If true, the list is complete, so the host no longer belongs to any unlisted group. If false, the host keeps its
+    /// earlier assignments for unlisted groups.
     pub is_complete: bool,
 }
 
@@ -60,17 +61,17 @@ pub struct RoleAssignment {
 pub enum HostRole {
     /// The host belongs to the primary member. If the group has a lease, it serves only while the lease is valid.
     Primary,
-    /// The host belongs to the primary member, which is about to lose the role: it no longer has a lease, and exclusive
-    /// components are stopped.
+    /// The host belongs to a primary that is being demoted. It no longer has a lease, and its primary-only services are
+    /// stopped.
     Yielding,
-    /// The host belongs to a standby member: exclusive components must not run.
+    /// The host belongs to a standby member. It must not run primary-only services.
     Standby,
     /// The host belongs to no member.
     Shared,
 }
 
 impl HostRole {
-    /// Whether exclusive components may run on this host.
+    /// Whether primary-only services may run on this host.
     pub fn may_serve(self) -> bool {
         matches!(self, HostRole::Primary | HostRole::Shared)
     }
@@ -156,7 +157,7 @@ pub enum ComponentHealth {
     Failed,
     /// The probe has failed fewer than `checks` times, has not run yet, or cannot run.
     Unknown,
-    /// Stopped as expected: the component is exclusive and this host is not primary.
+    /// Stopped as expected: the component may run only on the primary, and this host is not primary.
     Stopped,
     /// Running on a host where it must not run; the agent is stopping it.
     Intruding,
@@ -183,19 +184,20 @@ pub struct LeaseReport {
     pub index: u64,
     /// Remaining lease time; zero if the host holds no lease.
     pub lease_left: TimeSpan,
-    /// True if the host's role forbids primary-only services, and the agent has seen all of them stopped since it
-    /// received that role.
+    /// True if the agent has confirmed that all primary-only services are stopped, as the host's role requires. The
+    /// check must have happened after the agent received that role.
     pub quiet: bool,
     /// Why this agent would be unable to stop its primary-only services when its lease expires. If set, the host cannot
     /// be assumed fenced when it is unreachable. Older agents do not send this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unable: Option<String>,
-    /// Lists exclusive components that start at boot regardless of role, with a remedy. Not sent by older agents.
+    /// A warning, with a remedy, about primary-only services that start at boot even on a standby. Not sent by older
+    /// agents.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub starts_at_boot: Option<String>,
-    /// True if the agent has not yet checked whether it can stop its primary-only services, because it just started or
-    /// was just given a new one. If the host becomes unreachable, the result of the previous check applies. Older
-    /// agents do not send this.
+    /// True if the agent has not yet checked whether it can stop its primary-only services. This happens just after the
+    /// agent starts, or after such a service is added. If the host becomes unreachable meanwhile, the previous check's
+    /// result is used. Older agents do not send this.
     #[serde(default, skip_serializing_if = "is_false")]
     pub untried: bool,
     /// Software on this host that is older than the agent supports. Not sent by older agents.
@@ -240,7 +242,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stopped_expression_is_serialized_outside_probe_for_older_agents() {
+    fn probe_stopped_condition_is_serialized_separately_for_older_agents() {
         let command = json!({ "argv": ["/bin/ask"], "environment": {}, "user": null, "directory": null });
         let written = json!({
             "component": "writes", "probe": { "Ok": { "command": command } }, "stopped": "exit_code == 3",

@@ -35,7 +35,7 @@ impl AuditRecord {
         serde_json::to_string(self).expect("an audit record always serializes")
     }
 
-    /// The head of a trail that ends with this record.
+    /// Returns this record's line number and digest, which identify the audit trail up to this record.
     pub fn head(&self) -> AuditChainHead {
         AuditChainHead { lines: self.line, digest: Digest::of_bytes(self.text().as_bytes()) }
     }
@@ -117,8 +117,8 @@ pub struct AuditTrailVerifier {
 }
 
 impl AuditTrailVerifier {
-    /// Creates a verifier. `trusted` is an earlier head of the trail that was stored elsewhere. Without it, removing or
-    /// rewriting the last records cannot be detected.
+    /// Creates a verifier. `trusted` is the line number and digest of an earlier record, saved outside the
+    /// coordinators. Without it, the verifier cannot detect that the last records were removed or rewritten.
     pub fn new(trusted: Option<AuditChainHead>) -> Self {
         Self { trusted, first: None, last: None }
     }

@@ -13,7 +13,7 @@ use crate::{ids::HostName, time::Moment};
 pub enum ChangeActor {
     Operator(String),
     Agent(HostName),
-    /// The leading coordinator itself, for outcomes decided by a timeout or by reachability.
+    /// The Raft leader itself, for changes that it makes because of a timeout or a host's reachability.
     Coordinator(String),
 }
 

@@ -20,14 +20,14 @@ pub struct BackupManifest {
     pub entry: u64,
     pub generation: u64,
     pub groups: usize,
-    /// The cluster's feature level when the backup was made. An older binary may not support this level; `version`
-    /// identifies the binary that wrote the backup.
+    /// The cluster's feature level (Raft log format version) when the backup was made. An older Baton release may not
+    /// support it. `version` names the release that wrote the backup.
     pub level: u32,
     pub version: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub audit: Option<audit::AuditChainHead>,
-    /// The ids of the coordinators' disks and log history at the time of the backup. A cluster restored from the backup
-    /// refuses coordinators with these ids.
+    /// The ids that identify each coordinator's disk and Raft log history at the time of the backup. A cluster restored
+    /// from the backup uses them to recognize and refuse the old coordinators.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub coordinators: Vec<String>,
 }
@@ -45,7 +45,7 @@ struct BackupHeader {
     audit_trail: Option<StoredAuditTrail>,
 }
 
-/// The audit trail's records, with their own checksum because the hash chain may have gaps.
+/// The audit records in a backup. They need their own checksum, because the records' hash chain may have gaps.
 #[derive(Serialize, Deserialize)]
 struct StoredAuditTrail {
     sha256: Digest,
@@ -147,7 +147,8 @@ mod tests {
         let file = write(test_manifest(), b"state", lines.clone());
         assert_eq!(read_audit_trail(&file), Ok(lines));
         let text = String::from_utf8(file).expect("UTF-8");
-        // Released versions treat everything after the first line as the state.
+        // The audit trail must fit in the header line, because older Baton releases read everything after that line as
+        // the cluster state.
         assert!(text.starts_with("{\"backup\":1,") && text.split_once('\n').is_some_and(|(_, rest)| rest == "state"));
         assert_eq!(read(text.replace("ana", "eva").as_bytes()), Err(BackupError::Corrupt));
         assert_eq!(read_audit_trail(&write(test_manifest(), b"state", Vec::new())), Ok(Vec::new()));

@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn drift_ignore_pattern_wildcard_matches_any_substring() {
+    fn wildcard_in_drift_ignore_pattern_matches_any_substring() {
         for (pattern, name, expected) in [
             ("sa", "sa", true),
             ("sa", "sap", false),

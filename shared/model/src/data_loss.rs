@@ -1,16 +1,16 @@
-//! The data-loss estimate: what a failover without the old primary would lose, based on the replication status that the
-//! hosts last reported.
+//! The data-loss estimate: what a failover would lose if the old primary is unavailable.
 //!
-//! Only earlier reports (samples) are used. A value that was never observed is *unknown*, and ranks as worse than any
-//! number.
+//! It uses only the replication status that the hosts reported earlier (samples). A value that was never observed is
+//! *unknown*, and ranks as worse than any number.
 //!
-//! The rules follow Microsoft's documentation on monitoring availability groups and on forced failover. The loss in
-//! time is the primary's last commit minus the target's, both by the primary's clock. Comparing the target's hardened
-//! LSN with the primary's end of log distinguishes an idle primary from a lagging target. `is_failover_ready` implies
-//! no loss only if the target was up when the primary failed.
+//! The rules for SQL Server follow Microsoft's documentation on monitoring availability groups and on forced failover.
+//! The loss is the time between the target's last commit and the primary's last commit. Both times come from the
+//! primary's clock. To tell an idle primary from a lagging target, the target's hardened LSN is compared with the
+//! primary's end of log. The `is_failover_ready` flag rules out data loss only if the target was up when the primary
+//! failed.
 //!
-//! The worst database decides, because a forced failover moves them all. The `server` module has the rules for
-//! PostgreSQL.
+//! The database with the largest loss determines the result, because a forced failover moves all databases. The
+//! `server` module has the rules for PostgreSQL.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,8 +40,8 @@ pub(crate) use sqlserver::parse_timestamp_ms as server_time_ms;
 pub struct TimestampedHostSample {
     pub seen: Moment,
     pub data: Value,
-    /// The replication progress derived from earlier samples. Set only for replication samples, and only from feature
-    /// level 7.
+    /// The replication progress derived from earlier samples. Empty unless this is a replication sample. Also empty if
+    /// the cluster's Raft log format is too old to store it (below feature level 7).
     #[serde(default, skip_serializing_if = "ReplicationProgress::is_empty")]
     pub progress: ReplicationProgress,
 }
@@ -87,7 +87,7 @@ pub fn limit_sample_size(mut data: Value) -> Result<Value, usize> {
 /// accepted it and when.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DataLossAcceptance {
-    /// The group's name, as the operator typed it.
+    /// The group name that the operator typed to confirm the data loss.
     pub typed: String,
     pub bill: DataLossEstimate,
 }
@@ -96,8 +96,8 @@ pub struct DataLossAcceptance {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct HostSamples {
     pub latest: TimestampedHostSample,
-    /// The last sample taken as primary, if the host is no longer primary. A primary that has lost quorum still
-    /// responds, but no longer reports its log position.
+    /// The last sample from the time when this host was primary. Set only if it no longer is. This sample is kept
+    /// because a primary that has lost quorum still responds, but no longer reports its log position.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub as_primary: Option<TimestampedHostSample>,
 }
@@ -211,7 +211,8 @@ pub struct ReplicaPosition {
     pub seen: Option<Moment>,
     /// The old primary's end-of-log LSN, or the target's hardened LSN.
     pub log: ObservedOrUnknown<Lsn>,
-    /// The time of the last commit. It is by the old primary's clock, for the target too.
+    /// The time of this replica's last commit. Commit times always come from the old primary's clock, even on the
+    /// target.
     pub last_commit: ObservedOrUnknown<String>,
 }
 
@@ -244,8 +245,8 @@ pub enum EstimatedLoss {
     NothingIfReady {
         seen: Moment,
     },
-    /// The loss is at most the transactions within the time span `commits`, plus everything committed since the primary
-    /// was last sampled.
+    /// An upper bound on the loss. `commits` is how far the target was behind when the primary was last sampled.
+    /// Everything that the primary committed after that sample may be lost too.
     AtMost {
         commits: TimeSpan,
         since: TimeSpan,
@@ -283,8 +284,8 @@ pub struct DataLossEstimate {
     pub cautions: Vec<String>,
 }
 
-/// If the estimated data loss grows by more than this between the operator's acceptance and the start of the run, the
-/// operator must accept it again.
+/// How much the estimated data loss may grow after the operator has accepted it. If it has grown more when the run
+/// starts, the operator must accept it again.
 const LOSS_GROWTH_TOLERANCE: TimeSpan = TimeSpan::from_secs(60);
 
 impl DataLossEstimate {

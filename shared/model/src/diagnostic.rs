@@ -45,7 +45,7 @@ pub mod code {
     pub const NO_EFFECT: &str = "BTN-0018";
     /// The group is too large to validate its runbooks in every scenario.
     pub const NOT_FULLY_VALIDATED: &str = "BTN-0019";
-    /// A value is parsed differently from how it looks.
+    /// YAML parses a value differently from how it looks, such as `3.10` as the number 3.1.
     pub const MISLEADING_VALUE: &str = "BTN-0020";
     /// A host's address is neither a host name nor an IP address.
     pub const INVALID_ADDRESS: &str = "BTN-0021";

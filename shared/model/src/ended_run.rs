@@ -38,8 +38,8 @@ pub struct FinishedRunSummary {
 }
 
 impl FinishedRunSummary {
-    /// Whether the run demonstrated that the primary role can move. A `baton adopt` run does not count, because it only
-    /// records a move made outside Baton.
+    /// Whether the run successfully moved the primary role. A `baton adopt` run does not count, because it only records
+    /// a move made outside Baton.
     pub fn is_successful_transfer(&self) -> bool {
         self.moved_to.is_some() && self.end == RunResult::Succeeded && self.runbook.as_str() != ADOPT
     }

@@ -63,7 +63,7 @@ pub enum ErrorCodeClass {
     /// The query failed because of its own settings, such as its CA file, login or parameters, and not because of the
     /// server. This includes queries that were cancelled or would have side effects.
     InvalidQuery,
-    /// A reason why a run cannot start that is already reported by a separate alert.
+    /// A run cannot start, and the cause already has its own alert.
     AlertedSeparately,
 }
 

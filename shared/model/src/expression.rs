@@ -1,7 +1,8 @@
-//! CEL expressions over `group`, `old`, `new`, `host`, `input`, `vars`, `facts`, `item` and values registered by steps.
+//! CEL expressions. They can read the variables `group`, `old`, `new`, `host`, `input`, `vars`, `facts` and `item`, and
+//! the results that earlier steps saved with `register`.
 //!
-//! Evaluation must be deterministic across planner, engine and agent: there is no clock or randomness, and maps are
-//! iterated in key order. Source length, nesting and result size are limited. An expression's result is data and is
+//! The planner, engine and agent must all compute the same result. There is therefore no clock or randomness, and maps
+//! are iterated in key order. Source length, nesting and result size are limited. An expression's result is data and is
 //! never evaluated again.
 
 use std::{
@@ -71,7 +72,7 @@ pub enum ExpressionError {
     /// A variable or field does not exist. `there` lists the available ones.
     #[error("{expression:?}: there is no {missing}; {there}")]
     Missing { expression: String, missing: String, there: String },
-    /// Evaluation failed in this scope.
+    /// The expression is valid, but its evaluation failed with the given variables.
     #[error("{expression:?}: {reason}")]
     Evaluation { expression: String, reason: ExpressionErrorReason },
 }
@@ -79,7 +80,8 @@ pub enum ExpressionError {
 /// The cause of an [`ExpressionError`].
 ///
 /// The engine stores this text in the replicated state as the reason why a run halted, so all coordinators must produce
-/// the same text. To reword a message, add a new variant and enable it with a new feature level.
+/// the same text. To reword a message, add a new variant. Use it only from a new feature level, that is, once every
+/// coordinator has been upgraded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ExpressionErrorReason {
     #[error("use {expected:?} instead of {found:?}")]
@@ -140,7 +142,7 @@ impl fmt::Display for Expression {
 }
 
 impl Expression {
-    /// Parses the text between `${` and `}`, or of `when`, `expect`, `for`.
+    /// Parses an expression: the text inside `${…}`, or the value of a `when`, `expect` or `for` key.
     pub fn parse(source: &str) -> Result<Self, ExpressionError> {
         let source = source.trim();
         cache::find(source).map_or_else(|| Self::parse_uncached(source).inspect(cache::insert), Ok)
@@ -220,8 +222,8 @@ impl Expression {
         read.into_iter().map(|(path, _)| path).filter(|path| !is_tested(path)).cloned().collect()
     }
 
-    /// Whether the expression reads any of `names`, or a value that contains one. A name is a root variable such as
-    /// `found`, or a path such as `input.member`.
+    /// Whether the expression reads any of `names`. A name is a variable such as `found`, or a path such as
+    /// `input.member`. Reading a parent, such as all of `input`, counts too.
     pub fn reads(&self, names: &BTreeSet<String>) -> bool {
         let is_along = |name: &String, path: &[String]| name.split('.').zip(path).all(|(one, other)| one == other);
         !names.is_empty() && self.0.paths.iter().any(|(path, _)| names.iter().any(|name| is_along(name, path)))
@@ -317,7 +319,7 @@ fn nesting(source: &str) -> usize {
             b')' | b']' | b'}' => depth = depth.saturating_sub(1),
             _ => {}
         }
-        // A sequence of `!` or `-` also nests.
+        // Each consecutive `!` or `-` operator adds a level of nesting, like a bracket.
         run = if matches!(byte, b'!' | b'-') { run + 1 } else { 0 };
         deepest = deepest.max(depth + run);
     }
@@ -419,7 +421,8 @@ fn height(tree: &IdedExpr) -> usize {
     highest
 }
 
-/// Wraps every loop range in [`ORDERED`] and returns the loop nesting depth.
+/// Wraps the collection of every loop in a call to [`ORDERED`], so that maps are iterated in key order. Returns the
+/// loop nesting depth.
 fn order_loops(tree: &mut IdedExpr) -> usize {
     match &mut tree.expr {
         Expr::Comprehension(comprehension) => {

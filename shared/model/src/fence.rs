@@ -4,8 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The fencing token sent with each task. Agents compare it with the highest token they have seen, and never rely on
-/// the sequence in which messages arrive.
+/// The fencing token sent with each task. An agent detects a stale task by comparing its token with the highest one
+/// seen so far. It never relies on the order in which messages arrive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct FencingToken {
     /// The cluster generation. Only disaster recovery increments it, after which agents reject all tasks from the

@@ -27,7 +27,7 @@ mod sample;
 mod window;
 
 pub use automatic::{
-    AutomaticFailoverFileSection, AutomaticFailoverSetting, FailoverCondition, FailoverPolicy, FailoverPolicyMode,
+    AutomaticFailoverSetting, FailoverCondition, FailoverPolicy, FailoverPolicyMode, RawAutomaticFailoverSetting,
     SplitBrainAcceptance,
 };
 pub use comparison::{DriftReportingMode, HostComparison};
@@ -100,7 +100,8 @@ pub struct Group {
     /// The automatic failover policy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub automatic: Option<AutomaticFailoverSetting>,
-    /// The primary stops its exclusive components if the coordinators have not renewed its lease for this long.
+    /// The primary's lease. If the coordinators do not renew it within this time, the primary stops its primary-only
+    /// (`exclusive`) components.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<Lease>,
 }
@@ -173,8 +174,9 @@ impl fmt::Display for HostNameList {
 }
 
 impl Group {
-    /// Returns the component whose probes measure downtime. This is the component named in `objective`, if any.
-    /// Otherwise it is the first exclusive component without `alert_when`, or the first component on a member.
+    /// Returns the component whose health probes measure downtime. This is the component named in `objective`, if any.
+    /// Otherwise it is the first component that runs on the members' hosts. Components without `alert_when` are
+    /// preferred, and then primary-only (`exclusive`) ones.
     pub fn served_by(&self) -> Option<&ComponentName> {
         let of_members = self.components.iter().filter(|(_, component)| !self.roles.contains_key(&component.on));
         let default = of_members
@@ -205,7 +207,8 @@ impl Group {
         self.roles.keys().chain(self.member_roles()).collect()
     }
 
-    /// The host roles used by members, which `old.`, `new.` and `others.` can select.
+    /// Returns the host roles that occur in any member. A runbook step can select them as `old.ROLE`, `new.ROLE` or
+    /// `others.ROLE`.
     pub fn member_roles(&self) -> impl Iterator<Item = &HostRole> {
         self.members.values().flat_map(|member| member.hosts.keys())
     }

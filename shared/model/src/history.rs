@@ -1,12 +1,12 @@
 //! Classifies the text that the engine stores in run history, step notes and the audit trail.
 //!
-//! The wording has changed between Baton's feature levels, and stored text is never rewritten. This module therefore
-//! recognises the old wordings too.
+//! The wording has changed between Baton versions, and stored text is never rewritten. This module therefore recognises
+//! the old wordings too.
 
 /// The kind of event that a line of a run's history or the audit trail describes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HistoryLineKind<'a> {
-    /// The run or its abort halted.
+    /// The run halted, or halted while it was being aborted.
     Halted,
     /// The run succeeded, was aborted or was rolled back.
     Finished,
@@ -20,7 +20,8 @@ pub enum HistoryLineKind<'a> {
 }
 
 pub fn classify(line: &str) -> HistoryLineKind<'_> {
-    // Below feature level 4, the last history line of a run has no prefix.
+    // The prefix is optional, because older clusters (below feature level 4) write a run's last history line without
+    // it.
     let result = ["run finished: ", "the run is over: "].iter().find_map(|prefix| line.strip_prefix(prefix));
     if line.starts_with("halted: ") || line.starts_with("abort halted: ") {
         HistoryLineKind::Halted

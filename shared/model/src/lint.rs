@@ -377,8 +377,8 @@ fn check_vars(
     diagnostics: &mut Vec<ConfigDiagnostic>,
 ) {
     let mut faults = DiagnosticSink::new(path);
-    // A group's connections may use variables that its runbooks define. An unknown variable is therefore not reported
-    // when a group with runbooks is checked on its own.
+    // Do not report an unknown variable if the group has runbooks but is checked without them. The group's connections
+    // may use variables that those runbooks define.
     let defaults = runbook.map(|runbook| runbook.vars.keys()).into_iter().flatten();
     let known: Vec<&str> = group.vars.keys().chain(defaults).map(String::as_str).collect();
     for (name, at) in &uses.vars {

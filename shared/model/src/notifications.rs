@@ -92,7 +92,8 @@ pub struct NotificationChannel {
     /// The webhook signing key, as in Standard Webhooks. For pagerduty, the integration key; for opsgenie, the API key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<TextWithSecrets>,
-    /// The previous signing key. Both keys are used while the receiver rotates.
+    /// The previous webhook signing key. During key rotation, webhooks are signed with both keys until the receiver has
+    /// switched.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub old_secret: Option<TextWithSecrets>,
     /// The minimum severity to send.

@@ -206,10 +206,10 @@ mod tests {
         assert_eq!(last, once);
     }
 
-    /// The cases include the error for a PostgreSQL server that the host policy does not allow. Its code is outside the
-    /// usual range for refusals.
+    /// BTN-0844 means that the host's policy does not allow this PostgreSQL server. It is a refusal too, although the
+    /// other refusal codes are BTN-04xx.
     #[test]
-    fn error_code_determines_whether_fault_is_a_refusal() {
+    fn error_code_determines_whether_request_counts_as_refused() {
         for (code, refusal, permanent) in [
             ("BTN-0403", true, true),
             ("BTN-0420", true, true),

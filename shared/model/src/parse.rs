@@ -66,8 +66,8 @@ pub fn parse_notices(path: &str, text: &str) -> Result<NotificationConfig, Vec<C
     notices.filter(|_| faults.is_empty()).ok_or_else(|| sort_and_limit(faults))
 }
 
-/// Returns the group, the positions of the names it uses, and its errors. A group with errors may still be returned,
-/// for cross-file checks.
+/// Parses a group file. Returns the group, the names that it references in other files, and its errors. The group may
+/// be returned despite errors, so that checks across files can still run.
 pub(crate) fn read_group(path: &str, text: &str) -> (Option<Group>, CrossFileReferences, Vec<ConfigDiagnostic>) {
     let mut faults = DiagnosticSink::new(path);
     let mut uses = CrossFileReferences::default();
@@ -82,7 +82,7 @@ pub(crate) fn read_group(path: &str, text: &str) -> (Option<Group>, CrossFileRef
     (group, uses, faults.list)
 }
 
-/// Returns the runbook, the names it uses, and its errors.
+/// Parses a runbook file. Returns the runbook, the names that it references in other files, and its errors.
 pub(crate) fn read_runbook(path: &str, text: &str) -> (Option<Runbook>, CrossFileReferences, Vec<ConfigDiagnostic>) {
     let mut faults = DiagnosticSink::new(path);
     let mut uses = CrossFileReferences::default();

@@ -127,7 +127,7 @@ pub fn mask_file_content(text: &str) -> String {
         return text.to_owned();
     }
     let mut masked = String::with_capacity(text.len());
-    let mut continuation = MultilinePasswordState::Nothing;
+    let mut continuation = PasswordLineContinuation::Nothing;
     for whole in text.split_inclusive('\n') {
         let line = whole.trim_end_matches(['\n', '\r']);
         if continuation.covers(line) {
@@ -139,7 +139,7 @@ pub fn mask_file_content(text: &str) -> String {
             match NAMED.captures_iter(&line).find_map(|found| found.get(1)) {
                 Some(named) => {
                     let value = &line[named.end()..];
-                    continuation = MultilinePasswordState::of(&line, named.as_str(), value.trim());
+                    continuation = PasswordLineContinuation::of(&line, named.as_str(), value.trim());
                     masked.push_str(&line[..named.end()]);
                     masked.push_str(if value.trim().is_empty() { value } else { HIDDEN });
                 }
@@ -157,7 +157,7 @@ fn indent(line: &str) -> usize {
 
 /// How a password value continues on the lines after its key.
 #[derive(Debug, Clone, Copy)]
-enum MultilinePasswordState {
+enum PasswordLineContinuation {
     Nothing,
     /// The value continues on the next line, and on further lines as long as each ends in a backslash.
     Continued,
@@ -167,7 +167,7 @@ enum MultilinePasswordState {
     Until(&'static str),
 }
 
-impl MultilinePasswordState {
+impl PasswordLineContinuation {
     fn of(line: &str, named: &str, value: &str) -> Self {
         if line.contains("-----BEGIN") {
             return Self::Until("-----END");

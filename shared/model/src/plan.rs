@@ -57,7 +57,7 @@ pub struct ExecutionPlan {
     pub inputs: BTreeMap<String, Value>,
     /// Safety checks that the operator overrode for this run, each with a reason.
     pub overrides: BTreeMap<String, String>,
-    /// A step may lose writes that the old primary acknowledged. An operator must accept this to start the run.
+    /// True if a step may lose writes that the old primary acknowledged. An operator must accept this to start the run.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub loses_data: bool,
     /// The variables for expressions that are evaluated during the run: `group`, `old`, `new`, `vars`, `input`, `facts`
@@ -134,11 +134,12 @@ pub struct PlanStep {
     /// Maximum number of hosts that run the step concurrently. Unlimited if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parallel: Option<u32>,
-    /// The variable name under which later steps can read this step's result. The variable maps each host to its
-    /// result, or holds the result directly if the step runs on one host.
+    /// The variable through which later steps read this step's result. If the step runs on one host, the variable holds
+    /// the result. Otherwise it maps each host to its result.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub register: Option<String>,
-    /// Stores the result data in the group as `facts.NAME`, so that it outlives the run.
+    /// The name under which the step's result is stored in the group's state, so that it outlives the run. Runbooks
+    /// read it as `facts.NAME`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keep: Option<String>,
     /// If the runbook step has a `for` loop, the list element that this copy of the step handles. Expressions read it
@@ -154,12 +155,12 @@ pub struct PlanStep {
     /// The tasks that `abort` runs to undo this step, if the role has not been transferred yet.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub undo: Vec<PlannedTask>,
-    /// Set if the runbook declares that this step destroys the data of the member it runs on. Requires cluster feature
-    /// level 7.
+    /// Set if the runbook declares that this step destroys the data of the member it runs on. Older coordinators (below
+    /// feature level 7) do not support this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overwrite: Option<DataOverwriteDeclaration>,
-    /// Whether the step relies on changes made by earlier steps. A dry run makes no changes, so such a step may fail
-    /// there harmlessly. Requires cluster feature level 7.
+    /// Whether the step relies on changes made by earlier steps. A dry run makes no changes, so it is harmless if such
+    /// a step fails there. Older coordinators (below feature level 7) do not support this field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub depends_on_earlier_steps: bool,
 }
@@ -200,7 +201,8 @@ pub enum StepOperation {
     Act { tasks: Vec<PlannedTask> },
     /// The point of no return: transfers the primary role to the plan's `new` member.
     Transfer {
-        /// Marks the old primary as detached. It must rejoin before the role can be transferred again.
+        /// Marks the old primary as detached (no longer a valid standby). It must rejoin before the primary role can
+        /// move again.
         detach_old: bool,
         /// The reason for detaching the old primary.
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -208,7 +210,7 @@ pub enum StepOperation {
     },
     /// Marks the member as a valid standby again.
     Rejoin { member: MemberName },
-    /// Marks the member as detached. It must rejoin before the role can be transferred again.
+    /// Marks the member as detached (no longer a valid standby). It must rejoin before the primary role can move again.
     Detach { member: MemberName, because: PlanDisplayText },
     /// Re-enables automatic failover for the group.
     Rearm,

@@ -18,8 +18,8 @@ pub enum RunbookReadiness {
     NotReady {
         because: Fault,
     },
-    /// The runbook was not checked, because it needs operator input or its preconditions exclude the group's current
-    /// state.
+    /// The runbook was not checked. Either it needs input from an operator, or its preconditions say that it does not
+    /// apply in the group's current state.
     NotTried {
         because: String,
     },
@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn runbook_readiness_comparison_ignores_numbers_in_reason() {
+    fn not_ready_reasons_differing_only_in_measurements_count_as_same() {
         let full = |host: &str, left: &str| RunbookReadiness::NotReady {
             because: Fault::new("BTN-0260", format!("on {host} is needed: 5 GiB, and {left} GiB are free"), ""),
         };

@@ -24,7 +24,7 @@ mod references;
 
 pub use file::UnreachableCheckParams;
 pub(crate) use file::{
-    PrecheckTiming, RETRY_DELAY, RearmFailoverParams, RetrySpec, RoleDetachedParams, RoleRejoinedParams,
+    MarkMemberDetachedParams, MarkMemberRejoinedParams, PrecheckTiming, RETRY_DELAY, RearmFailoverParams, RetrySpec,
     RoleTransferParams, RunbookFile, RunbookPreconditionSpec, StepOptions,
 };
 pub use input::{RunbookInput, RunbookInputType};
@@ -41,15 +41,16 @@ pub struct Runbook {
     pub vars: BTreeMap<String, Value>,
     /// The maintenance window in which the run must start.
     pub window: Option<String>,
-    /// The input values used by the periodic check of whether the runbook could run, in command-line form.
+    /// The input values that Baton uses when it periodically checks whether the runbook could run. They are stored as
+    /// they would be typed on the command line.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tried_with: BTreeMap<String, String>,
     /// Eligibility rules for the new primary. `candidate` is the member being checked.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub target: Vec<RunbookRule>,
+    pub target: Vec<RunbookPrecondition>,
     /// Preconditions for the run as a whole.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub require: Vec<RunbookRule>,
+    pub require: Vec<RunbookPrecondition>,
     /// Read-only checks that run before the steps.
     pub prechecks: Vec<RunbookStepGroup>,
     pub steps: Vec<RunbookStepGroup>,
@@ -87,7 +88,7 @@ impl Runbook {
     }
 
     /// Whether the runbook always marks the new primary as a valid standby again (`role.rejoined`) before
-    /// `role.transfer`. Such a runbook may promote a member that is currently detached.
+    /// `role.transfer`. Such a runbook may promote a member that is not a valid standby when the run starts.
     pub fn rejoins_target(&self) -> bool {
         let before = self.all_steps().take_while(|step| !matches!(step.work, StepOperationDefinition::Transfer { .. }));
         let rejoins = |work: &StepOperationDefinition| matches!(work, StepOperationDefinition::Rejoined { member } if member.replace(' ', "") == "${new.name}");
@@ -110,7 +111,7 @@ pub const ADOPT: &str = "adopt";
 
 /// A precondition that the planner checks before a run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct RunbookRule {
+pub struct RunbookPrecondition {
     /// The expression that must be true, written without `${}`.
     pub expect: String,
     /// The error message if the rule fails. May contain templates.
@@ -203,12 +204,13 @@ pub enum StepOperationDefinition {
     Rejoined {
         member: String,
     },
-    /// Marks the member (a name or template) as detached, with a reason.
+    /// Marks the member as detached (no longer a valid standby), with a reason. The member is given as a name or
+    /// template.
     Detached {
         member: String,
         because: String,
     },
-    /// Re-arms automatic failover for the group.
+    /// Re-enables automatic failover for the group.
     Rearm,
     /// Checks that no coordinator can connect to the given endpoints. `params` is an [`UnreachableCheckParams`] with
     /// templates unresolved.

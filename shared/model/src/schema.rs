@@ -12,7 +12,7 @@ use crate::{
     group::{ComponentProbe, Group, HostComparison, HostSampleDefinition, MonitoredComponent},
     notifications::NotificationConfig,
     runbook::{
-        RearmFailoverParams, RoleDetachedParams, RoleRejoinedParams, RoleTransferParams, RunbookFile,
+        MarkMemberDetachedParams, MarkMemberRejoinedParams, RearmFailoverParams, RoleTransferParams, RunbookFile,
         RunbookPreconditionSpec, StepOptions, UnreachableCheckParams,
     },
 };
@@ -39,13 +39,14 @@ types! {
     step_types = StepOptions;
     rule_types = RunbookPreconditionSpec;
     transfer_types = RoleTransferParams;
-    rejoined_types = RoleRejoinedParams;
-    detached_types = RoleDetachedParams;
+    rejoined_types = MarkMemberRejoinedParams;
+    detached_types = MarkMemberDetachedParams;
     rearm_types = RearmFailoverParams;
     unreached_types = UnreachableCheckParams;
 }
 
-/// Actions whose results can be compared for configuration drift. See [`crate::likeness::traits`].
+/// Actions whose results can be compared between hosts to detect configuration drift. See
+/// [`crate::config_drift::parse_settings`].
 pub(crate) const COMPARABLE_ACTIONS: [&str; 2] = ["sql.query", "file.digest"];
 
 /// The action catalog, cached because generating its schemas is expensive.
@@ -86,8 +87,8 @@ pub fn group_schema() -> Value {
         });
     }
     let probe = published(probe_types(), &mut definitions, "probe");
-    // In the published schema, a probe's query is an `anyOf` of the query schema and a template. Patch the first
-    // alternative so that it accepts a connection name.
+    // Let a SQL probe refer to its connection by name. The probe's query schema is an `anyOf` of the real schema and a
+    // template, so patch the first alternative.
     let query = definitions.get_mut("probe.Query");
     if let Some(connection) = query.and_then(|query| query.pointer_mut("/anyOf/0/properties/connection")) {
         *connection = allow_connection_name(connection);

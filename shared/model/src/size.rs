@@ -5,7 +5,7 @@ use std::{fmt, str::FromStr};
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Serialize};
 
-/// A number of bytes; written `20GiB`, `1.5TB`, or as the number alone. `G` means the same as in `df -h`.
+/// A number of bytes, written as `20GiB`, `1.5TB` or a plain number. `G` means GiB, as in `df -h`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct ByteSize(pub u64);

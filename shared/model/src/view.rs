@@ -27,13 +27,14 @@ mod quarter;
 mod display;
 
 pub use group::{
-    AgentInterventionView, AutoFailoverView, ComponentView, ConfigDriftView, ExpectedDownReason, FailoverDecisionView,
-    FailoverDisarmedView, GroupView, HostResources, HostView, LastTransferView, LeaseView, MemberView, RoleDriftView,
-    RollbackRecord, RunbookReadinessView, RunbookView, ScheduledRunView, SkippedHostView,
+    AgentInterventionView, AutoFailoverView, ComponentView, ConfigDriftView, ExpectedDowntimeReason,
+    FailoverDecisionView, FailoverDisarmedView, GroupView, HostResources, HostView, LastPrimaryChangeView, LeaseView,
+    MemberView, RollbackRecord, RunbookReadinessView, RunbookView, ScheduledRunView, SkippedHostView,
+    UnexpectedPrimaryView,
 };
 pub use notifications::{
-    AppliedNotifications, FailingNotificationChannelView, LastNotificationDeliveryView, MonitorHeartbeatView,
-    NotificationChannelView, NotificationTestResultView, NotificationsView,
+    AppliedNotificationConfig, ExternalMonitorHeartbeatView, FailingNotificationChannelView,
+    LastNotificationDeliveryView, NotificationChannelView, NotificationTestResultView, NotificationsView,
 };
 pub use quarter::{GroupQuarterlyStats, LongestOutage, QuarterlyReportView};
 
@@ -44,7 +45,8 @@ pub struct PlanView {
     pub digest: Digest,
     /// One sentence on how the run affects the primary role.
     pub consequence: String,
-    /// Reasons why the run needs `--accept-data-loss` even though none of its actions can lose data by itself.
+    /// Risks of data loss that come from the group's current state, such as a target member that is not ready. If there
+    /// are any, the run needs `--accept-data-loss`, even if no action in it is declared to lose data.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub data_at_risk: Vec<String>,
     /// The data-loss estimate, if the run can lose data.
@@ -53,8 +55,8 @@ pub struct PlanView {
     pub observations: Vec<TaskDryRunResult>,
     /// Warnings to show before the start, such as unreachable hosts or prechecks that would fail now.
     pub warnings: Vec<String>,
-    /// Steps that would fail in the current state and that run after the primary role transfer, when rollback is no
-    /// longer possible.
+    /// Steps that are expected to fail, given the current state. Only steps after the primary role transfer are listed,
+    /// because the run cannot be rolled back from there.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub fails_after_move: Vec<String>,
 }
@@ -98,7 +100,8 @@ pub struct RunSummary {
     /// When the run started waiting for an operator.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Moment>,
-    /// Whether the run is unfinished and has already transferred the primary role or possibly modified a host.
+    /// Whether this unfinished run has transferred the primary role or may have modified a host. False for a finished
+    /// run.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub changed: bool,
     /// The run is waiting for a maintenance window and resumes automatically when it opens.
@@ -118,17 +121,19 @@ pub struct RunView {
     /// The run's inputs, including defaults.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub inputs: BTreeMap<String, Value>,
-    /// The safety checks that an operator overrode at the start of or during the run, each with the operator's reason.
+    /// The safety checks that an operator overrode, each with the operator's reason. Includes overrides made after the
+    /// run started.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub overrides: BTreeMap<String, String>,
-    /// The group's epoch when the run started.
+    /// The group's epoch when the run started. The epoch increases each time the primary changes.
     pub epoch: Epoch,
     pub digest: Digest,
     /// Whether this run has transferred the primary role.
     pub transferred: bool,
     pub stage: usize,
     pub stages: usize,
-    /// The measured downtime of the role transfer, if the group has a recovery objective.
+    /// The downtime that the primary role transfer caused. Measured only if the group has a recovery objective (RTO or
+    /// RPO).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outage: Option<Outage>,
     /// The data loss that the operator accepted when starting the run.
@@ -138,7 +143,7 @@ pub struct RunView {
     /// The operator commands, such as `resume` or `abort`, that the run currently accepts. Older coordinators omit this
     /// field.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub words: Vec<RunCommandView>,
+    pub words: Vec<AvailableRunCommandView>,
     pub history: Vec<ChangeHistoryEntry>,
     /// The coordinator's time when this view was generated.
     pub now: Moment,
@@ -146,7 +151,7 @@ pub struct RunView {
 
 /// An operator command that a run accepts, and its effect.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RunCommandView {
+pub struct AvailableRunCommandView {
     /// One of: resume, retry, skip, abort, confirm, approve, override.
     pub verb: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -193,8 +198,8 @@ pub struct StepView {
     /// The time at which the step stops waiting for the old primary's hosts and halts the run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gives_up: Option<Moment>,
-    /// The safety checks that `baton override` currently accepts for this waiting step. `None` if the cluster's feature
-    /// level is too old to allow overrides after a run has started.
+    /// The safety checks that `baton override` can currently bypass for this waiting step. `None` if the cluster does
+    /// not yet support overrides after a run has started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub guards: Option<Vec<String>>,
     /// The prompt of a `confirm` or `approval` step.
@@ -236,8 +241,8 @@ pub struct LeaseHolderView {
     pub host: HostName,
     /// Why the host may still be serving clients: a component is not confirmed stopped, or the host is unreachable.
     pub why: String,
-    /// The time by which the host's primary lease has certainly expired. `None` if it has already expired, or if the
-    /// agent must also confirm that its components have stopped.
+    /// The latest time at which the host's lease on the primary role expires. `None` if the lease has already expired.
+    /// Also `None` if expiry is not enough, because the agent must confirm that its components have stopped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<Moment>,
 }
@@ -331,15 +336,15 @@ pub struct ClusterView {
     pub term: u64,
     pub generation: u64,
     pub applied: u64,
-    /// The cluster feature level: the log format and behavior that all coordinators support. Older leaders omit this
-    /// field.
+    /// The feature level: the version of the Raft log format and behavior that all coordinators support. Leaders that
+    /// run an older Baton version omit this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub level: Option<u32>,
     pub members: Vec<CoordinatorView>,
     /// New coordinators that have no Raft log yet and are waiting to be added to the cluster.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub waiting: Vec<JoiningCoordinatorView>,
-    /// The head of the audit trail's hash chain. Older leaders omit it.
+    /// The audit trail's line count and latest digest. Leaders that run an older Baton version omit this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub audit: Option<audit::AuditChainHead>,
     /// Notification channels whose deliveries are failing.
@@ -351,16 +356,16 @@ pub struct ClusterView {
     /// Revocation times by identity, such as `agent/db1`. Certificates issued before that time are rejected.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub revoked: BTreeMap<String, Moment>,
-    /// Connected hosts whose agents have seen newer cluster state than the leader has. Each maps to a description of
-    /// the evidence.
+    /// Connected hosts whose agents have seen newer cluster state than the leader has. The value describes how the
+    /// agent's state is newer.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub hosts_ahead: BTreeMap<HostName, String>,
-    /// Set if this cluster was restored from a backup and has not yet taken over from the original cluster. Holds the
-    /// reason for the delay.
+    /// Why this cluster, which was restored from a backup, has not yet taken over from the original cluster. `None` if
+    /// no takeover is pending.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore_pending: Option<String>,
-    /// The ID of each identity's latest certificate revocation. An identity listed here must present a certificate that
-    /// carries this ID. Its revocation time in `revoked` is then ignored.
+    /// The ID of the latest certificate revocation, by identity. For these identities, a certificate is accepted only
+    /// if it contains the ID, and the time in `revoked` is ignored.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub revocation_ids: BTreeMap<String, String>,
 }
@@ -376,7 +381,8 @@ pub struct CoordinatorView {
     /// The highest Raft log index known to be replicated to this coordinator.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub matched: Option<u64>,
-    /// Why this coordinator may prevent the cluster from moving to a newer feature level.
+    /// Why this coordinator may prevent the cluster from upgrading its Raft log format and behavior (the feature
+    /// level).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub behind: Option<FeatureLevelUpgradeBlocker>,
     /// Whether the coordinator failed to respond to the status request.
@@ -385,8 +391,8 @@ pub struct CoordinatorView {
     /// Set if the coordinator is running but its peers exclude it from the Raft cluster (quarantine).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub apart: Option<QuarantineReason>,
-    /// Whether the coordinator's disk was rolled back to an earlier state. Such a coordinator is also reported as
-    /// quarantined, with the reason `disk`.
+    /// Whether the coordinator's disk was reverted to an earlier state. If so, its peers also exclude it from the Raft
+    /// cluster, and `apart` has the reason `disk`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub rolled_back: bool,
     /// Whether the coordinator's replicated state differs from the leader's at the same Raft log index.
@@ -480,7 +486,7 @@ pub struct ApplyResultView {
     pub access: Option<String>,
     /// The result for the notifications file, if one was applied.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub notices: Option<AppliedNotifications>,
+    pub notices: Option<AppliedNotificationConfig>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -490,8 +496,8 @@ pub struct AppliedGroupChange {
     pub change: String,
     pub revision: u64,
     pub runbooks: Vec<RunbookName>,
-    /// Non-fatal problems: validation errors that the stored group definition already had, and names that closely
-    /// resemble those of another group.
+    /// Problems that did not prevent the apply. These are validation errors that the previous group definition also
+    /// had, and names that are very similar to names in another group.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }

@@ -149,7 +149,7 @@ pub fn parse(file: &str, text: &str) -> Result<YamlNode, Vec<ConfigDiagnostic>> 
 struct UnfinishedYamlCollection {
     at: SourcePosition,
     content: YamlContent,
-    /// The mapping's key whose value comes next.
+    /// In a mapping, the key that has been read and is waiting for its value.
     key: Option<(String, SourcePosition)>,
     /// Whether the next value belongs to a duplicate key and must be discarded.
     dropped: bool,

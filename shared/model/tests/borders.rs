@@ -67,8 +67,8 @@ fn collect_sources(directory: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
-/// Returns the source files in the directories `parts` that match `is_wanted`. The predicate receives the file name and
-/// the file's code without tests and comments.
+/// Returns the source files under the directories `parts` for which `is_wanted` is true. `is_wanted` receives the
+/// file's path and its code, with tests and comments removed.
 fn find_matching_files(parts: &[&str], is_wanted: impl Fn(&str, &str) -> bool) -> BTreeSet<String> {
     let root = root();
     let mut files = Vec::new();

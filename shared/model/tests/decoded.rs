@@ -149,7 +149,7 @@ fn omitted_runbook_fields_use_defaults() {
 }
 
 #[test]
-fn step_condition_and_loop_expressions_parse_with_or_without_braces() {
+fn when_and_for_expressions_parse_with_or_without_braces() {
     for when in ["vars.on", "\"${vars.on}\"", "\"${ vars.on }\""] {
         let runbook = runbook_of(&format!("runbook: r\nsteps:\n  - confirm: x\n    when: {when}\n"));
         assert_eq!(first(&runbook).when.as_deref(), Some("vars.on"), "{when}");
@@ -192,7 +192,7 @@ steps:
 }
 
 #[test]
-fn step_can_select_hosts_of_member_given_as_input() {
+fn step_can_target_hosts_of_member_named_by_runbook_input() {
     let text = "runbook: r\ninputs: { back: { type: member } }\nsteps:\n  - { on: input.back.pom, service.stop: { name: x } }\n  - role.rejoined: { member: \"${input.back}\" }\n";
     let runbook = runbook_of(text);
     assert_eq!(first(&runbook).on, [HostSelector::Input { name: "back".to_owned(), role: role("pom") }]);

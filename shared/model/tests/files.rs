@@ -61,7 +61,8 @@ fn malformed_file_diagnostics_match_golden_files() {
     assert!(names.len() >= 40, "only {} malformed files", names.len());
     for name in names {
         let text = fs::read_to_string(test_dir("malformed").join(&name)).expect(&name);
-        // A comment on the malformed file's first line says whether it must be validated together with a sample file.
+        // Some malformed files must be validated together with a sample file. A comment on their first line names that
+        // sample.
         let mut files = vec![(name.clone(), text.clone())];
         if text.starts_with("# with the sample group") {
             files.push(("group.yaml".to_owned(), sample("group.yaml").replace("runbook.yaml", &name)));
@@ -115,8 +116,8 @@ fn automatic_failover_without_fencing_is_reported() {
     }
     let fenced = unfenced.replace("name: db } }", "name: db } }, exclusive: true") + "lease: 15s\n";
     assert_eq!(errors_and_fencing_gaps(&fenced), fine);
-    // Move the component to the host role `page`, which only member b has. Then member a has no component to stop, so
-    // nothing fences it.
+    // Move the only fenced component to the `page` host, which member b has and member a lacks. Fencing then has
+    // nothing to stop on member a.
     let elsewhere = fenced.replace("on: database", "on: page");
     let (_, gaps) = errors_and_fencing_gaps(&elsewhere);
     assert!(gaps.contains("no component is exclusive on a; set exclusive: true"), "{gaps}");
@@ -131,7 +132,7 @@ fn automatic_failover_without_fencing_is_reported() {
 }
 
 #[test]
-fn stop_action_is_reported_unless_component_is_primary_only() {
+fn unused_stop_action_on_non_exclusive_component_is_reported() {
     let component = "components:\n  web:\n    on: database\n    probe: { tcp: { host: 127.0.0.1, port: 80 } }\n    \
                      stop: { service.stop: { name: web } }\n";
     let (errors, gaps) = errors_and_fencing_gaps(component);
@@ -162,7 +163,7 @@ fn hosts_with_duplicate_address_produce_warning() {
 
 /// A runbook that first stops the old primary cannot be used for automatic failover, because that host may be down.
 #[test]
-fn warns_when_automatic_failover_runbook_needs_old_primary() {
+fn automatic_failover_runbook_that_needs_old_primary_produces_warning() {
     let warnings = |mode: &str, stop: &str| {
         let group = format!(
             "group: shop\nprimary: a\nmembers: {{ a: {{ hosts: {{ database: a1 }} }}, b: {{ hosts: {{ database: b1 }} }} }}\n\

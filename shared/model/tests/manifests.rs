@@ -166,7 +166,7 @@ fn pure_crates_have_no_io_dependencies() {
 
 /// Depending only on pure crates lets `cargo model` build the model checker without compiling any database driver.
 #[test]
-fn model_checker_crate_depends_only_on_pure_crates() {
+fn model_checker_depends_only_on_workspace_crates_without_io() {
     let packages = WorkspacePackage::all();
     let exploration = packages.iter().find(|package| package.name() == "baton-exploration").expect("it is a member");
     let mut ours = exploration.dependencies("[dependencies]");

@@ -97,8 +97,8 @@ fn step_names(product: &str, runbook: &str) -> Vec<String> {
     text.lines().filter_map(|line| line.trim_start().strip_prefix("- name: ")).map(str::to_owned).collect()
 }
 
-/// Asserts that the product's documentation page lists exactly the steps of its runbooks. Each is written as the
-/// runbook name and the quoted step name, such as `rejoin` "Drop the old replication schema".
+/// Asserts that the product's documentation page lists exactly the steps of these runbooks. The page writes a step as
+/// the runbook name followed by the quoted step name: `rejoin` "Drop the old replication schema".
 fn assert_docs_list_steps(product: &str, runbooks: &[&str]) {
     let page = page(&format!("products/{product}.md")).split_whitespace().collect::<Vec<_>>().join(" ");
     for runbook in runbooks {

@@ -39,8 +39,8 @@ fn groups() -> Vec<(String, Group)> {
     files.map(read).collect()
 }
 
-/// Shipped groups must not fail over automatically until a user has tested their health probes, because a wrong probe
-/// URL looks like a failed service.
+/// The example groups must leave automatic failover disabled, so that users test their health probes first. A wrong
+/// probe URL looks like a failed service and would trigger a failover.
 #[test]
 fn shipped_groups_do_not_enable_automatic_failover() {
     let groups = groups();
@@ -53,7 +53,7 @@ fn shipped_groups_do_not_enable_automatic_failover() {
 /// The documentation promises that setting `mode: on` is enough to enable automatic failover safely, so fencing must
 /// already be configured.
 #[test]
-fn shipped_groups_fence_old_primary_when_failover_is_enabled() {
+fn shipped_groups_would_fence_old_primary_if_automatic_failover_were_enabled() {
     let mut armed = 0;
     for (path, mut group) in groups() {
         if let Some(AutomaticFailoverSetting::Policy(policy)) = &mut group.automatic {

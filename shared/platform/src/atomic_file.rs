@@ -31,7 +31,8 @@ pub enum OverwritePolicy {
 pub struct AtomicWriteOptions {
     /// The file mode. Defaults to the old file's mode, or 0644 for a new file.
     pub mode: Option<u32>,
-    /// The user and group IDs. Default to the old file's if this process may set them, otherwise to its own.
+    /// The file's user and group IDs. By default the old file's owner is kept. If that is not permitted, this process's
+    /// user owns the file.
     pub owner: Option<(u32, u32)>,
     /// Whether an existing file may be replaced.
     pub replace: OverwritePolicy,

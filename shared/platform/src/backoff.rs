@@ -83,14 +83,14 @@ mod tests {
     };
 
     #[test]
-    fn backoff_bound_doubles_up_to_maximum() {
+    fn maximum_backoff_delay_doubles_until_it_reaches_the_cap() {
         let bounds: Vec<u128> = (0..8).map(|n| OPTIONS.bound(n).as_millis()).collect();
         assert_eq!(bounds, [100, 200, 400, 800, 1_600, 3_200, 5_000, 5_000]);
         assert_eq!(OPTIONS.bound(u32::MAX), OPTIONS.max);
     }
 
     #[test]
-    fn backoff_jitter_ranges_from_minimum_to_bound() {
+    fn jittered_delay_lies_between_minimum_and_current_maximum() {
         assert_eq!(OPTIONS.wait(3, 0), OPTIONS.min);
         assert_eq!(OPTIONS.wait(3, u64::MAX), Duration::from_millis(800));
         assert_eq!(OPTIONS.wait(3, u64::MAX / 2).as_millis(), 399);

@@ -139,7 +139,7 @@ pub enum CaError {
     /// The requested CA rotation is not possible.
     #[error("BTN-0339 cannot replace the CA: {0}. See \"baton ca replace --help\"")]
     Rotation(String),
-    /// The TLS identity (certificate and key) that makes the request cannot be used.
+    /// The requester's own certificate or key cannot be used.
     #[error(transparent)]
     Identity(#[from] TlsError),
     /// A cryptographic operation failed for a reason unrelated to the input.

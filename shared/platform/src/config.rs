@@ -129,8 +129,8 @@ pub fn parse<T: DeserializeOwned>(text: &str, path: &Path) -> Result<T, ConfigEr
     ConfigSource::new(path, text).parse()
 }
 
-/// Test helper: returns the TOML tables in `sample` in which type `T` accepts unknown keys. Only tables that are meant
-/// to be free-form maps should be returned.
+/// Test helper: finds configuration structs that lack `deny_unknown_fields`. Returns the name of each table in `sample`
+/// to which an unknown key can be added without an error. A test should expect only free-form maps in the result.
 pub fn tables_accepting_unknown_keys<T: DeserializeOwned>(sample: &str) -> Vec<String> {
     let root = table_of(sample);
     let name = |path: Vec<String>| if path.is_empty() { "(the file)".into() } else { path.join(".") };
@@ -141,8 +141,8 @@ pub fn tables_accepting_unknown_keys<T: DeserializeOwned>(sample: &str) -> Vec<S
         .collect()
 }
 
-/// Test helper: returns the keys that type `T` accepts but the TOML text `sample` omits, such as `log.filter`. For a
-/// missing table, only the table's name is returned, not its keys.
+/// Test helper: lists the settings of `T` that the TOML text `sample` does not contain, such as `log.filter`. If a
+/// whole table is missing, only the table's name is listed.
 pub fn keys_missing_from_sample<T: DeserializeOwned>(sample: &str) -> Vec<String> {
     let root = table_of(sample);
     let mut missing = Vec::new();
@@ -164,8 +164,8 @@ fn table_of(sample: &str) -> toml::Value {
     toml::Value::Table(toml::from_str(sample).expect("the sample is TOML"))
 }
 
-/// Adds an unknown key to each table of a valid sample in turn and returns the resulting error, or `None` if the key is
-/// accepted.
+/// Adds an unknown key to one table of the valid sample `root` at a time. Returns each table's path with the parse
+/// error, or with `None` if the key was accepted.
 fn probe_unknown_keys<T: DeserializeOwned>(root: &toml::Value) -> Vec<(Vec<String>, Option<String>)> {
     root.clone().try_into::<T>().map(drop).unwrap_or_else(|error| panic!("the sample is not valid: {error}"));
     let mut paths = vec![Vec::new()];
@@ -409,13 +409,13 @@ mod tests {
     }
 
     #[test]
-    fn test_helper_finds_config_tables_that_accept_unknown_keys() {
+    fn config_tables_that_accept_unknown_keys_are_detected() {
         let sample = format!("{GOOD}limits = {{ sessions_max = 1 }}\npeers = [{{ name = \"a\" }}]\n");
         assert_eq!(tables_accepting_unknown_keys::<TestConfig>(&sample), ["peers.0"]);
     }
 
     #[test]
-    fn test_helper_finds_config_keys_missing_from_sample_file() {
+    fn config_keys_missing_from_sample_file_are_detected() {
         assert_eq!(keys_missing_from_sample::<TestConfig>(GOOD), ["log", "limits", "peers"]);
         let sample = format!("{GOOD}[limits]\nsessions_max = 1\n");
         assert_eq!(keys_missing_from_sample::<TestConfig>(&sample), ["log", "peers"]);

@@ -92,8 +92,11 @@ pub fn read_pasted_invitation(input: &mut impl BufRead, mut ask: impl FnMut()) -
     Ok(text)
 }
 
-/// Returns the default directory for the certificate and key of a program that has no configuration file yet. This is
-/// `identity`, next to `config`. If another kind of Baton program already uses that directory, it is `KIND-identity`.
+/// Returns the default directory for a program's certificate and key: `identity`, next to the configuration file
+/// `config`. The file need not exist yet.
+///
+/// If that directory holds the certificate of another kind of program, the name is prefixed with `kind`, as in
+/// `agent-identity`.
 pub fn default_identity_dir(config: &Path, kind: &str) -> PathBuf {
     let usual = config.with_file_name("identity");
     match TlsMaterial::read_certificate(&usual) {
@@ -214,8 +217,8 @@ pub async fn run_renewal_loop(
 /// The state that the certificate renewal loop keeps between iterations.
 #[derive(Default)]
 struct CertificateRenewalState {
-    /// The certificate request in progress. It is resent unchanged until the CA responds, because the certificate will
-    /// be issued for this request's key.
+    /// The certificate request in progress. Every retry sends this same request, because the CA's eventual response
+    /// will match only this request's key.
     pending: Option<KeyAwaitingCertificate>,
     /// The CA rotations last reported by the coordinators.
     rotations: Vec<CaRotation>,
@@ -226,8 +229,8 @@ impl CertificateRenewalState {
         self.rotations.iter().any(|rotation| rotation.is_pending_for(authorities))
     }
 
-    /// Returns the fingerprint of the new CA if a CA rotation requires the current certificate to be reissued before it
-    /// expires.
+    /// Returns the new CA's fingerprint if this process already trusts that CA but still has a certificate from the old
+    /// one. The certificate must then be renewed early.
     fn successor(&self, authorities: &[String]) -> Option<String> {
         let next = self.rotations.iter().find(|rotation| rotation.progress(authorities) == CaTrustState::Both);
         next.map(CaRotation::new_ca_fingerprint)
@@ -266,8 +269,8 @@ async fn renew(
         if run_blocking(follow).await? {
             tracing::info!("updated the trusted CAs from a signed rotation record");
             tls.reload();
-            // Drop the pending certificate request, because completing it would restore the previous set of trusted
-            // CAs.
+            // Drop the pending certificate request. It was built with the previous list of trusted CAs, and installing
+            // its certificate would write that list back.
             state.pending = None;
             return Ok(true);
         }

@@ -44,9 +44,9 @@ impl HttpResponse {
 
 /// Sends a request over an open connection. The caller sets the timeout.
 pub async fn send(stream: BoxedByteStream, request: Request<Vec<u8>>) -> io::Result<HttpResponse> {
-    let stream = WriteFirstStream { stream, has_written: false, reader: None };
+    let stream = ReadAfterWriteStream { stream, has_written: false, reader: None };
     let (mut sender, connection) = http1::Builder::new()
-        // Tolerate hand-written servers, as browsers do.
+        // Tolerate servers that follow HTTP loosely, such as health check scripts. Browsers do the same.
         .title_case_headers(true)
         .allow_spaces_after_header_name_in_responses(true)
         .allow_obsolete_multiline_headers_in_responses(true)
@@ -77,15 +77,15 @@ fn root_cause(error: hyper::Error) -> io::Error {
     io::Error::other(sources(&error).last().map_or_else(|| error.to_string(), ToString::to_string))
 }
 
-/// Delays reads until the request is being written. Health checks that run under xinetd respond as soon as the
-/// connection opens, and hyper rejects a response that arrives before its request.
-struct WriteFirstStream {
+/// A stream that blocks reads until the first write. A health check script under xinetd responds as soon as the
+/// connection opens, but hyper rejects a response that arrives before the request is sent.
+struct ReadAfterWriteStream {
     stream: BoxedByteStream,
     has_written: bool,
     reader: Option<Waker>,
 }
 
-impl AsyncRead for WriteFirstStream {
+impl AsyncRead for ReadAfterWriteStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         if !self.has_written {
             self.reader = Some(cx.waker().clone());
@@ -95,7 +95,7 @@ impl AsyncRead for WriteFirstStream {
     }
 }
 
-impl AsyncWrite for WriteFirstStream {
+impl AsyncWrite for ReadAfterWriteStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.has_written = true;
         if let Some(reader) = self.reader.take() {
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn responses_of_hand_written_servers_are_accepted() {
+    async fn nonstandard_http_responses_are_accepted() {
         for (response, status, body) in [
             ("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nrea\r\n2;x=y\r\ndy\r\n0\r\n\r\n", 200, "ready"),
             ("HTTP/1.1 100 Continue\r\n\r\nHTTP/1.0 503 Busy\r\nContent-Length: 2\r\n\r\nno", 503, "no"),

@@ -50,9 +50,9 @@ pub struct ConfiguredPath {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnwritableDirectory {
     pub reason: String,
-    /// Whether the problem prevents startup. It does only if the directory exists and the program's data file is not in
-    /// it yet. An existing data file may still be writable, and a missing directory may still be created by the service
-    /// manager.
+    /// Whether the program is certain to fail at startup: the directory exists, but the data file is missing and cannot
+    /// be created. In other cases startup may still succeed. An existing data file may be writable, and the service
+    /// manager may create a missing directory.
     pub prevents_start: bool,
 }
 

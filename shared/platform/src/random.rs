@@ -24,8 +24,8 @@ impl RandomSource {
         Self::from_generator(StdRng::seed_from_u64(seed))
     }
 
-    /// Creates an independent random source, seeded from this one. Giving each component its own source keeps its
-    /// sequence unaffected by how many numbers other components draw.
+    /// Creates an independent random source, seeded from this one. Give each component its own, so that the numbers it
+    /// gets do not depend on how many the other components use.
     pub fn fork(&self) -> Self {
         Self::from_seed_bytes(self.bytes())
     }

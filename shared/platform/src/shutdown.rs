@@ -32,8 +32,8 @@ pub struct SignalHandler {
 }
 
 impl SignalHandler {
-    /// SIGTERM or SIGINT cancels the token and its children. A second such signal exits immediately with the
-    /// conventional code, 128 + the signal number. SIGHUP calls `reload`, which must return quickly.
+    /// Starts handling signals. SIGTERM or SIGINT cancels `stop` and its child tokens. A second SIGTERM or SIGINT exits
+    /// immediately, with code 128 + the signal number. SIGHUP calls `reload`, which must return quickly.
     pub fn listen(stop: CancellationToken, mut reload: impl FnMut() + Send + 'static) -> io::Result<Self> {
         let mut receiver = SignalReceiver::listen()?;
         let listening = tokio::spawn(async move {

@@ -124,8 +124,8 @@ fn parse_filter(text: &str) -> Result<EnvFilter, LoggingInitError> {
         .map_err(|error| LoggingInitError::Filter { text: text.to_owned(), reason: error.to_string() })
 }
 
-/// The modules that emit logs and have moved since release 8625b53a. Each line holds a module's old name and its
-/// current name.
+/// A table of modules that were moved or renamed after the release built from commit 8625b53a. Only modules that emit
+/// logs are listed. Each line holds the old name and the current name.
 const MOVED_MODULES: &str = include_str!("telemetry/moved_modules.txt");
 
 /// Extends a log filter so that directives for a module's old name also apply to its current name.

@@ -21,7 +21,7 @@ pub use incoming::{AcceptedStream, IncomingTlsConnections, TlsAcceptOptions, Tls
 pub use material::TlsMaterial;
 pub(crate) use material::{fingerprint, verify_against_ca};
 pub use reloadable::{CertificateReloadOutcome, RELOAD_PERIOD_DEFAULT, ReloadableTlsIdentity};
-pub use trusted::CertificateCheckedStream;
+pub use trusted::CertificateValidityCheckedStream;
 
 /// Why an identity directory cannot be used, or a connection cannot be made.
 #[derive(Debug, thiserror::Error)]

@@ -5,8 +5,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use serde::Serialize;
 
-/// How long a host may be reported as primary without confirmation from a coordinator quorum. Spans several agent
-/// heartbeats, so that one lost heartbeat does not take the host out of service.
+/// How long a host may still be reported as primary after a quorum of coordinators last confirmed it. This covers
+/// several agent heartbeats, so that one lost heartbeat does not take the host out of service.
 pub const UNCONFIRMED_MAX: Duration = Duration::from_secs(15);
 
 /// One host's role in a group, as returned by the HTTP health check endpoints.
@@ -31,11 +31,12 @@ pub struct HostRoleStatus {
     pub in_doubt: bool,
 }
 
-/// The agent or coordinator that backs the HTTP endpoints. Responses must be current and fast.
+/// Supplies the data for the HTTP endpoints. Implemented by the agent and by the coordinator. Its methods must return
+/// current data quickly.
 #[async_trait]
 pub trait HostRoleProvider: Send + Sync + 'static {
-    /// Returns a host's role in the group from in-memory state. `host` selects a host other than the local one. Returns
-    /// `None` if the group or host is unknown.
+    /// Returns the role of `host` in the group, or of the local host if `host` is `None`. Reads only in-memory state.
+    /// Returns `None` if the group or host is unknown.
     async fn role_status(&self, group: &str, host: Option<&str>) -> Option<HostRoleStatus>;
     /// Checks that the group's database server on this host accepts writes. Called only on a primary.
     async fn check_writable(&self, _group: &str) -> Result<(), String> {

@@ -16,7 +16,7 @@ use serde_json::Value;
 
 /// A protobuf message that failed validation.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("BTN-0311 malformed {message} message: invalid field {field}: {reason}")]
+#[error("BTN-0311 malformed {message} message: invalid field \"{field}\": {reason}")]
 pub struct MalformedMessage {
     /// The message type, such as `Execute`.
     pub message: &'static str,
@@ -105,8 +105,8 @@ pub struct LeaderAnnouncement {
     pub term: LeaderTerm,
     pub marks: Vec<(RunId, u64)>,
     pub floors: Vec<(GroupName, u64)>,
-    /// The ID of the coordinator cluster. Empty if the cluster was created by, or the leader runs, a version without
-    /// cluster IDs.
+    /// The ID of the coordinator cluster. Empty if the leader runs an older Baton version that has no cluster IDs, or
+    /// if such a version created the cluster.
     pub cluster_id: String,
 }
 
@@ -143,7 +143,8 @@ pub fn parse_leader_announcement(message: pb::Reign) -> Result<LeaderAnnouncemen
     })
 }
 
-/// A request to advance a run's fencing token on an agent, so that the agent rejects older task orders for that run.
+/// Tells an agent the new fencing token of a run. The agent then rejects any of that run's tasks that arrive with an
+/// older token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AdvanceFenceRequest {
     pub request: u64,
@@ -164,7 +165,7 @@ pub fn parse_raise(message: pb::Raise) -> Result<AdvanceFenceRequest, MalformedM
     })
 }
 
-/// An agent's response to a leader announcement or to a request to advance a fencing token.
+/// An agent's response to a [`LeaderAnnouncement`] or an [`AdvanceFenceRequest`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FenceAcknowledgement {
     pub request: u64,

@@ -1,7 +1,7 @@
-//! Strict conversion of role assignments, component states and leases between protobuf and model types.
+//! Converts the messages about role assignments, component states and leases between protobuf and model types.
 //!
-//! None of these messages makes an agent run a task. List lengths are limited because the peer may run a different
-//! version.
+//! These messages only carry state, and never make an agent run a task. Parsing is strict and limits list lengths,
+//! because the sender may run a different Baton version.
 
 use baton_encoding::truncate_bytes;
 use baton_model::{

@@ -38,8 +38,8 @@ pub fn to_status(fault: &Fault) -> Status {
 
 /// Extracts Baton's structured error from a gRPC status.
 ///
-/// The error is read from the metadata if present. Otherwise it is parsed from a status message that starts with an
-/// error code, which is how connection-level rejections are reported.
+/// The error is normally in the metadata. A connection-level rejection has no such metadata, so its error is parsed
+/// from the status message, which starts with the error code.
 pub fn from_status(status: &Status) -> Option<Fault> {
     let carried = status.metadata().get(FAULT_KEY).and_then(|value| {
         let json = URL_SAFE_NO_PAD.decode(value.as_bytes()).ok()?;
@@ -133,14 +133,14 @@ mod tests {
                 tonic::metadata::KeyAndValueRef::Binary(_, value) => value.as_encoded_bytes().len(),
             })
             .sum();
-        // The status message is percent-encoded, which can triple its size.
+        // Count the status message three times, because gRPC percent-encodes it and that can triple its size.
         assert!(carried + 3 * status.message().len() < 15 * 1024, "{carried}");
         let back = from_status(&status).expect("still a fault");
         assert!(back.message.starts_with("éé") && back.message.ends_with('…'));
     }
 
     #[test]
-    fn grpc_status_without_metadata_is_parsed_from_its_message() {
+    fn fault_is_parsed_from_grpc_status_message_when_metadata_is_missing() {
         let status = Status::permission_denied("BTN-0302 this call is for an operator.");
         assert_eq!(from_status(&status), Some(Fault::new("BTN-0302", "this call is for an operator.", "")));
         for text in ["no code", "BTN-12 short", "BTN-01020 long", "BTN-abcd letters", "BTN-0102"] {

@@ -1,7 +1,7 @@
 //! Message size limits, shared by sender and receiver.
 //!
-//! The sender checks the size so that it can report what was too large. If only the receiver checked, it would close
-//! the connection, and do so again after every reconnect.
+//! The sender checks the size first, so that it can report what was too large. A receiver can only close the
+//! connection. The sender would then reconnect and send the same message again, forever.
 
 use baton_model::outcome::Fault;
 use baton_proto::v1::{ApplyRequest, to_agent};
@@ -17,8 +17,8 @@ pub const TO_AGENT_BYTES_MAX: usize = 4 << 20;
 /// Size limit for the component reports that one coordinator forwards to another.
 pub const COMPONENT_REPORTS_BYTES_MAX: usize = 64 << 20;
 
-/// The bytes reserved for the small fields of a message, such as names and numbers, which the size checks do not
-/// measure.
+/// The bytes reserved in each message for small fields such as names and numbers. The size checks add this instead of
+/// measuring those fields.
 const OVERHEAD_BYTES: usize = 64 << 10;
 
 /// Checks that the files of one `baton apply` fit within the request size limit.

@@ -1,5 +1,6 @@
-//! Benchmarks commits and linearizable reads on three nodes over mutual TLS. Compares with etcd, in alternating
-//! measurement windows, and with the raw disk.
+//! Benchmarks commits and linearizable reads on three Raft nodes over mutual TLS.
+//!
+//! The results are compared with etcd and with the raw disk. Baton and etcd are measured in turns.
 
 use std::{path::Path, time::Duration};
 

@@ -13,7 +13,7 @@ use crate::sample::LatencyDistribution;
 
 const BLOCK: [u8; 4096] = [0x5a; 4096];
 
-/// Returns the sequential writes per second and the latency of each.
+/// Repeats the append and `fdatasync` for the duration `length`. Returns the writes per second and their latencies.
 pub fn fdatasync(directory: &Path, length: Duration) -> Result<(f64, LatencyDistribution)> {
     let path = directory.join("fdatasync");
     let mut file = File::create(&path).with_context(|| format!("create {}", path.display()))?;

@@ -1,5 +1,5 @@
-//! The environment of a benchmark: a directory on a real disk, a range of loopback addresses, a CA, and a process
-//! registry that ensures no process is left behind.
+//! The resources that a benchmark needs: a directory on a real disk, a range of loopback addresses and a CA. It also
+//! tracks the benchmark's processes, so that none is left running.
 
 use std::{
     fs,

@@ -1,8 +1,11 @@
 //! Measures the downtime of an automatic failover after a component crash or a host failure.
 //!
-//! Uses network namespaces, real processes and continuously writing clients. Times come from the component and the
-//! clients, which share the machine's clock. The "verdict" time is when the start of the failover run was committed.
-//! Downtime after a host failure is compared with its lower bound: the time until the lease has definitely expired.
+//! It uses network namespaces, real processes and clients that write continuously. The component and the clients record
+//! timestamps from the same machine's clock. In the results, "verdict" is the moment at which the coordinators
+//! committed the decision to fail over.
+//!
+//! After a host failure, the failover must wait until the old primary's lease has expired. The measured downtime is
+//! compared with that wait.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -12,7 +15,7 @@ use baton_lab::{
     horizon,
     namespaces::{
         NamespaceLabOptions as WorldOptions, NetworkNamespaceLab, component,
-        group::{self, ComponentProbeKind, GroupFailoverTimings},
+        group::{self, GroupFailoverTimings, TestServiceProbeKind},
     },
 };
 use baton_model::{group::Lease, time::TimeSpan};
@@ -31,7 +34,7 @@ const FAILURE_THRESHOLD: TimeSpan = TimeSpan(1_000);
 
 #[derive(Debug, Clone, clap::Args)]
 pub struct FailoverBenchmarkOptions {
-    /// Lease durations to test, in seconds; also used as the probe interval
+    /// Lease durations to test, in seconds. Each test sets the health probe interval to the same value
     #[arg(long, value_delimiter = ',', default_values_t = [2, 5, 15])]
     pub settings: Vec<u64>,
     /// Number of failures to inject of each kind
@@ -76,13 +79,13 @@ fn measure(options: &FailoverBenchmarkOptions, binaries: &BatonBinaries) -> Resu
             stop_within: TimeSpan(group::STOP_WITHIN.as_millis() as u64),
         };
         for (failure, probe) in [
-            (PrimaryFailure::ComponentCrash, ComponentProbeKind::Process),
-            (PrimaryFailure::ComponentCrash, ComponentProbeKind::Port),
-            (PrimaryFailure::HostFailure, ComponentProbeKind::Process),
+            (PrimaryFailure::ComponentCrash, TestServiceProbeKind::Process),
+            (PrimaryFailure::ComponentCrash, TestServiceProbeKind::Port),
+            (PrimaryFailure::HostFailure, TestServiceProbeKind::Process),
         ] {
             let scenario = match (failure, probe) {
-                (PrimaryFailure::ComponentCrash, ComponentProbeKind::Process) => "crash, detected by process probe",
-                (PrimaryFailure::ComponentCrash, ComponentProbeKind::Port) => "crash, detected by port probe",
+                (PrimaryFailure::ComponentCrash, TestServiceProbeKind::Process) => "crash, detected by process probe",
+                (PrimaryFailure::ComponentCrash, TestServiceProbeKind::Port) => "crash, detected by port probe",
                 (PrimaryFailure::HostFailure, _) => "host failure",
             };
             let pace = GroupFailoverTimings {
@@ -119,8 +122,8 @@ fn measure(options: &FailoverBenchmarkOptions, binaries: &BatonBinaries) -> Resu
     Ok(rows)
 }
 
-/// Injects one failure into the primary and waits until the group has failed over and is healthy again. It first waits
-/// for `settle_time`, so that the grace period after the previous run has expired.
+/// Injects one failure into the primary, and waits until the group has failed over and is healthy again. Waits for
+/// `settle_time` first, because Baton ignores failures for a short time after the previous failover.
 fn round(
     environment: &mut NetworkNamespaceLab,
     failure: PrimaryFailure,

@@ -45,7 +45,7 @@ pub struct FakeAgentCounters {
     pub ordered: usize,
     /// The number of task results that the coordinators have committed and acknowledged with a `Forget` message.
     pub forgotten: usize,
-    /// The number of task results that were resent because no `Forget` acknowledgement had arrived.
+    /// The number of task results that were resent because no coordinator had acknowledged them.
     pub repeated: usize,
     pub lost: usize,
 }

@@ -60,7 +60,8 @@ pub async fn run(
     Ok(())
 }
 
-/// Finds the release build of the agent. Under cargo, builds it first; otherwise uses an existing build, if any.
+/// Returns the path of the agent's release build. If the benchmark was started by cargo, builds the agent first.
+/// Otherwise returns `None` if no build exists.
 fn release_agent(binaries: &BatonBinaries) -> Result<Option<PathBuf>> {
     if let Some(cargo) = std::env::var_os("CARGO") {
         eprintln!("building the agent with profile {PROFILE}");

@@ -103,7 +103,7 @@ pub struct BenchmarkOperatorClient {
 }
 
 impl BenchmarkOperatorClient {
-    /// Plans the runbook `work`, and returns the request that starts it.
+    /// Plans a run of the runbook named `work`, and returns the request that starts the run.
     pub async fn plan(&mut self, group: &str) -> Result<StartRequest> {
         let request = PlanRequest { group: group.to_owned(), runbook: "work".to_owned(), ..PlanRequest::default() };
         let document = self.client.plan(request.clone()).await.context("plan")?.into_inner().document;

@@ -92,7 +92,7 @@ impl KvCluster {
             });
             match try_join_all(connecting).await {
                 Ok(clients) => return Ok(clients),
-                // A newly elected leader may not have confirmed its quorum yet.
+                // Retry, because a newly elected leader may reject requests until it has confirmed its quorum.
                 Err(_) if begun.elapsed() < Duration::from_secs(30) => {
                     tokio::time::sleep(Duration::from_millis(50)).await
                 }

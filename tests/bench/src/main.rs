@@ -1,8 +1,7 @@
-//! `cargo bench-all`: measures Baton's performance and resource usage, and prints one table with baselines from the
-//! same run.
+//! `cargo bench-all`: measures Baton's performance and resource usage with real processes, certificates and disk I/O.
 //!
-//! Processes, certificates and the disk are real. Each figure is shown with its target. No test runs this, because a
-//! busy machine would cause false failures.
+//! It prints one table. Each result is shown with its target and with any baseline that was measured alongside it.
+//! These benchmarks are not part of the tests, because a busy machine would cause false failures.
 
 mod commit;
 mod fake_agents;
@@ -94,8 +93,8 @@ fn main() -> ExitCode {
 }
 
 fn run_main() -> Result<()> {
-    // Handle the `stamp` helper subcommand before parsing arguments, because its startup time is part of what the step
-    // latency benchmark measures.
+    // Handle the `stamp` subcommand before clap parses the arguments. The step latency benchmark runs it in every step,
+    // so a slow start would inflate that benchmark's results.
     let mut args = std::env::args_os().skip(1);
     if args.next().is_some_and(|arg| arg == "stamp")
         && let Some(path) = args.next()
@@ -132,7 +131,7 @@ async fn perform(arguments: BenchArgs) -> Result<()> {
     } else {
         print!("{}", report.table());
     }
-    // Results measured before a failure are printed anyway, because they took long to collect.
+    // Return the error only now, after printing the results collected before it. They took a long time to measure.
     result
 }
 

@@ -48,8 +48,8 @@ pub async fn run(options: WebPageBenchmarkOptions, directory: &Path, report: &mu
     let pool = FakeAgentPool::new();
     pool.join(&identities, &installation.addresses)?;
     pool.wait("all sessions", TIMEOUT, |counters| counters.welcomed == HOSTS * 3).await?;
-    // Define the groups only now that all three coordinators have responded. Before that, the cluster rejects files
-    // that use newer configuration keys.
+    // Define the groups only after all three coordinators have responded. Until the cluster knows that they all support
+    // the newer configuration keys, it rejects files that use them.
     define(&installation)?;
 
     let log = root.join("web.log");
@@ -132,7 +132,8 @@ fn define(installation: &BenchInstallation) -> Result<()> {
     Ok(())
 }
 
-/// Builds a group file. Periodic runbook readiness checks are disabled, because they would distort the measurement.
+/// Builds a group file. It turns off the periodic check of whether each runbook could run, because that check would
+/// distort the measurement.
 fn group_yaml(number: usize, hosts: &[String]) -> Result<String> {
     let mut text = format!(
         "group: g{number}\ndescription: one of many\nprimary: a\nmembers:\n  a: {{ site: west, hosts: {{ app: {} }} }}\n  b: {{ site: east, hosts: {{ app: {} }} }}\n",

@@ -1,9 +1,11 @@
 //! Measures PostgreSQL write downtime during a switchover, a server crash and a host failure. Compares Baton with a
-//! bare script, and with Patroni, repmgr and pg_auto_failover if they are installed.
+//! minimal script, and with Patroni, repmgr and pg_auto_failover if they are installed.
 //!
-//! Each tool has its own pair of real servers on this machine. The tools take turns, so background load affects all of
-//! them. Clients measure the time from the last acknowledged write to the first successful write started afterwards.
-//! The benchmark fails if Baton loses a write. Writes lost by other tools are only counted.
+//! Each tool has its own pair of real servers on this machine. The tools take turns, so that background load affects
+//! them all alike. Downtime starts at the last acknowledged write before the outage. It ends when a write that was
+//! started after that succeeds.
+//!
+//! The benchmark fails if Baton loses a write. If another tool loses writes, they are only counted.
 
 use std::{
     collections::BTreeMap,
@@ -42,7 +44,7 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The benchmark stops measuring a failover tool after this many consecutive failed rounds.
 const CONSECUTIVE_FAILURES_MAX: usize = 3;
-/// How far the downtime may exceed the lease duration after a host failure.
+/// The target for downtime after a host failure is the lease duration plus this margin.
 const LEASE_MARGIN: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, clap::Args)]
@@ -130,7 +132,7 @@ pub async fn run(options: PostgresqlBenchmarkOptions, report: &mut BenchmarkRepo
             continue;
         }
         outcome = run_rounds(event, rounds, &mut scores, report).await;
-        // Report the results even if Baton failed, because the earlier rounds took long.
+        // Report the completed rounds even if Baton failed in a later one, because they took a long time to measure.
         report.rows.extend(rows(event, &scores));
         if let Some(steps) = scores[0].contender.step_timings() {
             report.notes.push(format!("{BENCHMARK}: {}: the steps of Baton's last run: {steps}", event_label(event)));
@@ -303,7 +305,8 @@ async fn wait_until_healthy(contender: &dyn FailoverTool, servers: &[PostgresSer
     primary(servers).await
 }
 
-/// Polls until the condition is true. Intermediate errors are reported only on timeout.
+/// Polls until the condition is true. An error from the condition is ignored, unless the last poll before the timeout
+/// returns it.
 async fn until(timeout: Duration, description: &str, condition: impl AsyncFn() -> Result<bool>) -> Result<()> {
     let end = Instant::now() + timeout;
     loop {
@@ -327,7 +330,8 @@ fn event_label(event: OutageEvent) -> &'static str {
     }
 }
 
-/// Builds the report rows: Baton's median with its target, compared with each other tool's median.
+/// Builds the report rows for one kind of outage. They compare Baton's median downtime with its target and with each
+/// other tool's median.
 fn rows(event: OutageEvent, scores: &[FailoverToolResults]) -> Vec<BenchmarkResultRow> {
     let (ours, others) = scores.split_first().expect("Baton's results come first");
     let sample = ours.sample(event);

@@ -1,7 +1,8 @@
 //! Measures the cost of health probes: 1000 components on one host, each probed every five seconds.
 //!
-//! The agent and coordinators are real. The probes target either a TCP port of this program or the coordinator
-//! processes, so the probed components add almost no load. The baseline is the same host with no components.
+//! The agent and coordinators are real. The components are only stand-ins, so they add almost no load: each probe
+//! checks either a TCP port of this benchmark or the running coordinator processes. The baseline is the same host with
+//! no components.
 
 use std::{
     fmt::Write as _,
@@ -70,8 +71,8 @@ async fn measure(
     installation: &mut BenchInstallation,
     report: &mut BenchmarkReport,
 ) -> Result<()> {
-    // Probe a process that is running anyway and is not an ancestor of the agent: process probes ignore the agent's
-    // ancestors.
+    // Let the process probes look for the coordinator, which is running anyway. They cannot look for this benchmark,
+    // because they ignore the agent's parent processes.
     let program = &binaries.coordinator;
     let port = spawn_listener(installation.environment.address(10, 0))?;
     let probe = match kind {

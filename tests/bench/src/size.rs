@@ -1,8 +1,8 @@
-//! Measures `baton status`, `plan` and `apply` with many groups, or with one group of many hosts and steps, at 10 %,
-//! 100 % and 1000 % of the target size.
+//! Measures `baton status`, `plan` and `apply` on large deployments: either many groups, or one group with many hosts
+//! and steps. Each is tested at 10 %, 100 % and 1000 % of the size that Baton aims to support.
 //!
 //! The group files are generated. There are no agents, so only the coordinators and the CLI are measured. If Baton
-//! rejects a command for exceeding a size limit, the benchmark does not fail: the report shows the error code instead.
+//! rejects a command for exceeding a size limit, the report shows the error code and the benchmark continues.
 
 use std::{
     fmt,
@@ -24,8 +24,8 @@ use crate::{
 
 const NAME: &str = "size";
 const HOSTS_PER_MEMBER: usize = 10;
-/// How long the leader's CPU usage is measured. This is long enough for it to check the runbook readiness of 200
-/// groups.
+/// How long the leader's CPU usage is measured. In this time, the leader can check for 200 groups whether their
+/// runbooks could run.
 const READINESS_CHECK_WINDOW: Duration = Duration::from_secs(60);
 const METRICS_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -125,9 +125,11 @@ async fn measure(
     }
     let leader_index = installation.cluster.leader()?;
     let leader = installation.coordinator_pid(leader_index)?;
-    // Measure the leader's background work, which is mostly planning runbooks to check their readiness. There are no
-    // requests and no connected hosts at this point. Scrape the metrics only afterwards, because one scrape makes the
-    // leader keep refreshing them for three minutes.
+    // Measure the leader's background CPU usage, with no requests and no connected hosts. Most of it goes to periodic
+    // checks of whether each runbook could run.
+    //
+    // Do this before scraping the metrics. After a scrape, the leader keeps refreshing them for three minutes, which
+    // would add to the load.
     let readiness_cpu = usage::load(leader, READINESS_CHECK_WINDOW).await? * 100.0;
     report.rows.push(row("leader CPU during readiness checks", readiness_cpu, "% of a core"));
     let scraped = scrape(installation, leader_index, rounds);

@@ -10,7 +10,7 @@ use rustix::time::{ClockId, clock_gettime};
 
 /// The start and end time of one execution of the `stamp` helper program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct StepTimestamps {
+pub struct StepStartAndEndTimes {
     pub began: Duration,
     pub ended: Duration,
 }
@@ -28,11 +28,11 @@ pub fn write(path: &Path) -> Result<()> {
     std::fs::write(path, text).with_context(|| format!("write {}", path.display()))
 }
 
-pub fn read(path: &Path) -> Result<StepTimestamps> {
+pub fn read(path: &Path) -> Result<StepStartAndEndTimes> {
     let text = std::fs::read_to_string(path).with_context(|| format!("read {}", path.display()))?;
     let mut numbers = text.split_whitespace().map(str::parse::<u64>);
     let (Some(Ok(began)), Some(Ok(ended))) = (numbers.next(), numbers.next()) else {
         anyhow::bail!("{} does not contain two timestamps", path.display())
     };
-    Ok(StepTimestamps { began: Duration::from_nanos(began), ended: Duration::from_nanos(ended) })
+    Ok(StepStartAndEndTimes { began: Duration::from_nanos(began), ended: Duration::from_nanos(ended) })
 }

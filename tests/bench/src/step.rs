@@ -1,9 +1,10 @@
 //! Measures the latency from the end of one task to the start of the next on another agent, with real coordinators and
 //! agents.
 //!
-//! This latency covers the first agent's journal write, its report, one Raft commit, sending the next task, two journal
-//! writes on the second agent, and a process start. The process start is also measured separately. The baseline is one
-//! Raft commit as seen by a client.
+//! In that time, the first agent writes its journal and reports the result. The leader commits it through Raft and
+//! sends the next task. The second agent writes its journal twice and starts a process.
+//!
+//! The process start is also measured separately. The baseline is one Raft commit as seen by a client.
 
 use std::{fmt::Write as _, fs, path::Path, process::Command, time::Duration};
 
@@ -58,7 +59,7 @@ pub async fn run(options: StepLatencyBenchmarkOptions, directory: &Path, report:
         let planned = operator.plan("pair").await?;
         let run = operator.start(planned).await?;
         operator.wait(&run, TIMEOUT).await?;
-        let mut before: Option<stamp::StepTimestamps> = None;
+        let mut before: Option<stamp::StepStartAndEndTimes> = None;
         for number in 0..options.steps {
             let path = stamps.join(number.to_string());
             let stamp = stamp::read(&path)?;

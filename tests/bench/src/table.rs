@@ -11,10 +11,10 @@ pub struct BenchmarkResultRow {
     pub measure: String,
     pub value: f64,
     pub unit: &'static str,
-    /// The baseline's value for the same measurement, and the baseline's name.
+    /// The value that this row is compared with, and the name of its source, such as etcd.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub beside: Option<(f64, &'static str)>,
-    /// The median ratio between this measurement and its baseline, if the two were measured in alternating intervals.
+    /// The median ratio of this value to the one in `beside`, if the two were measured in turns.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ratio: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -1,4 +1,4 @@
-//! Parses an agent's log to find the components that the agent stopped on its own, without a task order from a
+//! Parses an agent's log to find the components that the agent stopped on its own, without being told to by a
 //! coordinator.
 
 use std::{collections::BTreeSet, fs, path::Path};
@@ -22,8 +22,8 @@ impl AgentLogExcerpt {
         self.0.len()
     }
 
-    /// Returns the components that the agent is still stopping: the stop began after the agent's last restart and has
-    /// neither finished nor been abandoned.
+    /// Returns the components that the agent has begun to stop, but has neither stopped nor given up on. Ignores the
+    /// log from before the agent's last restart.
     pub fn being_stopped(&self, group: &str) -> BTreeSet<&str> {
         let since = self.0.rfind("agent started host=").map_or(&self.0[..], |at| &self.0[at..]);
         let begins = format!("stopping component group={group} component=");
@@ -53,10 +53,9 @@ impl AgentLogExcerpt {
         self.0.matches(&lease_stop_message(group, component)).count()
     }
 
-    /// Whether the agent stopped the component, or began to stop it, because the lease expired after `step` finished on
-    /// this host.
+    /// Whether a lease expiry made the agent stop the component, or begin to, after `step` finished on this host.
     ///
-    /// Earlier stops do not matter, because `step` checks that the component is running.
+    /// `step` must be a step that checks that the component is running, so earlier stops can be ignored.
     pub fn was_stopped_after(&self, group: &str, component: &str, run: &str, step: &str) -> bool {
         let stopped = format!("recorder: stopped {component}: the lease of {group} expired in epoch ");
         let stops = self.0.rfind(&lease_stop_message(group, component)).max(self.0.rfind(&stopped));
@@ -73,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn component_stop_is_pending_until_it_ends_or_agent_restarts() {
+    fn component_counts_as_stopping_until_stop_completes_or_agent_restarts() {
         let begins = |component: &str| {
             format!(
                 "WARN baton_agent::fencing::supervisor::recorder: stopping component group=dm component={component} reason=\"the lease\"\n"
@@ -114,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn stop_on_lease_expiry_counts_only_after_health_check_step() {
+    fn lease_expiry_stop_is_ignored_if_logged_before_health_check_finished() {
         let begins = "WARN stopping component group=dm component=rest reason=\"the lease of dm expired in epoch 1\"\n";
         let stopped = "WARN baton_agent::fencing::supervisor::recorder: stopped rest: the lease of dm expired in epoch 1 (stopped dmrest)\n";
         let checked =

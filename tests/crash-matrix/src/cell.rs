@@ -22,7 +22,8 @@ pub struct CrashTestCase {
 }
 
 impl CrashTestCase {
-    /// Returns the reason why this crash test case has no process to kill at any step, or `None` if it has one.
+    /// Returns why this test case has nothing to kill: it targets the database, but no step of the runbook uses one.
+    /// Returns `None` for all other test cases.
     pub fn no_victim_reason(&self) -> Option<&'static str> {
         self.runbook.no_database.filter(|_| self.party == ProcessToCrash::Database)
     }
@@ -34,7 +35,7 @@ impl CrashTestCase {
 
 /// The result of running a runbook with no injected faults. Crash test cases are compared with this baseline.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct BaselineRun {
+pub struct CrashFreeBaselineRun {
     pub end_state: ObservedEndState,
     pub ordered: BTreeSet<String>,
     pub begun: BTreeSet<String>,
@@ -44,7 +45,8 @@ pub struct BaselineRun {
     pub seconds: f64,
 }
 
-/// The time that a crash test case spent in each phase, in seconds. Test cases that share a run share these figures.
+/// The time that a crash test case spent in each phase, in seconds. If one run of the runbook covers several test
+/// cases, the time is divided among them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub struct CrashTestPhaseDurations {
     /// The time spent setting up the test environment for the runbook.
@@ -60,7 +62,7 @@ impl CrashTestPhaseDurations {
         self.world + self.run + self.rest
     }
 
-    /// Returns the durations attributed to one test case when `cells` test cases shared the run.
+    /// Divides the durations evenly among `cells` test cases that were covered by the same run of the runbook.
     pub fn share(&self, cells: usize) -> Self {
         let cells = cells.max(1) as f64;
         Self { world: self.world / cells, run: self.run / cells, rest: self.rest / cells }
@@ -78,8 +80,8 @@ impl CrashTestPhaseDurations {
 pub struct CrashTestVerdict {
     /// The number of steps at which a process was killed.
     ///
-    /// `late` counts the kills that came after the task had already finished. `steps` counts all steps that were sent
-    /// to an agent or asked for confirmation.
+    /// Of these kills, `late` counts those that came after the step's task had finished. `steps` is the total number of
+    /// steps that ran on an agent or prompted the operator.
     pub struck: usize,
     pub late: usize,
     pub steps: usize,
@@ -92,18 +94,20 @@ pub struct CrashTestVerdict {
     pub seconds: f64,
     /// The total duration of all attempts, split by phase.
     pub spent: CrashTestPhaseDurations,
-    /// The runbooks that ran before this one in the same reused test environment, with the same injected faults.
+    /// The runbooks that ran earlier in this test environment, if it was reused. They ran with the same kind of
+    /// injected crash.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub behind: Vec<String>,
-    /// How many times this test case was attempted. All fields except `before`, `seconds` and `spent` describe the last
-    /// attempt.
+    /// How many times this test case was attempted. `seconds` and `spent` cover all attempts, and `before` covers the
+    /// earlier ones. The other fields describe only the last attempt.
     pub tries: usize,
-    /// Descriptions of the kills that missed their intended moment in earlier attempts.
+    /// Descriptions of the mistimed kills in earlier attempts. A kill is mistimed if it missed the point in the step
+    /// that it was meant to hit.
     pub before: Vec<String>,
     /// A description of each check that failed. The test case has failed if this list is not empty.
     pub red: Vec<String>,
-    /// Kills that missed their intended moment. If there are any, the test case did not test everything that it was
-    /// meant to.
+    /// Descriptions of the kills that missed the point in the step that they were meant to hit. If there are any, the
+    /// test case was not fully tested.
     pub missed: Vec<String>,
 }
 
@@ -112,8 +116,8 @@ impl CrashTestVerdict {
         self.red.is_empty() && self.missed.is_empty()
     }
 
-    /// Whether the test case should be run again because its only problem was kills that missed their intended moment.
-    /// That is a flaw of the test, not of Baton.
+    /// Whether to run the test case again: no check failed, but some kills were mistimed. A mistimed kill is a flaw of
+    /// the test, not of Baton.
     pub fn should_retry(&self) -> bool {
         self.red.is_empty() && !self.missed.is_empty()
     }

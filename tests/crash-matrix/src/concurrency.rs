@@ -1,9 +1,9 @@
-//! Limits the number of concurrent test environments, either to a fixed number or by machine load.
+//! Limits how many test environments run at once. The limit is either fixed or based on machine load.
 //!
-//! An environment mostly waits for an election or a server restart, so too few leave the CPUs idle. With too many,
-//! kills miss their intended moments and test cases must be repeated. A new environment therefore starts only while CPU
-//! time and memory are available. Environments start one at a time, because the load of a new one takes a while to
-//! show.
+//! An environment mostly waits for an election or a server restart, so running too few leaves the CPUs idle. Running
+//! too many delays the injected process kills, and their test cases must then be repeated. A new environment therefore
+//! starts only while CPU time and memory are available. Environments start one at a time, because the load of a new one
+//! takes a while to show.
 
 use std::{
     fs,
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn concurrency_limiter_grants_permits_only_while_work_remains() {
+    fn concurrency_limiter_grants_no_permit_once_all_work_is_done() {
         let gate = TestEnvironmentLimiter::new(Some(2));
         assert_eq!(gate.limit(), 2);
         let permits = [gate.acquire(|| false), gate.acquire(|| false)];

@@ -22,7 +22,8 @@ pub enum ProcessToCrash {
     Everything,
 }
 
-/// When the target process is killed, relative to the first attempt of each step.
+/// The point within each step at which the target process is killed. If a step is retried, only its first attempt is
+/// interrupted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum CrashTiming {
@@ -35,8 +36,9 @@ pub enum CrashTiming {
     After,
     /// Kill the process as for `During`, and kill it again as soon as it has restarted or been replaced.
     Again,
-    /// While SQL Server executes selected statements: before they take effect, or afterwards but before it responds.
-    /// Applies only to the database server, so it is not in [`Self::ALL`].
+    /// Crash SQL Server while it executes selected statements. It dies either before the statement takes effect, or
+    /// after that but before responding. This timing applies only to the database server, so it is not in
+    /// [`Self::ALL`].
     Statement,
 }
 
@@ -55,25 +57,26 @@ impl ProcessToCrash {
         }
     }
 
-    /// Whether killing this kind of process can leave an agent without a coordinator for longer than its timeout. That
-    /// happens if all coordinators are down, or if the agent is repeatedly killed before it reaches one.
+    /// Whether killing this kind of process can cut an agent off from the coordinators for longer than the agent's
+    /// timeout. That happens if all coordinators are down, or if the agent keeps being killed before it can reconnect.
     pub fn can_isolate_agents(self) -> bool {
         matches!(self, Self::Agent | Self::Everything)
     }
 
-    /// Whether killing this kind of process leaves all agents and databases running, so that they behave as in the
-    /// baseline run.
+    /// Whether agents and databases keep running when this kind of process is killed. They should then behave as in a
+    /// run without faults.
     pub fn touches_no_host(self) -> bool {
         matches!(self, Self::Leader | Self::Follower | Self::CommandLine)
     }
 
-    /// Whether no other process depends on this kill target. If so, all crash moments can be tested in one run, each by
-    /// killing a separate process.
+    /// Whether the run can continue while this kind of process is down. If so, one run can test every [`CrashTiming`],
+    /// each with its own instance of the process.
     pub fn has_no_dependents(self) -> bool {
         matches!(self, Self::CommandLine)
     }
 
-    /// Whether this kill target can be killed at confirmation steps, which involve no agent.
+    /// Whether this kind of process is also killed at steps that prompt the operator. Agents and databases are not,
+    /// because they take no part in those steps.
     pub fn is_involved_in_prompts(self) -> bool {
         !matches!(self, Self::Agent | Self::Database)
     }

@@ -15,10 +15,10 @@ use tokio::task::JoinHandle;
 
 use crate::log_events::{ClusterLogEvent, ClusterLogReader};
 
-/// How long a run must produce no log events before its status is polled.
+/// How long the logs must be quiet before the run's status is polled.
 ///
-/// Each poll starts a `baton show` process. A poll is needed only when the logs go quiet, because the run has finished,
-/// halted or prompted the operator.
+/// Polling is expensive, because it starts a `baton show` process. It is only needed when the logs go quiet, which may
+/// mean that the run has finished, halted or prompted the operator.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// The longest poll interval. The interval doubles as long as the run stays idle.
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(800);
@@ -69,8 +69,8 @@ impl<W: ?Sized> RunObserver<W> for NoopObserver {}
 /// The steps and halts recorded during a run.
 #[derive(Debug, Clone, Default)]
 pub struct RunExecutionTrace {
-    /// The steps that a coordinator sent to an agent. `begun`, `ended` and `asked` hold the steps that started,
-    /// finished, or prompted the operator.
+    /// The IDs of the steps that a coordinator sent to an agent. Likewise, `begun` holds the steps that started,
+    /// `ended` those that finished, and `asked` those that prompted the operator.
     pub ordered: BTreeSet<String>,
     pub begun: BTreeSet<String>,
     pub ended: BTreeSet<String>,
@@ -195,8 +195,8 @@ impl RunPollSchedule {
     }
 }
 
-/// Acts as the operator: retries a halted run or confirms a prompt. Returns `false` if the run is not waiting. The
-/// outer error fails the test. The inner error means that no coordinator responded.
+/// Acts as the operator: retries a halted run or confirms a prompt. Returns `Ok(Ok(false))` if there is nothing to do.
+/// Returns `Ok(Err(_))` if no coordinator responded, and `Err(_)` if the test must fail.
 async fn respond_as_operator<W: ClusterEnvironment + ?Sized>(
     world: &mut W,
     run: &str,

@@ -1,7 +1,9 @@
-//! The externally observed state after a run, as named values ("facts") that can be compared and diffed.
+//! The state of the managed systems after a run. It is a set of named values, called facts, that can be compared
+//! between runs.
 //!
-//! This state decides whether a crash test case passes, so Baton's own records of a run are not included. Only an
-//! [`AllowedEndStateDifference`], which states its reason, can relax a comparison.
+//! A crash test passes only if its facts match those of a run without faults. They are observed from outside, because
+//! Baton's own record of the run is not proof. The only exceptions are listed as [`AllowedEndStateDifference`] values,
+//! each with a reason.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,14 +30,15 @@ pub struct AllowedEndStateDifference {
 pub enum EndStateToleranceRule {
     /// The value is a count that may exceed the baseline run's count, but not fall below it.
     AtLeast,
-    /// The count may exceed the baseline by at most the value of the named fact, but must not be lower than the
-    /// baseline.
+    /// The value is a count. It may be higher than in the run without faults, but not lower. The named fact gives the
+    /// maximum excess.
     MoreBy(&'static str),
-    /// The value is not compared with the baseline. It is recorded only as input for a `MoreBy` rule.
+    /// The value is not compared. It is recorded only so that a `MoreBy` rule can use it as its limit.
     NotCompared,
     /// The value must equal the baseline value or one of the listed values.
     Or(&'static [&'static str]),
-    /// If the baseline run recorded the value `of`, the crash test may record the value `is` instead.
+    /// If the run without faults recorded the value in the field `of`, the crash test may record the value in the field
+    /// `is`.
     Instead { of: &'static str, is: &'static str },
 }
 
@@ -85,8 +88,8 @@ impl ObservedEndState {
         self.0.len()
     }
 
-    /// Describes each fact that differs from `expected`, unless one of the `tolerances` allows the difference. A
-    /// missing fact counts as 0 only when a tolerance is evaluated.
+    /// Describes each fact that differs from `expected`, unless one of the `tolerances` allows the difference.
+    /// Tolerances treat a missing fact as 0. Without a tolerance, a missing fact differs from 0.
     pub fn differences(&self, expected: &Self, tolerances: &[AllowedEndStateDifference]) -> Vec<String> {
         let names: BTreeSet<&String> = self.0.keys().chain(expected.0.keys()).collect();
         let differs = |name: &&String| {
@@ -120,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn end_state_difference_shows_name_actual_and_baseline_value() {
+    fn end_state_mismatch_shows_actual_and_expected_values() {
         let expected = state(&[("role", "db2"), ("starts of POM on pom1", "1")]);
         assert_eq!(expected.differences(&expected, &[]), [""; 0]);
         let actual = state(&[("role", "db1"), ("stops of POM on pom1", "1")]);
@@ -135,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn tolerance_applies_only_to_end_state_values_with_matching_prefix() {
+    fn allowed_difference_applies_only_to_keys_with_its_prefix() {
         let expected = state(&[("FAILOVER sent", "1"), ("paused", "yes"), ("starts", "1")]);
         let tolerances = [
             AllowedEndStateDifference {

@@ -1,8 +1,8 @@
-//! A test environment in a runbook's initial state. After a run, it can be advanced to the initial state of the next
-//! runbook.
+//! A test environment that is ready to run one runbook. After the run, it can be prepared for the next runbook and
+//! reused.
 //!
-//! The caller must advance it only if its state matches the baseline run's final state. Otherwise the next run would
-//! start from a different state than its own baseline.
+//! Reuse it only if it ended in the same state as a run without faults. Otherwise the next run would start from a
+//! different state than the fault-free run that it is compared with.
 
 use std::{fs::Permissions, os::unix::fs::PermissionsExt as _, time::Instant};
 
@@ -37,8 +37,8 @@ impl CrashTestEnvironment {
         Ok(Self { fixture, runbook: *runbook, previous_runbooks: Vec::new(), seconds, _directory: directory })
     }
 
-    /// Advances to the next runbook's initial state. On failure, prints the error and returns `None`, so that the next
-    /// runbook gets a new environment.
+    /// Prepares this environment for the runbook `next`. On failure, prints the error and returns `None`. The caller
+    /// must then build a new environment.
     pub async fn advance_to(mut self, next: &ShippedRunbook) -> Option<Self> {
         let begun = Instant::now();
         let prepared = self.fixture.prepare_next(next.name).await;

@@ -1,8 +1,8 @@
-//! Executes one run of a runbook in one test environment, killing the target process at every step, and gives a verdict
-//! to each test case that shares the run.
+//! Runs one runbook in one test environment, and kills the target process at every step. Produces a verdict for each
+//! test case that the run covers.
 //!
-//! A failed run is never retried. A run whose kills missed their intended moment is retried, because it tested less
-//! than it was meant to.
+//! A failed run is never retried. A run is retried only if its kills came at the wrong moments, because it then tested
+//! less than intended.
 
 use std::{
     collections::BTreeMap,
@@ -15,7 +15,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use baton_lab::{cluster::poll_until, story::command};
 
 use crate::{
-    cell::{BaselineRun, CrashTestPhaseDurations, CrashTestVerdict},
+    cell::{CrashFreeBaselineRun, CrashTestPhaseDurations, CrashTestVerdict},
     crash_target::{CrashTiming, ProcessToCrash},
     drive::{RunExecutionTrace, RunObserver, drive, start_run, step_count},
     end_state::ObservedEndState,
@@ -43,20 +43,21 @@ pub async fn run_baseline(
     runbook: &ShippedRunbook,
     world: Option<CrashTestEnvironment>,
     programs: &CrashTestBinaries,
-) -> Result<CompletedRunWithEnvironment<BaselineRun>> {
+) -> Result<CompletedRunWithEnvironment<CrashFreeBaselineRun>> {
     let begun = Instant::now();
     let mut world = reuse_or_build(runbook, world, programs).await?;
     let stage = world.fixture();
     let mut log_reader = ClusterLogReader::of(stage.cluster())?;
     let run = start_fixture_run(stage)?;
-    let trace = drive(stage, &mut log_reader, &run, RUN_TIMEOUT, &mut BaselineObserver).await?;
+    let trace = drive(stage, &mut log_reader, &run, RUN_TIMEOUT, &mut CrashFreeRunObserver).await?;
     let expected = stage.expected();
     let mut before = ObservedEndState::default();
     let end_state = wait_until_stable(stage, |state| {
         let mismatches = expected.iter().filter(|(fact, wanted)| state.get(fact) != Some(wanted.as_str()));
         let mismatches =
             mismatches.map(|(fact, wanted)| format!("{fact}: got {:?}, expected {wanted:?}", state.get(fact)));
-        // The baseline's final state must be stable, because every crash test of this runbook is compared with it.
+        // Also wait until the state stops changing between polls, because every crash test of this runbook is compared
+        // with it.
         let moves = state.differences(&std::mem::replace(&mut before, state.clone()), &[]);
         mismatches.chain(moves.into_iter().map(|change| format!("the state is still changing: {change}"))).collect()
     })
@@ -70,29 +71,28 @@ pub async fn run_baseline(
     let RunExecutionTrace { ordered, begun: began, asked, .. } = trace;
     ensure!(!ordered.is_empty(), "no step was dispatched");
     let seconds = begun.elapsed().as_secs_f64();
-    let outcome = BaselineRun { end_state: end_state.observed, ordered, begun: began, asked, steps, seconds };
+    let outcome = CrashFreeBaselineRun { end_state: end_state.observed, ordered, begun: began, asked, steps, seconds };
     Ok(CompletedRunWithEnvironment { outcome, world: Some(world) })
 }
 
-/// The run observer for baseline runs. It injects no faults, and only drives the test environment's background
-/// activity.
-struct BaselineObserver;
+/// Observes a run without injecting faults. It only keeps the environment's simulated background work going.
+struct CrashFreeRunObserver;
 
-impl RunObserver<DynRunbookFixture> for BaselineObserver {
+impl RunObserver<DynRunbookFixture> for CrashFreeRunObserver {
     async fn on_tick(&mut self, world: &mut DynRunbookFixture, trace: &RunExecutionTrace) -> Result<()> {
         world.run_background_work(trace).await
     }
 }
 
-/// Executes a crash test run, reusing the environment `world` for the first attempt.
+/// Executes a crash test run. The first attempt reuses the environment `world`, if one is given.
 ///
-/// `wanted` blocks until the baseline result is available. The logs of attempts that did not pass are saved in the
-/// directory `logs`.
+/// `wanted` returns the result of the fault-free run to compare with, and blocks until that is available. The logs of
+/// attempts that did not pass are saved in the directory `logs`.
 pub async fn execute(
     test_run: &CrashTestRun,
     mut world: Option<CrashTestEnvironment>,
     programs: &CrashTestBinaries,
-    wanted: impl Fn() -> Result<BaselineRun>,
+    wanted: impl Fn() -> Result<CrashFreeBaselineRun>,
     logs: Option<&Path>,
 ) -> CompletedRunWithEnvironment<Vec<CrashTestVerdict>> {
     let mut left = None;
@@ -138,7 +138,7 @@ async fn attempt(
     test_run: &CrashTestRun,
     world: Option<CrashTestEnvironment>,
     programs: &CrashTestBinaries,
-    wanted: &impl Fn() -> Result<BaselineRun>,
+    wanted: &impl Fn() -> Result<CrashFreeBaselineRun>,
     logs: Option<&Path>,
 ) -> CompletedRunWithEnvironment<Vec<CrashTestVerdict>> {
     let begun = Instant::now();
@@ -170,7 +170,7 @@ async fn attempt(
     CompletedRunWithEnvironment { outcome: verdicts, world: matches_baseline.then_some(world) }
 }
 
-/// Adds a run's failures to the result of each crash test case that shares the run.
+/// Adds the failures of a run to the verdict of every test case that the run covers.
 fn fail_all(verdicts: &mut [CrashTestVerdict], mismatches: &[String]) {
     verdicts.iter_mut().for_each(|verdict| verdict.red.extend_from_slice(mismatches));
 }
@@ -187,17 +187,17 @@ async fn reuse_or_build(
     }
 }
 
-/// Executes the runbook with injected crashes. Returns whether the final state matches the baseline exactly, without
-/// tolerances, so that the test environment can be reused.
+/// Executes the runbook with injected crashes. Returns whether the test environment can be reused. That requires
+/// exactly the same final state as after a run without faults, with no tolerances applied.
 async fn run_with_crashes(
     test_run: &CrashTestRun,
     world: &mut DynRunbookFixture,
-    wanted: &impl Fn() -> Result<BaselineRun>,
+    wanted: &impl Fn() -> Result<CrashFreeBaselineRun>,
     verdicts: &mut [CrashTestVerdict],
     spent: &mut CrashTestPhaseDurations,
 ) -> Result<bool> {
-    // Speed up leader elections, unless the group has a lease and the kills can cut agents off from the coordinators.
-    // In that case keep the default timeouts, because a delayed election could make an agent stop a component.
+    // Speed up leader elections. Do not do so if the group uses a lease and the kills can cut agents off from the
+    // coordinators. A delayed election could then let the lease expire, which makes the agent stop a component.
     if !(world.has_lease() && test_run.party.can_isolate_agents()) {
         world.process_handles().0.set_timing_config(FAST_ELECTION_CONFIG)?;
     }
@@ -297,8 +297,8 @@ fn start_fixture_run(world: &DynRunbookFixture) -> Result<String> {
     start_run(world.cluster(), &args.iter().map(String::as_str).collect::<Vec<_>>())
 }
 
-/// Repeatedly starts the CLI and kills it, a little later each time, until it has managed to start a run. This tests
-/// many points at which the CLI can crash before the run is committed.
+/// Starts the run while testing CLI crashes. Launches the CLI and kills it, a little later each time, until one attempt
+/// lives long enough to start the run.
 fn start_run_with_cli_crashes(world: &DynRunbookFixture) -> Result<String> {
     let cluster = world.cluster();
     let newest = || poll_until(SHORT_TIMEOUT, "list of runs", || command::newest_run(cluster, world.group()));
@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn crash_test_case_is_retried_only_after_mistimed_kill() {
+    async fn crash_test_is_retried_only_if_kill_missed_intended_moment() {
         let green = CrashTestVerdict { struck: 3, ..CrashTestVerdict::default() };
         let missed = mistimed_verdict();
         let mismatches = CrashTestVerdict { red: vec!["epoch: \"3\", undisturbed \"2\"".to_owned()], ..missed.clone() };
@@ -382,7 +382,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn shared_run_retries_only_test_cases_with_mistimed_kills() {
+    async fn run_covering_several_crash_tests_retries_only_those_with_mistimed_kills() {
         let mut tried = Vec::new();
         let verdicts = retry_mistimed_kills(&CrashTiming::ALL, async |number, moments| {
             tried.push(moments.clone());

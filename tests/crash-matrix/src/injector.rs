@@ -35,8 +35,8 @@ pub struct CrashInjector {
     leader: usize,
     /// The kills injected so far in this run.
     pub kills: InjectedProcessKills,
-    /// The steps at which there was no database server to kill, because the runbook had stopped the server or starts it
-    /// in that step.
+    /// The steps at which the database server was not running, so it could not be killed. Either an earlier step had
+    /// stopped it, or this step is the one that starts it.
     idle: BTreeSet<String>,
     awaited: Vec<ProcessRecoveryEvent>,
     down_database: Option<KilledDatabaseServer>,
@@ -53,7 +53,7 @@ enum ProcessRecoveryEvent {
     LeaderAcknowledged(String),
 }
 
-/// A killed database server that stays down until the outage has been noticed.
+/// A database server that was killed and has not been restarted yet. It is left down long enough for the run to notice.
 #[derive(Debug)]
 struct KilledDatabaseServer {
     machine: String,
@@ -85,15 +85,17 @@ impl CrashInjector {
         }
     }
 
-    /// Expects the database servers on these machines to die inside a statement. They are restarted when the run halts.
+    /// Records that the database servers on these machines will crash while executing a SQL statement. The injector
+    /// restarts them when the run halts.
     pub fn expect_statement_crashes(&mut self, machines: &[String]) {
         self.killed.extend(machines.iter().cloned());
     }
 
     /// Cleans up after the run by restarting a database server that is still down.
     ///
-    /// If the kills may have cut agents off from the coordinators for too long, this also restarts the components that
-    /// those agents stopped after the run last checked them.
+    /// An agent that loses contact with the coordinators stops its components. If the kills could have caused that,
+    /// those components are restarted too. This applies only to a component that was stopped after the run last checked
+    /// it.
     pub async fn finish(&mut self, world: &mut DynRunbookFixture, view: &Value) -> Result<()> {
         if let Some(down) = self.down_database.take() {
             world.start_database(&down.machine).await?;
@@ -151,7 +153,7 @@ impl CrashInjector {
             ProcessToCrash::CommandLine => {
                 self.kill_watcher(world)?;
                 if again {
-                    // Kill the replacement `baton watch` process too, while it is still discovering the leader.
+                    // For the second kill, kill the new `baton watch` process while it is still looking for the leader.
                     self.kill_watcher(world)?;
                     self.kills.again += 1;
                 }
@@ -171,8 +173,9 @@ impl CrashInjector {
         Ok(())
     }
 
-    /// Schedules a second kill for when the process starts to recover. If the process was still recovering from the
-    /// previous step's kill, the current kill already counts as the second one.
+    /// Schedules a second kill for when the event `recovery` appears in the logs. If that kill is already scheduled,
+    /// the process had not yet recovered from the previous step. The kill that just happened then counts as a kill
+    /// during recovery.
     fn await_recovery(&mut self, recovery: Option<ProcessRecoveryEvent>) {
         let Some(recovery) = recovery else { return };
         match self.awaited.contains(&recovery) {
@@ -288,8 +291,8 @@ impl RunObserver<DynRunbookFixture> for CrashInjector {
     }
 
     async fn on_halt(&mut self, world: &mut DynRunbookFixture, reason: &str) -> Result<()> {
-        // A halt is acceptable only if a killed database server caused it. The halt reason must name that server and
-        // contain only errors of a server that is down or recovering.
+        // A halt is acceptable only if a killed database server caused it. The halt reason must name that server, and
+        // all its error codes must indicate a server that is down or recovering.
         let names: Vec<String> = self.killed.iter().flat_map(|machine| world.database_names(machine)).collect();
         if !names.iter().any(|name| reason.contains(name)) || !is_tolerated_halt(reason, world.tolerated_error_codes())
         {
@@ -370,7 +373,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn halted_run_is_tolerated_only_if_all_errors_indicate_database_outage() {
+    fn halted_run_is_tolerated_only_for_database_outage_errors() {
         let fault = |code: &str| format!(r#"{{"code":"{code}","message":"NODE2: x","remedy":""}}"#);
         let excused = |reason: &str| is_tolerated_halt(reason, &["BTN-0601", "BTN-0608"]);
         assert!(excused(&format!("step 3 failed on node2: BTN-0601 x {}", fault("BTN-0601"))));

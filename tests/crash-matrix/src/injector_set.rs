@@ -1,5 +1,5 @@
-//! Combines the crash injectors of one run, one for each crash moment. A run has several only if no other process
-//! depends on the process that is killed.
+//! Runs several crash injectors in one run, each killing at a different point in the steps. A run has more than one
+//! only if it can continue while the killed process is down, as with the CLI.
 
 use anyhow::Result;
 use serde_json::Value;

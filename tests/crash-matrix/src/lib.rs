@@ -1,14 +1,20 @@
-//! The crash matrix runs every shipped runbook with real processes. It kills each process before, during and after each
-//! step, and again during recovery. The final external state must match that of a baseline run without faults.
+//! The crash matrix runs every runbook that ships with Baton, using real processes. It kills each process before,
+//! during and after each step, and again during recovery. The managed systems must end in the same state as after a run
+//! without faults, called the baseline run.
 //!
-//! This is a separate package because it is also a command, and because the system tests use its logs and its driver.
-//! No comparison is relaxed without a reason (see [`end_state::AllowedEndStateDifference`]), and a case with no kill is never
-//! counted as passed.
+//! Every allowed difference must state its reason (see [`end_state::AllowedEndStateDifference`]). A test case in which
+//! nothing was killed never counts as passed.
+//!
+//! This is a separate package because it is also a command, and because the system tests reuse its log parsing and its
+//! run driver.
+//!
+//! Data flows through the modules as follows:
 //!
 //! ```text
-//! log ─▶ news ─▶ drive ─▶ saboteur ─▶ trial ─▶ results, table
-//! party   procedure/* ─▶ world ──────────┘ ▲
-//!                          matrix ─▶ series ┘
+//! planning: matrix ─▶ series ─▶ execution
+//! setup: procedure/* ─▶ environment ─▶ execution
+//! running: log ─▶ log_events ─▶ drive ─▶ injector ─▶ execution
+//! reporting: execution ─▶ results, table
 //! ```
 
 pub mod agent_log;

@@ -15,7 +15,8 @@ use crate::log::{LogTail, LoggedTaskId};
 pub enum ClusterLogEvent {
     /// A coordinator has sent a task to an agent for execution.
     Ordered { coordinator: usize, task: LoggedTaskId },
-    /// The agent has recorded in its journal that a task is starting to make changes, or has started a read-only task.
+    /// An agent has started a task. For a task that changes the host, this is when the agent records in its journal
+    /// that the changes are beginning.
     Begun(LoggedTaskId),
     /// The agent knows the task's outcome, and is about to journal and report it.
     Ended(LoggedTaskId),

@@ -18,8 +18,8 @@ use baton_crashes::{
 use clap::{Parser, ValueEnum};
 use serde_json::json;
 
-/// Run every shipped runbook with real processes, kill each party at each moment of every step, and compare the final
-/// state with a run without faults
+/// Run every shipped runbook with real processes, kill each process before, during and after every step, and compare
+/// the final state with a run without faults
 #[derive(Debug, Parser)]
 #[command(name = "cargo crashes")]
 struct CrashMatrixCliArgs {
@@ -39,7 +39,7 @@ struct CrashMatrixCliArgs {
     /// Run only shard K of N of the selection, to split it across machines or sessions
     #[arg(long, visible_alias = "part", value_name = "K/N")]
     slice: Option<CrashMatrixShard>,
-    /// Run the next shard in rotation, chosen by CRASHES_SLICE or the commit count
+    /// Run only the shard that CI would run. The shard is selected by CRASHES_SLICE, or else by the git commit count
     #[arg(long, conflicts_with_all = ["only", "parties", "moments", "slice"])]
     turn: bool,
     /// Number of concurrent test environments (default: based on machine load)
@@ -48,8 +48,8 @@ struct CrashMatrixCliArgs {
     /// Save each result to this file as soon as it is known
     #[arg(long, value_name = "FILE")]
     results: Option<PathBuf>,
-    /// Skip cases that --results records as passed or failed for the same commit and binaries. Failed cases still count
-    /// as failed
+    /// Skip test cases that already passed or failed with the same commit and binaries, according to the --results
+    /// file. Skipped failures are still reported as failures
     #[arg(long, requires = "results")]
     resume: bool,
     /// Save the logs of each attempt that did not pass to this directory

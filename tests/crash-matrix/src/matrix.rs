@@ -15,8 +15,8 @@ use crate::{
 /// The environment variable that overrides which crash-matrix shard runs. By default, the commit count selects the
 /// shard.
 pub const SLICE_VARIABLE: &str = "CRASHES_SLICE";
-/// How far the selected crash-matrix shard advances per commit, so that consecutive commits test different products.
-/// The value is coprime with the number of shards, so every shard is eventually selected.
+/// How many shards the CI rotation moves forward with each commit. A large step makes consecutive commits test
+/// different products. It is coprime with the number of shards, so every shard gets its turn.
 const STRIDE: u64 = 37;
 
 /// Returns all crash test cases, ordered by runbook, process to kill and crash moment. Cases that have no process to
@@ -43,10 +43,10 @@ pub struct CrashTestCaseFilter {
     pub shard: Option<CrashMatrixShard>,
 }
 
-/// One of `total` nearly equal parts of the crash matrix. `number` starts at 1.
+/// Part `number` of the crash matrix, when it is split into `total` nearly equal parts. `number` starts at 1.
 ///
 /// Test cases that share a test environment stay in one shard. The runbooks of one product also stay together where
-/// possible, because each shard needs its own baseline runs.
+/// possible, because each shard must repeat the fault-free runs that it compares with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CrashMatrixShard {
     pub number: usize,
@@ -108,8 +108,8 @@ pub fn rotation_length() -> usize {
     all().len()
 }
 
-/// Returns the crash-matrix shard for the rotation number `number`, with its test cases. A shard that has no process to
-/// kill is skipped in favour of the next one.
+/// Returns the shard that CI runs at position `number` in its rotation, with the shard's test cases. If that shard has
+/// no process to kill, the next one is returned.
 pub fn rotation_shard(number: u64) -> (CrashMatrixShard, Vec<CrashTestCase>) {
     let (cells, total) = (all(), rotation_length());
     let first = (number.wrapping_mul(STRIDE) % total as u64) as usize;
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn sharding_mostly_keeps_cases_with_shared_environment_together() {
+    fn sharding_rarely_splits_test_cases_that_share_an_environment() {
         let cells: Vec<CrashTestCase> = all().into_iter().filter(|cell| cell.no_victim_reason().is_none()).collect();
         let whole = series::of_cells(&cells).len();
         let total = 5;
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn shard_run_for_each_commit_contains_exactly_one_test_case() {
+    fn each_per_commit_shard_contains_exactly_one_test_case() {
         for number in 0..rotation_length() as u64 {
             let (_, cells) = rotation_shard(number);
             let runbooks: BTreeSet<_> = cells.iter().map(|cell| cell.runbook).collect();

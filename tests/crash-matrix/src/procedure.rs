@@ -1,7 +1,8 @@
-//! Product-specific fixtures for the shipped runbooks: each sets up the initial state and observes the final state.
+//! Product-specific fixtures for the runbooks that ship with Baton. Each sets up the initial state and observes the
+//! final state. The rest of the crash matrix is product-independent.
 //!
-//! A fixture counts a run's effects from the journals of the affected systems. From Baton it reads only the primary,
-//! the epoch and the group's limitations. The rest of the crash matrix is product-independent.
+//! A fixture finds out what a run did from the managed systems' own journals. From Baton, it reads only the group's
+//! status: the primary, the epoch and any restrictions on switchover.
 
 use std::{
     fs,
@@ -66,12 +67,13 @@ pub trait RunbookFixture: ClusterEnvironment {
     /// retries the run only after those halts.
     fn tolerated_error_codes(&self) -> &'static [&'static str];
 
-    /// Makes the simulated SQL Server instances die inside selected statements of the run. Returns their machines.
+    /// Configures the simulated SQL Server instances to crash while they execute certain SQL statements. Returns the
+    /// machines of those instances.
     fn inject_statement_crashes(&self) -> Result<Vec<String>> {
         anyhow::bail!("this runbook has no statement crashes")
     }
 
-    /// Returns the statements whose injected crash has not happened yet.
+    /// Returns the SQL statements that are configured to crash the server but have not done so yet.
     fn pending_statement_crashes(&self) -> Result<Vec<String>> {
         Ok(Vec::new())
     }
@@ -94,15 +96,15 @@ pub trait RunbookFixture: ClusterEnvironment {
     /// this repeatedly until the result matches the expected state.
     async fn end_state(&mut self) -> Result<ObservedEndState>;
 
-    /// Returns the values that the fault-free baseline run must end with. Checking them prevents crash tests from being
-    /// compared with a wrong baseline.
+    /// Returns the values that a run without faults must end with. That run is the reference for the crash tests, so it
+    /// must be verified first.
     fn expected(&self) -> Vec<(&'static str, String)>;
 
-    /// After the run, restarts the components that agents stopped because they briefly lost contact with the
-    /// coordinators, as an administrator would.
+    /// Restarts the components that agents stopped after losing contact with the coordinators. Called after the run,
+    /// and acts as an administrator would.
     ///
-    /// Only a component that was stopped after the run last checked it is restarted. Implementations must not repair
-    /// anything else.
+    /// Implementations may restart a component only if it was stopped after the run last checked it. They must not
+    /// repair anything else.
     async fn restart_fenced_components(&mut self, _run: &str, _view: &Value) -> Result<()> {
         Ok(())
     }
@@ -125,8 +127,8 @@ pub struct ShippedRunbook {
     pub name: &'static str,
     /// The reason why no step of this runbook uses a database server, or `None` if a step does.
     pub no_database: Option<&'static str>,
-    /// The name of another runbook of the same product. This runbook can start from the state that a successful run of
-    /// that one leaves behind.
+    /// The name of a runbook of the same product whose final state is a valid initial state for this one. The two can
+    /// then share a test environment.
     after: Option<&'static str>,
 }
 
@@ -229,7 +231,8 @@ impl ShippedRunbook {
     }
 }
 
-/// Records the primary, the epoch and the group's limitations from `baton status`.
+/// Records the group's status from `baton status`: the primary, the epoch, any unfinished run, and the number of
+/// restrictions on switchover.
 fn record_group_status(cluster: &TestBatonCluster, group: &str, state: &mut ObservedEndState) -> Result<()> {
     let view = poll_until(SHORT_TIMEOUT, "group status", || command::group(cluster, group))?;
     state.record("primary by Baton", view["primary"].as_str().unwrap_or_default());

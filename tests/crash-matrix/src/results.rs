@@ -12,26 +12,26 @@ use std::{
 use anyhow::{Context as _, Result};
 use serde::{Deserialize, Serialize};
 
-use crate::cell::{BaselineRun, CrashTestCase, CrashTestVerdict};
+use crate::cell::{CrashFreeBaselineRun, CrashTestCase, CrashTestVerdict};
 
 /// One line of the crash matrix's results file: the result of either a baseline run or a crash test case.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 enum CrashTestResultRecord {
-    Undisturbed { commit: String, runbook: String, undisturbed: BaselineRun },
+    Undisturbed { commit: String, runbook: String, undisturbed: CrashFreeBaselineRun },
     Cell { commit: String, cell: String, verdict: CrashTestVerdict },
 }
 
-/// The git commit recorded in a line of the results file. It is parsed first, because lines from other commits may have
-/// a different format.
+/// Only the git commit from a line of the results file. It is parsed before the rest of the line, whose format may
+/// differ between commits.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-enum ResultRecordCommit {
+enum ResultRecordGitCommit {
     Undisturbed { commit: String },
     Cell { commit: String },
 }
 
-impl ResultRecordCommit {
+impl ResultRecordGitCommit {
     fn tag(&self) -> &str {
         match self {
             Self::Undisturbed { commit } | Self::Cell { commit } => commit,
@@ -44,7 +44,7 @@ impl ResultRecordCommit {
 pub struct CrashTestResultStore {
     commit: String,
     file: Option<Mutex<File>>,
-    baselines: BTreeMap<String, BaselineRun>,
+    baselines: BTreeMap<String, CrashFreeBaselineRun>,
     verdicts: BTreeMap<String, CrashTestVerdict>,
 }
 
@@ -59,7 +59,7 @@ impl CrashTestResultStore {
             // Ignore a last line without a newline, because it was only partly written.
             for line in text.split_inclusive('\n').filter(|line| line.ends_with('\n')) {
                 let context = || format!("parse {}", path.display());
-                let commit: ResultRecordCommit = serde_json::from_str(line).with_context(context)?;
+                let commit: ResultRecordGitCommit = serde_json::from_str(line).with_context(context)?;
                 // Parse the whole line only if it is from this commit, because other commits may use a different
                 // format.
                 if commit.tag() == results.commit {
@@ -89,7 +89,7 @@ impl CrashTestResultStore {
         }
     }
 
-    pub fn baseline(&self, runbook: &str) -> Option<&BaselineRun> {
+    pub fn baseline(&self, runbook: &str) -> Option<&CrashFreeBaselineRun> {
         self.baselines.get(runbook)
     }
 
@@ -98,7 +98,7 @@ impl CrashTestResultStore {
         self.verdicts.get(&cell.id())
     }
 
-    pub fn add_baseline(&self, runbook: &str, baseline: &BaselineRun) -> Result<()> {
+    pub fn add_baseline(&self, runbook: &str, baseline: &CrashFreeBaselineRun) -> Result<()> {
         let (commit, runbook, baseline) = (self.commit.clone(), runbook.to_owned(), baseline.clone());
         self.add(&CrashTestResultRecord::Undisturbed { commit, runbook, undisturbed: baseline })
     }
@@ -125,7 +125,7 @@ mod tests {
     use crate::matrix;
 
     #[test]
-    fn resumed_crash_matrix_reuses_final_results_from_same_commit() {
+    fn resumed_crash_matrix_reuses_conclusive_results_from_same_git_commit() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("results");
         let cells = matrix::all();

@@ -1,12 +1,13 @@
-//! Pure checks on a run: whether every kill came at the intended moment, and whether the run took the same steps as the
-//! baseline.
+//! Pure checks on a run: whether every process kill came at the intended moment, and whether the run took the same
+//! steps as a run without faults.
 //!
-//! The external state after the run is checked by [`ObservedEndState`](crate::end_state::ObservedEndState).
+//! The state of the managed systems after the run is checked by
+//! [`ObservedEndState`](crate::end_state::ObservedEndState).
 
 use std::collections::BTreeSet;
 
 use crate::{
-    cell::BaselineRun,
+    cell::CrashFreeBaselineRun,
     crash_target::{CrashTiming, ProcessToCrash},
     drive::{RunExecutionTrace, step_count},
 };
@@ -34,8 +35,8 @@ pub fn mistimed_kills(
     if killed == 0 {
         missed.push("no process was killed at any step".to_owned());
     }
-    // Late kills are tolerated for database servers: a server killed at the previous step must be restarted first, and
-    // many tasks finish during that restart.
+    // For a database server, it is acceptable if every kill is late. The server must first be restarted after the
+    // previous step's kill, and many tasks finish during that restart.
     if late > 0 && late == killed && party != ProcessToCrash::Database {
         missed.push("every kill came after the task had finished".to_owned());
     }
@@ -55,16 +56,21 @@ pub fn mistimed_kills(
 }
 
 /// Describes how the run's steps differ from the baseline.
-pub fn baseline_deviations(party: ProcessToCrash, trace: &RunExecutionTrace, baseline: &BaselineRun) -> Vec<String> {
+pub fn baseline_deviations(
+    party: ProcessToCrash,
+    trace: &RunExecutionTrace,
+    baseline: &CrashFreeBaselineRun,
+) -> Vec<String> {
     let mut deviations = Vec::new();
-    // Check that every step that started in the baseline run also logged its start in this run, because that log line
-    // is what triggers a kill.
+    // A kill is triggered by the log line for a step's start. Check that each such line from the fault-free run also
+    // appeared in this run.
     let (begun, expected) = (normalize_step_names(&trace.begun), normalize_step_names(&baseline.begun));
     let missing: Vec<_> = expected.difference(&begun).collect();
     if party.touches_no_host() && !missing.is_empty() {
         deviations.push(format!("steps {missing:?} started in the baseline but not in this run"));
     }
-    // A killed leader loses the last lines of its log, so a task that started also counts as dispatched.
+    // Also count a step as dispatched if its agent started it. The leader may have been killed before it could log the
+    // dispatch.
     let (ordered, expected) =
         (normalize_step_names(&(&trace.ordered | &trace.begun)), normalize_step_names(&baseline.ordered));
     // After a database crash, the run may dispatch fewer steps than the baseline: a runbook may skip the steps that
@@ -84,8 +90,8 @@ pub fn baseline_deviations(party: ProcessToCrash, trace: &RunExecutionTrace, bas
     deviations
 }
 
-/// Removes the network prefix from step names so that runs can be compared. The names of loop iterations contain IP
-/// addresses, and each test environment uses a different network.
+/// Shortens each IP address in a step name to its last octet, so that runs can be compared. Steps in a loop have an
+/// address in their name, and each test environment uses a different network.
 fn normalize_step_names(steps: &BTreeSet<String>) -> BTreeSet<String> {
     let strip_network = |step: &String| match step.split_once("[127.") {
         Some((number, address)) => format!("{number}[{}", address.rsplit('.').next().unwrap_or_default()),
@@ -118,9 +124,9 @@ mod tests {
         }
     }
 
-    fn baseline() -> BaselineRun {
+    fn baseline() -> CrashFreeBaselineRun {
         let RunExecutionTrace { ordered, begun, asked, .. } = trace();
-        BaselineRun { end_state: ObservedEndState::default(), ordered, begun, asked, steps: 3, seconds: 1.0 }
+        CrashFreeBaselineRun { end_state: ObservedEndState::default(), ordered, begun, asked, steps: 3, seconds: 1.0 }
     }
 
     #[test]
@@ -143,13 +149,13 @@ mod tests {
         assert_eq!(missed_count(agent, CrashTiming::During, InjectedProcessKills::default()), 2, "no kills");
         assert_eq!(missed_count(agent, CrashTiming::Again, kills(&["1", "2"], &[], 0)), 1, "no kill during recovery");
         assert_eq!(missed_count(agent, CrashTiming::Again, kills(&["1", "2"], &[], 1)), 0);
-        // A database crash test may skip some steps, because not every step uses a database.
+        // When the target is the database, a step without a kill is acceptable, because not every step uses a database.
         assert_eq!(missed_count(database, CrashTiming::During, kills(&["1"], &["1"], 0)), 0);
         assert_eq!(missed_count(database, CrashTiming::During, InjectedProcessKills::default()), 1);
     }
 
     #[test]
-    fn each_deviation_from_baseline_run_is_reported() {
+    fn every_difference_from_crash_free_run_is_reported() {
         let deviations =
             |party, run_trace: &RunExecutionTrace| baseline_deviations(party, run_trace, &baseline()).len();
         assert_eq!(deviations(ProcessToCrash::Leader, &trace()), 0);
@@ -167,13 +173,14 @@ mod tests {
             let mut other = trace();
             fault(&mut other);
             assert_eq!(deviations(ProcessToCrash::Leader, &other), 1, "{number}");
-            // A killed agent may have run a task without logging its start.
+            // The first deviation, a step with no logged start, is allowed if the agent was killed. The kill may have
+            // lost that log line.
             assert_eq!(deviations(ProcessToCrash::Agent, &other), usize::from(number > 0), "{number}");
         }
     }
 
     #[test]
-    fn step_counts_as_dispatched_when_agent_logged_it_but_leader_did_not() {
+    fn step_logged_only_by_agent_still_counts_as_dispatched() {
         let unlogged = RunExecutionTrace { ordered: steps_of(&["1"]), ..trace() };
         assert_eq!(baseline_deviations(ProcessToCrash::Leader, &unlogged, &baseline()), Vec::<String>::new());
         let skipped = RunExecutionTrace { begun: steps_of(&["1"]), ..unlogged };
@@ -181,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn step_name_normalization_removes_only_network_prefix() {
+    fn step_name_normalization_removes_only_subnet_part_of_ip_address() {
         let world = |network: &str| [format!("11[{network}.22]"), format!("11[{network}.23]"), "4".to_owned()].into();
         assert_eq!(normalize_step_names(&world("127.101.83")), normalize_step_names(&world("127.105.32")));
         assert_eq!(normalize_step_names(&world("127.101.83")).len(), 3);

@@ -1,11 +1,12 @@
-//! Decides which crash test cases share a run, and which runs share a test environment. This code is pure.
+//! Decides which crash test cases can be covered by one run, and which runs can use the same test environment. This
+//! code is pure.
 //!
-//! Setting up an environment often costs as much as a run, so a runbook continues from the previous runbook's end
-//! state.
+//! Setting up an environment often takes as long as a run. Where possible, a runbook therefore starts from the state
+//! that the previous runbook left.
 //!
-//! One run kills its target at every step. A run can cover several crash moments only if no other process depends on
-//! the target. While a coordinator, agent or database server is down the run stalls, so the crash moments of a step
-//! would coincide.
+//! A run kills its target process at every step, usually at the same point in each: before, during or after. It can
+//! test all of these points at once only if the target is the CLI. Any other process stalls the run while it is down,
+//! so the kills within a step would not be independent.
 
 use crate::{
     cell::CrashTestCase,
@@ -18,8 +19,8 @@ use crate::{
 pub struct CrashTestRun {
     pub runbook: ShippedRunbook,
     pub party: ProcessToCrash,
-    /// The crash moments that this run tests. Usually there is one. If there are several, each kills a separate
-    /// process.
+    /// The points in each step at which this run kills its target. Usually there is one. If there are several, each has
+    /// its own instance of the target process.
     pub moments: Vec<CrashTiming>,
 }
 
@@ -42,8 +43,8 @@ impl CrashTestRun {
     }
 }
 
-/// Groups the runs that these crash test cases need into series. The runs of a series execute one after another in one
-/// test environment.
+/// Turns these crash test cases into runs, and groups the runs into series. The runs of one series execute in order in
+/// the same test environment.
 pub fn of_cells(cells: &[CrashTestCase]) -> Vec<Vec<CrashTestRun>> {
     let mut trials: Vec<CrashTestRun> = Vec::new();
     for CrashTestCase { runbook, party, moment } in cells.iter().copied() {
@@ -89,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn crash_test_cases_share_run_only_when_killing_cli() {
+    fn only_tests_that_kill_the_cli_share_one_run() {
         let cells = with_victims();
         let trials: Vec<CrashTestRun> = of_cells(&cells).into_iter().flatten().collect();
         let served: Vec<CrashTestCase> = trials.iter().flat_map(CrashTestRun::cells).collect();
@@ -102,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn consecutive_runbooks_killing_same_process_share_test_environment() {
+    fn consecutive_runbooks_share_environment_when_same_process_is_killed() {
         let all = of_cells(&with_victims());
         for series in &all {
             for pair in series.windows(2) {
@@ -113,13 +114,13 @@ mod tests {
         let first = all.iter().find(|series| series[0].party == ProcessToCrash::Leader).unwrap();
         let names: Vec<&str> = first.iter().map(|test_run| test_run.runbook.name).collect();
         assert_eq!(names, ["stop", "start", "switchover", "resume-data-movement"]);
-        // Expect nine series for each combination of killed process and crash moment. The CLI counts only once, because
-        // its crash moments share one run.
+        // The runbooks form nine series. Each is repeated for five kinds of process at every crash timing, plus once
+        // for the CLI, which tests all timings in one run.
         assert_eq!(all.len(), 9 * (5 * CrashTiming::ALL.len() + 1) + 1, "one more series has the statement crashes");
     }
 
     #[test]
-    fn runbooks_get_separate_environments_when_runbook_between_them_is_skipped() {
+    fn runbooks_do_not_share_environment_if_intermediate_runbook_is_skipped() {
         let mut cells = with_victims();
         cells.retain(|cell| cell.runbook.product == "genesys-framework" && cell.runbook.name != "failover");
         cells.retain(|cell| cell.party == ProcessToCrash::Agent && cell.moment == CrashTiming::After);
@@ -129,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn baseline_runs_of_consecutive_runbooks_share_test_environment() {
+    fn crash_free_runs_of_consecutive_runbooks_share_test_environment() {
         let all = of_runbooks(RUNBOOKS.to_vec());
         let lengths: Vec<usize> = all.iter().map(Vec::len).collect();
         assert_eq!((all.len(), lengths.iter().sum::<usize>()), (9, RUNBOOKS.len()));

@@ -138,7 +138,7 @@ mod tests {
     use crate::matrix;
 
     #[test]
-    fn crash_test_without_process_to_kill_is_not_counted_as_passed() {
+    fn crash_test_with_nothing_to_kill_does_not_count_as_passed() {
         let cells = matrix::all();
         let without_victim = cells.iter().find(|cell| cell.no_victim_reason().is_some()).unwrap();
         let with_victim = cells.iter().find(|cell| cell.no_victim_reason().is_none()).unwrap();

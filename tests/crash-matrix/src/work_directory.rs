@@ -1,8 +1,8 @@
-//! Chooses the directory for test environments, in memory if there is enough space. Every log, journal and database
-//! syncs at each step, which is slow on disk.
+//! Chooses the directory for test environments. It is in memory if there is enough space, because the logs, journals
+//! and databases call fsync at each step, which is slow on disk.
 //!
-//! The `tests/run` script uses the same directory and thresholds. Setting `TMPDIR` overrides the choice. The directory
-//! is removed when this process exits, even by Ctrl-C or SIGKILL.
+//! The `tests/run` script makes the same choice. Set `TMPDIR` to override it. The directory is removed when this
+//! process exits, even after Ctrl-C or SIGKILL.
 
 use std::{
     fs::{self, Permissions},
@@ -14,13 +14,13 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 
 const SHM_DIRECTORY: &str = "/dev/shm";
-/// Test environments are placed in `/dev/shm` only if it has this much free space and the machine has
+/// The free space that `/dev/shm` must have to be used for test environments. The machine must also have
 /// `MIN_AVAILABLE_KIB` of available memory.
 const MIN_FREE_KIB: u64 = 4 * 1024 * 1024;
 const MIN_AVAILABLE_KIB: u64 = 8 * 1024 * 1024;
 
-/// A script that starts a background shell and exits. The shell removes the work directory once this process and its
-/// servers have exited. It finds the servers by the directory name in their command lines.
+/// A shell script that removes the work directory in the background. It first waits for this process to exit, and then
+/// for any server whose command line contains the directory's path.
 const CLEANUP_SCRIPT: &str = r#"
 {
     tail --pid="$1" -f /dev/null
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dev_shm_is_used_only_if_it_is_executable_tmpfs() {
+    fn dev_shm_is_used_only_if_tmpfs_without_noexec() {
         let disk = "/dev/vda / ext4 rw,noexec 0 0\n";
         let mounted = |options: &str| format!("{disk}tmpfs /dev/shm tmpfs {options} 0 0\n");
         assert!(is_executable_tmpfs(&mounted("rw,nosuid,nodev")));

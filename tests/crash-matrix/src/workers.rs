@@ -1,5 +1,5 @@
-//! Executes several series of crash test runs concurrently. Each series has its own thread and runtime, because test
-//! environments are built and queried with blocking calls.
+//! Executes crash tests concurrently. Runs that share a test environment form a series. Each series has its own thread
+//! and runtime, because the environment is built and queried with blocking calls.
 //!
 //! A failure affects only its own run. All other runs still execute.
 
@@ -16,7 +16,7 @@ use anyhow::{Context as _, Result, anyhow};
 use tokio::runtime::Runtime;
 
 use crate::{
-    cell::{BaselineRun, CrashTestCase, CrashTestVerdict},
+    cell::{CrashFreeBaselineRun, CrashTestCase, CrashTestVerdict},
     concurrency::TestEnvironmentLimiter,
     environment::CrashTestEnvironment,
     execution::{self, CompletedRunWithEnvironment},
@@ -37,19 +37,19 @@ enum CrashTestWorkItem {
 /// The results of the fault-free baseline runs. Each crash test waits for its baseline before comparing final states.
 #[derive(Default)]
 struct BaselineRunStore {
-    known: Mutex<BTreeMap<ShippedRunbook, Result<BaselineRun, String>>>,
+    known: Mutex<BTreeMap<ShippedRunbook, Result<CrashFreeBaselineRun, String>>>,
     updated: Condvar,
 }
 
 impl BaselineRunStore {
-    fn put(&self, runbook: ShippedRunbook, baseline: Result<BaselineRun, String>) {
+    fn put(&self, runbook: ShippedRunbook, baseline: Result<CrashFreeBaselineRun, String>) {
         lock(&self.known).insert(runbook, baseline);
         self.updated.notify_all();
     }
 
-    /// Waits for the result of the runbook's baseline run. This cannot block forever: baseline runs are queued before
-    /// their crash tests, so a worker has already started it.
-    fn wait(&self, runbook: &ShippedRunbook) -> Result<BaselineRun> {
+    /// Waits for the result of the runbook's fault-free (baseline) run. This cannot deadlock. Baseline runs are queued
+    /// before the crash tests that need them, so another worker has already started this one.
+    fn wait(&self, runbook: &ShippedRunbook) -> Result<CrashFreeBaselineRun> {
         let known = self.updated.wait_while(lock(&self.known), |known| !known.contains_key(runbook));
         let known = known.unwrap_or_else(PoisonError::into_inner);
         known[runbook].clone().map_err(|error| baseline_error(&error))
@@ -126,7 +126,8 @@ pub fn run(
     Ok(cells.iter().filter_map(|cell| rows.remove(cell)).collect())
 }
 
-/// Queues the crash test cases that have no result yet, with each product's baseline runs first.
+/// Queues the crash test cases that have no result yet. For each product, the fault-free runs come first, because the
+/// crash tests are compared with them.
 fn queue(
     cells: &[CrashTestCase],
     results: &CrashTestResultStore,
@@ -166,7 +167,7 @@ impl CrashTestWorkerContext<'_> {
                 made.outcome
             });
             let summary = match &made {
-                Ok(BaselineRun { steps, end_state, seconds, .. }) => {
+                Ok(CrashFreeBaselineRun { steps, end_state, seconds, .. }) => {
                     format!("{steps} steps, {} facts, {seconds:.1} s", end_state.fact_count())
                 }
                 Err(error) => format!("{RED} {error:#}"),
@@ -184,8 +185,8 @@ impl CrashTestWorkerContext<'_> {
         for (number, trial) in trials.iter().enumerate() {
             let baseline = || self.baselines.wait(&trial.runbook);
             let ended = if let Some(error) = self.baselines.failure(&trial.runbook) {
-                // The baseline run failed, so skip this crash test: it would take minutes and have nothing to be
-                // compared with. Discard the test environment, which was prepared for this runbook only.
+                // Skip this crash test, because the fault-free run that it would be compared with has failed. Running
+                // it would waste minutes. Discard the test environment, which was prepared for this runbook only.
                 world = None;
                 Err(error)
             } else {
@@ -204,7 +205,8 @@ impl CrashTestWorkerContext<'_> {
                     vec![broken; trial.moments.len()]
                 }
             };
-            // Save the result only if a baseline was available, so that a test case without one runs again on resume.
+            // Do not save the result if the fault-free run failed. The test case had nothing to be compared with, so
+            // `--resume` must run it again.
             let compared = baseline().is_ok();
             for (cell, verdict) in trial.cells().zip(verdicts) {
                 if compared {

@@ -1,7 +1,8 @@
-//! Tests that the crash matrix detects a planted bug: an agent that repeats an action whenever it restarts after a
+//! Tests that the crash matrix detects a deliberate bug: an agent that repeats an action whenever it restarts after a
 //! crash.
 //!
-//! The baseline run has no crashes, so the bug does not affect the state that the crash test is compared with.
+//! Crash tests are compared with a run without crashes. The bug never triggers in that run, so the comparison must show
+//! a difference.
 
 use std::{
     fs::{self, Permissions},
@@ -48,8 +49,8 @@ fn crash_matrix_detects_agent_repeating_action_after_restart() {
     assert_eq!(run.status.code(), Some(1), "{stderr}\n{table}");
     assert!(stderr.contains("avaya-pom/start baseline: ") && !stderr.contains("baseline: RED"), "{stderr}");
     assert!(table.contains("1 cells: 0 green, 1 red"), "{table}");
-    // The test must fail because the planted bug left an extra effect in Avaya POM's journal, or because the bug halted
-    // the run.
+    // The crash test must have failed for the right reason. Either the deliberate bug caused an extra start or stop of
+    // Avaya POM, or it halted the run.
     assert!(table.contains(" of POM on pom") || table.contains("the run halted"), "{table}");
     assert!(table.contains("rerun: cargo crashes --only avaya-pom/start --party agent --moment after"), "{table}");
 }

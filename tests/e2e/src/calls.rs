@@ -1,5 +1,5 @@
-//! Raw gRPC calls that the `baton` command would not make: with another identity's certificate, or to a non-operator
-//! service.
+//! Makes gRPC calls directly, for cases that the `baton` command cannot produce. Examples are using an agent's
+//! certificate, or calling a service that is not meant for operators.
 
 use std::{path::Path, sync::Arc, time::Instant};
 

@@ -1,5 +1,6 @@
-//! A fake agent controlled by the test. It uses the real protocol and the host's certificate. It answers requests for
-//! replication status samples with data that the test provides, and records every task without executing it.
+//! A fake agent controlled by the test. It uses the real protocol and the host's certificate. When asked for
+//! replication status, it returns data that the test provides. It records the tasks that it receives, but does not
+//! execute them.
 //!
 //! Use it in tests where a database server must report exact figures and then become unreachable.
 
@@ -80,7 +81,7 @@ impl FakeAgent {
         self.state.sample_requests.load(Ordering::Relaxed)
     }
 
-    /// Returns all task orders that the fake agent has received, keyed by task ID.
+    /// Returns all tasks that the coordinators have sent to the fake agent, keyed by task ID.
     pub fn orders(&self) -> BTreeMap<String, TaskOrder> {
         self.state.orders.lock().expect("the lock is not poisoned").clone()
     }

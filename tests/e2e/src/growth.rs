@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-/// The first 1/`WARM_UP_DIVISOR` of the measurement period is warm-up, and its readings are ignored.
+/// The first third of the measurement period is treated as warm-up, and its readings are ignored.
 const WARM_UP_DIVISOR: u32 = 3;
 
 /// A time series of one measured value.
@@ -40,7 +40,7 @@ impl TimeSeries {
         slopes.get(slopes.len() / 2).map_or(0.0, |median| median * duration)
     }
 
-    /// Whether the value grows by less than `slack`, or by less than a tenth of its last reading.
+    /// Whether the estimated growth is too small to be a leak: below `slack`, or below a tenth of the last reading.
     pub fn is_flat(&self, slack: u64) -> bool {
         self.growth() < (self.last() as f64 / 10.0).max(slack as f64)
     }

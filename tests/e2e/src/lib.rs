@@ -1,5 +1,7 @@
-//! Shared helpers for the system tests: an installation of real processes on loopback, its hosts, group files, and the
-//! output of `baton`. Side effects are counted from the files that they leave, never from Baton's reports.
+//! Shared helpers for the system tests. They run Baton's real processes on loopback addresses, write group files, and
+//! check the output of `baton`.
+//!
+//! Tests count what a runbook step did from the files that it writes, and never rely on Baton's own reports.
 
 pub mod calls;
 pub mod seed;

@@ -40,8 +40,8 @@ pub fn encodings(value: &str) -> Vec<(&'static str, Vec<u8>)> {
         ("as a URL", percent.into_bytes()),
         ("as a .properties file", properties.into_bytes()),
     ];
-    // Base64 output depends on the value's byte offset. For each of the three alignments, take the part that does not
-    // depend on the surrounding bytes.
+    // Base64 encodes three bytes at a time, so the encoding of the value depends on its offset in the text. Try all
+    // three offsets, and drop the characters at each end that also depend on neighbouring bytes.
     for (lead, skip) in [(0, 0), (1, 2), (2, 3)] {
         let mut shifted = vec![0; lead];
         shifted.extend(bytes);

@@ -13,8 +13,8 @@ use std::{
 
 /// The decreasing write sizes used to fill the disk completely, down to single bytes.
 const FILL_WRITE_SIZES: [usize; 4] = [1 << 20, 1 << 16, 1 << 12, 1];
-/// The free space left when the tmpfs is shrunk before being filled. It allows for concurrent writes, because a tmpfs
-/// cannot be made smaller than its contents.
+/// The free space to leave when shrinking the tmpfs before filling it. Other processes may still be writing, and the
+/// shrink fails if the contents exceed the new size.
 const SHRINK_HEADROOM_MIB: u32 = 64;
 
 /// A size-limited tmpfs. Dropping it unmounts it and discards its contents.
@@ -23,9 +23,10 @@ pub struct SizeLimitedTmpfs {
     mebibytes: u32,
 }
 
-/// Whether this thread may mount. If so, moves it to a private mount namespace. Call this before starting any process.
+/// Returns whether this thread is allowed to mount file systems, which needs root. If so, also moves the thread to a
+/// private mount namespace. Call this before starting any process.
 ///
-/// Without root it prints a notice that the test is skipped; in CI it fails the test.
+/// Without root, prints that the test is skipped. In CI, panics instead.
 pub fn can_mount() -> bool {
     if !rustix::process::geteuid().is_root() {
         assert!(std::env::var_os("CI").is_none(), "mounting a test disk needs root");
@@ -40,7 +41,8 @@ pub fn can_mount() -> bool {
 }
 
 impl SizeLimitedTmpfs {
-    /// Mounts the disk over this directory, and copies the directory's files to it. No process may have them open.
+    /// Mounts a tmpfs over this directory, and copies the directory's files into it. No process may have those files
+    /// open.
     pub fn over(mount_point: &Path, mebibytes: u32) -> Self {
         let saved = tempfile::tempdir().expect("a directory");
         let files: Vec<_> = fs::read_dir(mount_point)

@@ -31,8 +31,8 @@ while [ ! -e "go.$2" ]; do
 done
 echo "$2" >> "effect.$2"
 "#;
-/// A script that runs the worker script as a grandchild of the agent. The worker then survives an agent crash, because
-/// the kernel kills only the agent's direct children.
+/// A wrapper that runs the `WORKER` script as a child process. That script is then a grandchild of the agent and
+/// survives an agent crash, because the kernel kills only the agent's direct children.
 const GATE: &str = "/bin/sh \"$1/worker.sh\" \"$1\" \"$2\"\nexit $?\n";
 
 /// A running test installation. Dropping it kills all processes that it started.
@@ -60,7 +60,7 @@ pub struct TestInstallationOptions {
     pub secrets: BTreeMap<String, String>,
     /// The value of `BATON_LOG` for coordinators and agents.
     pub log: Option<String>,
-    /// Overrides for the coordinators' `raft` and `delivery` tables.
+    /// TOML text that overrides the `[raft]` and `[delivery]` tables of the coordinators' configuration.
     pub timings: Option<String>,
     /// The binaries to start with. Defaults to those next to the test executable.
     pub programs: Option<BatonBinaries>,
@@ -142,7 +142,8 @@ impl TestInstallation {
         self.read(name).lines().count()
     }
 
-    /// Waits until the script of the named blocking step (gate) has started `times` times.
+    /// Waits until the gate named `gate` has started `times` times. A gate is a runbook step that blocks until the test
+    /// releases it.
     pub fn wait_for_gate(&self, gate: &str, times: usize) {
         let (file, started) = (format!("begun.{gate}"), Instant::now());
         // Poll the file instead of the run's status, because reading the status starts a process. The status is read
@@ -159,12 +160,12 @@ impl TestInstallation {
         }
     }
 
-    /// Unblocks the script of the named blocking step (gate).
+    /// Lets the blocked runbook step named `gate` continue.
     pub fn release(&self, gate: &str) {
         self.write(&format!("go.{gate}"), "");
     }
 
-    /// Returns how many times the script of the named blocking step (gate) has completed.
+    /// Returns how many times the blocking runbook step named `gate` has completed.
     pub fn effects(&self, gate: &str) -> usize {
         self.lines(&format!("effect.{gate}"))
     }
@@ -196,7 +197,7 @@ impl TestInstallation {
         assert_eq!(output.code, 0, "{output:?}");
     }
 
-    /// Starts a detached run and returns its ID.
+    /// Starts a run with `--detach`, so that the command does not wait for it. Returns the run ID.
     pub fn start_run(&self, arguments: &[&str]) -> String {
         let mut all = arguments.to_vec();
         all.extend(["--yes", "--detach", "--reason", "a test"]);
@@ -317,8 +318,8 @@ pub fn format_run(view: &Value) -> String {
     format!("{} {}\n{}\n{}", view["phase"], view["why"], steps.join("\n"), history.join("\n"))
 }
 
-/// Polls until `check` succeeds, and panics on timeout. Most checks spawn a process, so each pause lasts at least as
-/// long as the last check took.
+/// Polls until `check` succeeds, and panics on timeout. Most checks spawn a process, which is expensive. To limit the
+/// load, the pause after each check lasts at least as long as the check took.
 pub fn eventually<T>(description: &str, mut check: impl FnMut() -> Result<T, String>) -> T {
     let started = Instant::now();
     loop {

@@ -1,4 +1,4 @@
-//! Runs the `cargo lab horizon-daas` scenario with all its checks, three times on the same appliances.
+//! Runs the `cargo lab horizon-daas` scenario with all its checks, three times on the same Horizon servers.
 
 use std::os::unix::fs::PermissionsExt as _;
 
@@ -10,10 +10,10 @@ use baton_lab::{
     story::{self, ScenarioReporter, horizon::RunOutputVerbosity},
 };
 
-/// The scenario is repeated, because state left behind by a failover, promotion or rejoin causes failures only in later
+/// How many times the scenario runs. State left behind by a failover, promotion or rejoin causes failures only in later
 /// rounds.
 const ROUNDS: u64 = 3;
-/// The number of runs in one round, for the provider and the tenant.
+/// The number of runbook runs in one round of the scenario, for the service provider and tenant groups.
 const RUNS: usize = 7;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

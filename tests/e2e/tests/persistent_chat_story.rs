@@ -94,8 +94,8 @@ async fn interrupted_persistent_chat_failover_and_failback_are_rolled_back() {
     let [one, two] = dead.chat();
     chat.crash(&[dead.database(), one, two]).expect("the power cut");
 
-    // Chat servers at the other site may be active only if the group's `near` variable declares a low-latency
-    // connection to that site.
+    // Chat servers may be active in a different site from the database only if the link between the sites has low
+    // latency. The group's `near` variable declares this.
     let files = chat.fleet.directory().join("files");
     let text = fs::read_to_string(files.join("group.yaml")).expect("the group");
     let apply = |name: &str, text: &str| {
@@ -115,8 +115,8 @@ async fn interrupted_persistent_chat_failover_and_failback_are_rolled_back() {
     );
     apply("group.yaml", &text);
 
-    // Make the backup file share unavailable, as if it was lost with its site. The operator must see which backups are
-    // missing and decide before anything changes.
+    // Make the backup file share unavailable, as if its site had been lost. Before the run changes anything, it must
+    // show which backups are missing and ask the operator to decide.
     let (share, away) = (chat.share(), chat.fleet.directory().join("away"));
     fs::rename(&share, &away).expect("the share goes");
     let failover = ["failover", GROUP, "--reason", "Atlanta is lost"];

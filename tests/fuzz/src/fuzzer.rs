@@ -62,7 +62,8 @@ impl CurrentFuzzInputFile {
     }
 
     fn write(&self, case: &[u8]) {
-        // Prefix the length, because the file is not truncated when a shorter case follows a longer one.
+        // Write the input's length first. The file is never truncated, so it may still end with bytes from a longer,
+        // earlier input.
         let length = u64::try_from(case.len()).unwrap_or(u64::MAX).to_be_bytes();
         drop(self.0.write_all_at(&length, 0).and_then(|()| self.0.write_all_at(case, 8)));
     }

@@ -32,7 +32,7 @@ struct FuzzArgs {
     /// Replay this file against a single target
     #[arg(long, value_name = "FILE")]
     replay: Option<PathBuf>,
-    /// Fuzz in this process, writing each case to this file first
+    /// Fuzz without a child process, saving each input to this file before it is tested
     #[arg(long, hide = true, value_name = "FILE")]
     note: Option<PathBuf>,
 }

@@ -5,8 +5,8 @@ use crate::rng::FuzzRng;
 
 mod document;
 
-/// Fuzz inputs are truncated to this length, because longer ones find no new bugs. Only the deeply nested inputs may be
-/// longer.
+/// The maximum length of a fuzz input. Longer inputs are truncated, because they find no new bugs. Generated inputs
+/// that test deep nesting are exempt.
 pub const BYTES_MAX: usize = 24 * 1024;
 /// The maximum nesting depth of a generated, deeply nested fuzz input.
 const NESTED_MAX: usize = 12_000;

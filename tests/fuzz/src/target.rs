@@ -45,7 +45,8 @@ pub fn all() -> &'static [FuzzTarget] {
     &ALL
 }
 
-/// Converts a fuzz input to text, replacing invalid UTF-8. The text parsers never receive invalid UTF-8.
+/// Converts a fuzz input to text, replacing invalid UTF-8. The text parsers accept only valid UTF-8, so nothing is left
+/// untested.
 fn text(case: &[u8]) -> String {
     String::from_utf8_lossy(case).into_owned()
 }

@@ -4,7 +4,7 @@
 use crate::{
     exploration::{ModelCheckResult, explore},
     lease::{self, LeaseModel},
-    orders::{self, ActionObservability, TaskDispatchModel},
+    orders::{self, ActionEffectDetectability, TaskDispatchModel},
 };
 
 /// A named model-checking configuration with all of Baton's safeguards enabled.
@@ -31,19 +31,19 @@ impl ModelCheckBounds {
     }
 }
 
-/// The default bounds for the model of task dispatch from coordinators to agents: one runbook run, one leader change
-/// and no injected faults.
+/// The default bounds for the model of task dispatch from coordinators to agents. They allow one run of a runbook, one
+/// leader change and no injected faults.
 pub const ORDERS: orders::DispatchModelBounds = orders::DispatchModelBounds {
     switch: orders::DisabledDispatchSafeguard::Unmodified,
-    actions: ActionObservability::Observed,
+    actions: ActionEffectDetectability::Observed,
     terms: 2,
     twin: false,
     runs: 1,
-    budget: orders::DispatchEventBudget { faults: 0, cuts: 0, commands: 0, expiries: 0, skips: 0 },
+    budget: orders::DispatchModelEventLimits { faults: 0, cuts: 0, commands: 0, expiries: 0, skips: 0 },
 };
 
-/// The default bounds of the lease model. They allow enough time for a lease to expire and the other host to take over,
-/// one leader change, and a primary that becomes unreachable.
+/// The default bounds of the lease model. They allow one leader change, and let the primary become unreachable. There
+/// is enough time for its lease to expire and for the other host to take over.
 pub const LEASE: lease::LeaseModelBounds = lease::LeaseModelBounds {
     switch: lease::DisabledLeaseSafeguard::Unmodified,
     ticks: 5,
@@ -52,7 +52,7 @@ pub const LEASE: lease::LeaseModelBounds = lease::LeaseModelBounds {
     late_heartbeats: false,
     lenient: false,
     overridden: false,
-    budget: lease::LeaseEventBudget { crashes: 0, losses: 1, beats: [2, 1], hangs: 0, retries: 0 },
+    budget: lease::LeaseModelEventLimits { crashes: 0, losses: 1, beats: [2, 1], hangs: 0, retries: 0 },
 };
 
 /// Returns all named model-checking configurations.
@@ -60,17 +60,20 @@ pub fn all() -> Vec<NamedModelCheckConfig> {
     let budget = ORDERS.budget;
     let small = |name, extent| NamedModelCheckConfig { name, extent: ModelCheckBounds::Orders(extent), full: false };
     let full = |name, extent| NamedModelCheckConfig { name, extent: ModelCheckBounds::Orders(extent), full: true };
-    let blind = orders::DispatchModelBounds { actions: ActionObservability::Blind, ..ORDERS };
+    let blind = orders::DispatchModelBounds { actions: ActionEffectDetectability::Blind, ..ORDERS };
     let with_lease = |name, extent, full| NamedModelCheckConfig { name, extent: ModelCheckBounds::Lease(extent), full };
     vec![
         small(
             "orders-word",
-            orders::DispatchModelBounds { budget: orders::DispatchEventBudget { commands: 1, ..budget }, ..ORDERS },
+            orders::DispatchModelBounds {
+                budget: orders::DispatchModelEventLimits { commands: 1, ..budget },
+                ..ORDERS
+            },
         ),
         small(
             "orders-doubt",
             orders::DispatchModelBounds {
-                budget: orders::DispatchEventBudget { faults: 1, expiries: 1, ..budget },
+                budget: orders::DispatchModelEventLimits { faults: 1, expiries: 1, ..budget },
                 ..blind
             },
         ),
@@ -78,7 +81,7 @@ pub fn all() -> Vec<NamedModelCheckConfig> {
             "orders-retry",
             orders::DispatchModelBounds {
                 terms: 1,
-                budget: orders::DispatchEventBudget { commands: 2, expiries: 1, ..budget },
+                budget: orders::DispatchModelEventLimits { commands: 2, expiries: 1, ..budget },
                 ..ORDERS
             },
         ),
@@ -86,7 +89,7 @@ pub fn all() -> Vec<NamedModelCheckConfig> {
         small(
             "orders-left-out",
             orders::DispatchModelBounds {
-                budget: orders::DispatchEventBudget { skips: 2, cuts: 1, ..budget },
+                budget: orders::DispatchModelEventLimits { skips: 2, cuts: 1, ..budget },
                 ..ORDERS
             },
         ),
@@ -97,7 +100,7 @@ pub fn all() -> Vec<NamedModelCheckConfig> {
             "lease-death",
             lease::LeaseModelBounds {
                 terms: 1,
-                budget: lease::LeaseEventBudget { crashes: 1, ..LEASE.budget },
+                budget: lease::LeaseModelEventLimits { crashes: 1, ..LEASE.budget },
                 ..LEASE
             },
             false,
@@ -106,7 +109,7 @@ pub fn all() -> Vec<NamedModelCheckConfig> {
             "lease-hang",
             lease::LeaseModelBounds {
                 terms: 1,
-                budget: lease::LeaseEventBudget { hangs: 1, retries: 1, ..LEASE.budget },
+                budget: lease::LeaseModelEventLimits { hangs: 1, retries: 1, ..LEASE.budget },
                 ..LEASE
             },
             false,
@@ -116,21 +119,21 @@ pub fn all() -> Vec<NamedModelCheckConfig> {
         full(
             "orders-word-fault",
             orders::DispatchModelBounds {
-                budget: orders::DispatchEventBudget { faults: 1, commands: 1, ..budget },
+                budget: orders::DispatchModelEventLimits { faults: 1, commands: 1, ..budget },
                 ..ORDERS
             },
         ),
         full(
             "orders-cut-fault",
             orders::DispatchModelBounds {
-                budget: orders::DispatchEventBudget { faults: 1, cuts: 1, ..budget },
+                budget: orders::DispatchModelEventLimits { faults: 1, cuts: 1, ..budget },
                 ..ORDERS
             },
         ),
         full(
             "orders-left-out-word-fault",
             orders::DispatchModelBounds {
-                budget: orders::DispatchEventBudget { skips: 1, faults: 1, commands: 1, ..budget },
+                budget: orders::DispatchModelEventLimits { skips: 1, faults: 1, commands: 1, ..budget },
                 ..ORDERS
             },
         ),
@@ -138,13 +141,13 @@ pub fn all() -> Vec<NamedModelCheckConfig> {
             "orders-words-fault",
             orders::DispatchModelBounds {
                 terms: 1,
-                budget: orders::DispatchEventBudget { faults: 1, commands: 2, ..budget },
+                budget: orders::DispatchModelEventLimits { faults: 1, commands: 2, ..budget },
                 ..blind
             },
         ),
         with_lease(
             "lease-silence-death",
-            lease::LeaseModelBounds { budget: lease::LeaseEventBudget { crashes: 1, ..LEASE.budget }, ..LEASE },
+            lease::LeaseModelBounds { budget: lease::LeaseModelEventLimits { crashes: 1, ..LEASE.budget }, ..LEASE },
             true,
         ),
         with_lease("lease-late-questions", lease::LeaseModelBounds { late_heartbeats: true, ..LEASE }, true),

@@ -2,14 +2,15 @@
 //! The model has a leader that renews leases, a deposed leader that still believes it leads, and two hosts whose agents
 //! crash and restart. Heartbeats and responses can be late or lost, and sessions can be dropped.
 //!
-//! All clocks run at the same rate, and one tick equals the lease duration; the product adds 10 % for clock drift. A
-//! supervisor either stops its component within the time the product allows, or has already reported that it cannot. At
-//! any time an operator may transfer the role (whether or not hosts are reachable), retry a transfer, override the
-//! lease, or apply a group file that makes the component exclusive (primary-only).
+//! All clocks run at the same rate, and one tick equals the lease duration. Real Baton adds 10 % for clock drift. An
+//! agent either stops its service (the component) within the allowed time, or has already reported that it cannot.
 //!
-//! Not modelled: task orders and their fencing tokens ([`orders`](crate::orders)), paused agents, machine reboots,
-//! changes to the lease duration, members with several hosts, an operator who wrongly declares an unreachable host
-//! stopped, and uncommitted proposals.
+//! At any time, an operator may transfer the role, even if hosts are unreachable. The operator may also retry a
+//! transfer, override the wait for lease expiry, or apply a group file that makes the service primary-only (exclusive).
+//!
+//! Not modelled: tasks and their fencing tokens (see [`orders`](crate::orders)), paused agents, machine reboots,
+//! changes to the lease duration, members with several hosts, and uncommitted proposals. Nor is an operator who wrongly
+//! declares that an unreachable host has stopped.
 
 use std::collections::BTreeSet;
 
@@ -27,7 +28,7 @@ pub mod host;
 pub mod record;
 
 use coordinator::{HeartbeatState, LeaseModelCoordinator};
-use host::{LeaseModelHost, SentRoleAssignment};
+use host::{LeaseModelHost, RoleAssignmentMessage};
 use record::{LeaseModelCommittedState, LeaseModelLogEntry, ModelHostRole};
 
 /// Selects one safeguard of the lease protocol to disable in the model.
@@ -43,16 +44,17 @@ pub enum DisabledLeaseSafeguard {
     NewLeaderTrustsAtOnce,
     /// A leader renews leases without confirming its leadership with a quorum.
     RenewedUnconfirmed,
-    /// A host's report that its component is still running is forgotten when the role transfer is retried or the leader
-    /// changes.
+    /// The leader forgets a host's report that its service is still running when the role transfer is retried or the
+    /// leader changes.
     StillRunningReportForgotten,
-    /// The coordinator ignores that a new group file made a component primary-only. It still treats the same
-    /// unreachable hosts as fenced once their leases expire.
+    /// The coordinator ignores that a new group file has made a service primary-only. It assumes that an unreachable
+    /// host stops that service when its lease expires, even if the host never received the new file.
     StricterFileIgnored,
-    /// The coordinator accepts a stale lease report: one that the host sent before it learned that the component is now
-    /// primary-only.
+    /// The coordinator accepts a host's report that it holds the lease, even if the host sent it before learning that
+    /// its service is now primary-only.
     StaleReportAccepted,
-    /// An operator's override of the lease wait applies to connected hosts too, instead of only to unreachable ones.
+    /// When an operator overrides the wait for lease expiry, the wait is skipped for connected hosts too, instead of
+    /// only for unreachable ones.
     OverriddenForAll,
 }
 
@@ -66,17 +68,17 @@ pub struct LeaseModelBounds {
     pub runs: u64,
     /// Whether heartbeats can be delayed, in addition to heartbeat responses.
     pub late_heartbeats: bool,
-    /// Whether the initial group file lets the component run on several hosts at once. If so, the primary role is not
-    /// transferred until a file that makes the component exclusive is applied.
+    /// Whether the initial group file lets the service run on several hosts at once. If so, the primary role is
+    /// transferred only after a new group file has made the service primary-only.
     pub lenient: bool,
     /// Whether the operator overrides the wait for lease expiry in every run.
     pub overridden: bool,
-    pub budget: LeaseEventBudget,
+    pub budget: LeaseModelEventLimits,
 }
 
 /// Limits how many more events of each kind (crashes, heartbeats and so on) may occur, to keep the state space finite.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct LeaseEventBudget {
+pub struct LeaseModelEventLimits {
     /// The number of agent crashes that may still occur.
     pub crashes: u8,
     /// The number of agent sessions that may still be dropped.
@@ -99,9 +101,9 @@ pub struct LeaseModelState {
     /// believe that they lead.
     coordinators: Vec<LeaseModelCoordinator>,
     hosts: [u32; 2],
-    /// The ids of all role assignments that were sent and that a host may still accept.
+    /// The interned ids of the role assignments that coordinators have sent and that a host may still accept.
     sent: BTreeSet<u32>,
-    budget: LeaseEventBudget,
+    budget: LeaseModelEventLimits,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -130,7 +132,7 @@ pub struct LeaseModel {
     extent: LeaseModelBounds,
     records: InternTable<LeaseModelCommittedState>,
     hosts: InternTable<LeaseModelHost>,
-    assignments: InternTable<SentRoleAssignment>,
+    assignments: InternTable<RoleAssignmentMessage>,
     committing: MemoCache<(u32, LeaseModelLogEntry), Option<u32>>,
     acting: MemoCache<(u32, host::LeaseModelHostAction, u8), Option<u32>>,
 }
@@ -212,8 +214,8 @@ impl LeaseModel {
             entries.push(LeaseModelLogEntry::Retry);
         }
         for (host, connection) in leader.connections.iter().enumerate() {
-            // Once the last run has started, no further role transfer follows, so it no longer matters whether the
-            // primary holds its lease.
+            // A record that the primary holds its lease matters only to a later role transfer. Once the last run has
+            // started, there is no such transfer, so skip the record.
             let last = record.0.runs.len() as u64 == self.extent.runs;
             if let Some(lease_report) =
                 connection.lease_report.filter(|lease_report| !last && lease_report.holds && connection.session)
@@ -222,8 +224,8 @@ impl LeaseModel {
                     if switch == DisabledLeaseSafeguard::StaleReportAccepted { u64::MAX } else { lease_report.index };
                 entries.push(LeaseModelLogEntry::Hold(host, lease_report.epoch, index));
             }
-            // At any time, the leader may record that a host is still running its component. Explore this step only
-            // while stopping a component can still hang, because it has no effect otherwise.
+            // The leader may at any time record that a host is still running its service. That record matters only if
+            // stopping the service hangs, so explore it only while the event budget allows a hang.
             if state.budget.hangs > 0
                 && switch != DisabledLeaseSafeguard::StillRunningReportForgotten
                 && leader.may_still_run(&record, host)
@@ -339,7 +341,7 @@ impl LeaseModel {
         for (number, id) in state.hosts.iter().enumerate() {
             let host = self.hosts.get(*id);
             let is_obsolete =
-                |assignment: &SentRoleAssignment| assignment.host == number && host.is_obsolete(*assignment);
+                |assignment: &RoleAssignmentMessage| assignment.host == number && host.is_obsolete(*assignment);
             state.sent.retain(|sent| !is_obsolete(&self.assignments.get(*sent)));
             let over = state.coordinators.iter_mut().filter(|known| host.follows_later_leader(known.id));
             over.for_each(|coordinator| coordinator.mark_superseded(number));
@@ -376,7 +378,8 @@ impl Model for LeaseModel {
     type Action = LeaseModelAction;
 
     fn init_states(&self) -> Vec<LeaseModelState> {
-        // Choose the cluster's feature level. At level 2, an operator's lease override applies to all hosts.
+        // Simulate the disabled safeguard by using an older cluster feature level. At level 2, an operator's override
+        // of the lease wait applies to all hosts, not only to unreachable ones.
         let level = if self.extent.switch == DisabledLeaseSafeguard::OverriddenForAll {
             FeatureLevel(2)
         } else {
@@ -426,8 +429,8 @@ impl Model for LeaseModel {
                 LeaseModelAction::Host(number, host::LeaseModelHostAction::ReceiveAssignment(assignment))
             }));
             for (to, coordinator) in state.coordinators.iter().enumerate() {
-                // Announce the leader only to a host that is not a standby. A standby needs no announcement until it is
-                // about to become primary.
+                // Do not announce the leader to an idle standby. It needs the announcement only when it is about to
+                // become primary.
                 let wanted = self.records.get(coordinator.view).role(number).0 != ModelHostRole::Standby;
                 if !coordinator.connections[number].acknowledged && (wanted || host.reports_affect_coordinator()) {
                     steps.push(LeaseModelAction::Host(
@@ -435,8 +438,8 @@ impl Model for LeaseModel {
                         host::LeaseModelHostAction::AnnounceLeader(coordinator.id),
                     ));
                 }
-                // Explore heartbeats only for a host that runs the component or is not a standby. Other heartbeats have
-                // no effect in this model.
+                // Explore a host's heartbeats only if it runs the service, is the primary, or is giving up that role.
+                // Heartbeats from an idle standby have no effect in this model.
                 if host.reports_affect_coordinator() {
                     self.push_heartbeat_actions(state, number, to, steps);
                 }
@@ -444,8 +447,8 @@ impl Model for LeaseModel {
             if state.budget.crashes > 0 && host.serves {
                 steps.push(LeaseModelAction::Host(number, host::LeaseModelHostAction::Crash));
             }
-            // Allow a component's stop to hang only if a coordinator knows that the component is still running. In all
-            // other cases, the host's watchdog would handle the hang.
+            // Let the service hang while stopping only if a coordinator knows that it is still running. In all other
+            // cases, the host's watchdog would handle the hang.
             let is_known = match self.extent.switch {
                 DisabledLeaseSafeguard::StillRunningReportForgotten => {
                     Self::leader(state).may_still_run(&record, number)

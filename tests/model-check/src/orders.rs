@@ -1,13 +1,15 @@
-//! A model of fencing and dispatch: one leader that commits, deposed leaders that are unaware of it, two hosts whose
-//! agents crash, and messages that are delayed, duplicated, reordered or lost. An operator aborts, skips and retries.
+//! Models fencing and task dispatch. One leader commits log entries, while deposed leaders still believe that they
+//! lead. Two hosts have agents that crash. Messages are delayed, duplicated, reordered or lost. An operator aborts
+//! runs, and skips or retries tasks.
 //!
 //! Raft is assumed correct: one coordinator commits per term, and a new leader has all committed entries. An
-//! uncommitted proposal may or may not survive an election. [`record`], [`host`] and [`leader`] name the real code they
-//! use.
+//! uncommitted proposal may or may not survive an election. The modules [`record`], [`host`] and [`leader`] each say
+//! which real code they use.
 //!
-//! Not modelled: time (a task or fence can time out at any point; see [`lease`](crate::lease) for time), `parallel`,
-//! step `retry`, windows, skipping dispatched tasks after lease expiry, multi-host steps, effects that outlive their
-//! agent, and torn writes.
+//! Time is not modelled, so a task or a fencing request can time out at any point. See [`lease`](crate::lease) for a
+//! model with time. Also not modelled: the runbook options `parallel` and `retry`, maintenance windows, skipping
+//! dispatched tasks after lease expiry, multi-host steps, actions that continue after their agent dies, and torn
+//! writes.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +30,7 @@ pub mod message;
 mod proposals;
 pub mod record;
 
-pub use extent::{ActionObservability, DisabledDispatchSafeguard, DispatchEventBudget, DispatchModelBounds};
+pub use extent::{ActionEffectDetectability, DisabledDispatchSafeguard, DispatchModelBounds, DispatchModelEventLimits};
 use host::{DispatchModelHost, HostModelSettings, ModelHostOutput};
 use invariants::FencingViolations;
 use leader::{DispatchModelHostConnection, DispatchModelLeader, SentTaskOrders};
@@ -47,7 +49,7 @@ pub struct DispatchModelState {
     hosts: [u32; 2],
     /// All messages ever sent.
     sent: BTreeSet<u32>,
-    budget: DispatchEventBudget,
+    budget: DispatchModelEventLimits,
     violations: FencingViolations,
 }
 
@@ -65,8 +67,8 @@ pub enum DispatchModelAction {
     Reconnect(usize),
 }
 
-/// The inputs that determine which task orders a leader sends to a host: the leader's identity, its applied state, the
-/// host, and the task orders already sent in the current session.
+/// The inputs that determine which tasks a leader sends to a host: the leader's identity, its applied state, the host,
+/// and the tasks already sent in the current session.
 type DispatchCacheKey = (LeaderIdentity, u32, usize, u32);
 
 /// Implements the model of fencing and task dispatch for the model checker, and holds the intern tables and caches that
@@ -113,7 +115,7 @@ impl TaskDispatchModel {
         self.committing.get_or_compute(&(record, entry.clone()), compute)
     }
 
-    /// Sends the agents the task orders that are due in this leader's applied state.
+    /// Sends the agents the tasks that are ready to run, according to the state that this leader has applied.
     fn dispatch(&self, state: &mut DispatchModelState, at: usize, view: u32) {
         for host in 0..2 {
             let DispatchModelLeader { id: leader_id, connections: lines, .. } = state.leaders[at];

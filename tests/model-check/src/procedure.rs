@@ -76,8 +76,8 @@ pub fn step(id: &str, work: StepOperation) -> PlanStep {
     }
 }
 
-/// A plan that transfers the role to the other member, with one step per stage. `steps` receives the host numbers of
-/// the old and new primary.
+/// Builds a plan that transfers the primary role to the other member, with its steps run one at a time. `steps` creates
+/// them from the host numbers of the old and new primary.
 pub fn plan(
     state: &ReplicatedState,
     kind: RunbookKind,

@@ -5,7 +5,7 @@ use baton_exploration::{
     exploration::ModelCheckResult,
     extents::{self, LEASE, ModelCheckBounds, ORDERS},
     lease, orders,
-    orders::ActionObservability,
+    orders::ActionEffectDetectability,
 };
 
 /// Runs the named model check, and asserts that it visits every state and finds no violation. Also asserts that the
@@ -46,12 +46,12 @@ fn timed_out_task_never_overlaps_its_retry() {
 }
 
 #[test]
-fn task_skipped_as_unreachable_never_executes() {
+fn task_skipped_for_unreachable_host_never_executes_later() {
     assert_holds("orders-left-out", &[NO_ABORT]);
 }
 
 #[test]
-fn delayed_tasks_from_previous_run_have_no_effect() {
+fn delayed_tasks_from_previous_runbook_run_have_no_effect() {
     assert_holds("orders-twice", &[NO_ABORT]);
 }
 
@@ -76,7 +76,7 @@ fn agent_restart_does_not_extend_primary_lease() {
 }
 
 #[test]
-fn retried_role_transfer_waits_while_old_primary_fails_to_stop() {
+fn retried_failover_keeps_waiting_until_old_primary_has_stopped() {
     assert_holds("lease-hang", &[]);
 }
 
@@ -86,7 +86,7 @@ fn host_with_outdated_group_config_is_not_assumed_fenced() {
 }
 
 #[test]
-fn lease_override_does_not_apply_to_connected_hosts() {
+fn overriding_lease_wait_applies_only_to_unreachable_hosts() {
     assert_holds("lease-overridden", &[]);
 }
 
@@ -96,12 +96,12 @@ const SINGLE_SERVING_HOST: &str = "at most one host serves";
 const SINGLE_LEASE_HOLDER: &str = "at most one host holds a lease";
 
 fn without(switch: orders::DisabledDispatchSafeguard) -> orders::DispatchModelBounds {
-    let budget = orders::DispatchEventBudget { faults: 1, commands: 1, ..ORDERS.budget };
-    orders::DispatchModelBounds { switch, actions: ActionObservability::Blind, budget, ..ORDERS }
+    let budget = orders::DispatchModelEventLimits { faults: 1, commands: 1, ..ORDERS.budget };
+    orders::DispatchModelBounds { switch, actions: ActionEffectDetectability::Blind, budget, ..ORDERS }
 }
 
 #[test]
-fn disabling_fence_check_lets_stale_task_run() {
+fn disabling_fencing_token_check_lets_stale_task_run() {
     assert_violates(
         ModelCheckBounds::Orders(without(orders::DisabledDispatchSafeguard::NoFenceCheck)),
         &[FENCE_RESPECTED],
@@ -118,7 +118,7 @@ fn dispatching_before_raft_commit_lets_unauthorized_task_run() {
 }
 
 #[test]
-fn not_persisting_fence_lets_stale_task_run_after_crash() {
+fn unpersisted_fencing_token_lets_stale_task_run_after_crash() {
     assert_violates(
         ModelCheckBounds::Orders(without(orders::DisabledDispatchSafeguard::MarksNotPersisted)),
         &[FENCE_RESPECTED],
@@ -134,7 +134,7 @@ fn not_persisting_tasks_lets_them_run_twice_after_crash() {
 }
 
 #[test]
-fn early_fence_acknowledgement_lets_fenced_task_run() {
+fn acknowledging_fencing_token_too_early_lets_stale_task_run() {
     assert_violates(
         ModelCheckBounds::Orders(without(orders::DisabledDispatchSafeguard::FenceAcknowledgedEarly)),
         &[FENCE_RESPECTED],
@@ -142,7 +142,7 @@ fn early_fence_acknowledgement_lets_fenced_task_run() {
 }
 
 #[test]
-fn skipping_leader_announcement_allows_two_leaders_per_term() {
+fn host_obeys_two_leaders_if_they_do_not_announce_their_term() {
     let extent = orders::DispatchModelBounds {
         switch: orders::DisabledDispatchSafeguard::TermNotAnnounced,
         twin: true,
@@ -161,7 +161,7 @@ fn failover_without_lease_wait_causes_split_brain() {
 }
 
 #[test]
-fn measuring_lease_from_response_time_causes_split_brain() {
+fn starting_lease_timer_when_renewal_arrives_causes_split_brain() {
     assert_violates(
         lease_without(lease::DisabledLeaseSafeguard::CountedFromReceipt),
         &[SINGLE_SERVING_HOST, SINGLE_LEASE_HOLDER],
@@ -169,7 +169,7 @@ fn measuring_lease_from_response_time_causes_split_brain() {
 }
 
 #[test]
-fn new_leader_ignoring_inherited_leases_causes_split_brain() {
+fn ignoring_leases_renewed_by_previous_leader_causes_split_brain() {
     assert_violates(lease_without(lease::DisabledLeaseSafeguard::NewLeaderTrustsAtOnce), &[SINGLE_SERVING_HOST]);
 }
 
@@ -182,8 +182,8 @@ fn lease_renewal_without_quorum_causes_split_brain() {
 }
 
 #[test]
-fn retry_that_forgets_still_running_service_causes_split_brain() {
-    let budget = lease::LeaseEventBudget { hangs: 1, retries: 1, ..LEASE.budget };
+fn forgetting_that_old_primary_still_runs_causes_split_brain_on_retry() {
+    let budget = lease::LeaseModelEventLimits { hangs: 1, retries: 1, ..LEASE.budget };
     let extent = lease::LeaseModelBounds {
         switch: lease::DisabledLeaseSafeguard::StillRunningReportForgotten,
         terms: 1,
@@ -215,8 +215,8 @@ fn overriding_lease_wait_for_connected_hosts_causes_split_brain() {
 }
 
 #[test]
-fn dispatching_without_log_entry_lets_skipped_task_run() {
-    let budget = orders::DispatchEventBudget { skips: 1, ..ORDERS.budget };
+fn skipped_task_can_still_run_if_its_dispatch_is_not_logged() {
+    let budget = orders::DispatchModelEventLimits { skips: 1, ..ORDERS.budget };
     let extent =
         orders::DispatchModelBounds { switch: orders::DisabledDispatchSafeguard::OrderedUnrecorded, budget, ..ORDERS };
     assert_violates(ModelCheckBounds::Orders(extent), &["no task acts after it is known to have finished"]);

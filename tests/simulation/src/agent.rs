@@ -27,14 +27,14 @@ use baton_platform::{
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    clock::MachineClock, disk::SimulatedDisk, network::SimulatedNetwork, simulated_action::SimulatedHostAccess,
+    clock::MachineClock, disk::SimulatedDisk, network::SimulatedNetwork, simulated_action::AgentHandleToSimulatedHost,
 };
 
 const POLICY: &str = "services = ['*']\nprograms = ['/sim/*']\npaths = ['/sim/*']\ndatabases = ['*']";
 
 /// The configuration and resources for one simulated agent process, from its start to its exit.
 pub struct SimulatedAgent {
-    pub host_access: SimulatedHostAccess,
+    pub host_access: AgentHandleToSimulatedHost,
     pub clock: MachineClock,
     pub disk: SimulatedDisk,
     pub network: SimulatedNetwork,

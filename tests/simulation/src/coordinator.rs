@@ -30,7 +30,7 @@ pub const NAMES: [&str; 3] = ["c1", "c2", "c3"];
 pub const SPARE_COORDINATORS: [&str; 2] = ["c4", "c5"];
 pub const CLUSTER: &str = "simulated";
 pub const PORT: u16 = 7400;
-/// The file extension of a backup that is waiting next to a coordinator's data directory to be restored.
+/// The file extension of a backup that is to be restored. The file is placed next to the coordinator's data directory.
 pub const BACKUP_EXTENSION: &str = "baton";
 /// The Raft log's file name in the data directory.
 const LOG_FILE: &str = "log.redb";
@@ -46,8 +46,8 @@ pub struct SimulatedCoordinator {
     pub observer: Arc<dyn ApplyObserver>,
     /// The number of Raft log entries between two snapshots.
     pub snapshot_every: u64,
-    /// The directory for files other than the Raft log, in simulations with disaster recovery. It is on the real file
-    /// system, so simulated power cuts do not affect it.
+    /// The directory for the coordinator's files other than the Raft log. It is set only in simulations of disaster
+    /// recovery. It is on the real file system, so simulated power cuts do not affect it.
     pub data: Option<PathBuf>,
     /// Whether the `[members]` table of this coordinator's configuration also lists the spare coordinators.
     pub lists_all: bool,

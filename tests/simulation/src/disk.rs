@@ -58,8 +58,9 @@ impl SimulatedDisk {
                 whole => whole.apply_to(&mut state.durable),
             }
         }
-        // Discard a file that lacks redb's magic number, because it was never fully created. redb writes that number
-        // last, and Baton renames the file into place only afterwards.
+        // Discard the file if it lacks the magic number of the redb database, which redb writes last when it creates a
+        // file. Real Baton never sees such a file, because it renames a new database into place only once it is
+        // complete.
         if !state.durable.starts_with(b"redb") {
             state.durable.clear();
         }

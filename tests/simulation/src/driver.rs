@@ -21,8 +21,8 @@ use crate::{plan::SimulationPlan, verdict::SimulationResult};
 const SIMULATION_TIMEOUT: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
-/// The invariant name reported when an injected crash did not happen at the planned point. Only the runner reports this
-/// failure, so shrinking the plan cannot reproduce it.
+/// The invariant name to report when an injected crash did not happen at the planned point. Only `SimulationRunner`
+/// detects this failure, not the simulation itself, so it cannot be reproduced while minimizing a failing plan.
 pub const MISSED_CRASH_INVARIANT: &str = "entries";
 
 /// The aggregated results of all simulations.

@@ -43,7 +43,7 @@ impl SimulatedProcessInstance {
     /// Kills the process from within. Does not return.
     pub fn abort_now(&self) -> ! {
         self.kill();
-        panic::panic_any(ProcessKillPanicPayload)
+        panic::panic_any(SimulatedKillPanic)
     }
 
     pub fn stall(&self, ms: u64) {
@@ -60,7 +60,7 @@ impl SimulatedProcessInstance {
 }
 
 /// The panic payload that kills a simulated process in the middle of its work.
-struct ProcessKillPanicPayload;
+struct SimulatedKillPanic;
 
 thread_local! {
     static CURRENT: RefCell<Option<Arc<SimulatedProcessInstance>>> = const { RefCell::new(None) };

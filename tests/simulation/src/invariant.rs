@@ -1,6 +1,6 @@
-//! The simulation's invariants, one per file, which are checked after every event. They use the simulated hosts' true
-//! state and the committed Raft entries, never a single process's view. The module [`leave`] defines the situations in
-//! which an invariant is not guaranteed.
+//! The simulation's invariants, one per file. They are checked after every event, against the simulated hosts' true
+//! state and the committed Raft entries, never against a single process's view. The module [`leave`] lists the
+//! situations in which an invariant is not guaranteed.
 
 pub mod agreement;
 pub mod liveness;

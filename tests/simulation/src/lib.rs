@@ -1,9 +1,11 @@
 //! Deterministic simulation: runs the real coordinators and agents in one thread on a simulated network, clock and
 //! disk. The seed determines everything.
 //!
-//! Real: everything from the operator's client through gRPC, TLS, consensus, engine, dispatcher and sessions to the
-//! agents' journal, executor, guard and lease. Simulated: time, network delivery, disks, and the effects of actions on
-//! hosts. The modules are listed in reading order. [`invariant`] contains the checks.
+//! The operator's client, gRPC and TLS are real code. So are the coordinators' consensus, engine, dispatcher and
+//! sessions, and the agents' journal, executor, guard and lease. Only time, network delivery, disks and the effects of
+//! actions on hosts are simulated.
+//!
+//! The modules are listed in reading order. [`invariant`] contains the checks.
 
 pub mod entropy;
 pub mod random_streams;

@@ -35,7 +35,7 @@ struct SimulationArgs {
     /// Replay the plan in this file, as printed for a failing seed
     #[arg(long, value_name = "FILE")]
     plan: Option<PathBuf>,
-    /// Test membership changes, crashing the leader after each log entry in turn
+    /// Test each membership change repeatedly, crashing the leader after a different Raft log entry each time
     #[arg(long, conflicts_with_all = ["seeds", "from", "seed", "plan", "mutations"])]
     entries: bool,
     /// Print the full trace, including coordinator and agent logs
@@ -44,10 +44,10 @@ struct SimulationArgs {
     /// Print the plan without running it
     #[arg(long)]
     show_plan: bool,
-    /// Do not shrink failing plans
+    /// Do not reduce a failing plan to the fewest events that reproduce the failure
     #[arg(long)]
     no_shrink: bool,
-    /// Run mutation tests: search --seeds seeds (default: 500) for each injected bug
+    /// Inject known bugs and check that each one is detected; --seeds limits the seeds per bug (default: 500)
     #[arg(long, conflicts_with_all = ["seed", "plan"])]
     mutations: bool,
     /// Test only the mutations with these numbers
@@ -136,7 +136,8 @@ fn one_plan(arguments: &SimulationArgs) -> Result<Option<SimulationPlan>> {
     }
 }
 
-/// Runs one simulation in this process. The process's time and randomness stay simulated afterwards.
+/// Runs one simulation in this process. This permanently replaces the process's clock and random number source with
+/// simulated ones.
 fn run_in_process(plan: SimulationPlan, arguments: &SimulationArgs) -> Result<SimulationResult> {
     let directory = tempfile::tempdir().context("make a directory for task files")?;
     entropy::enable_simulation(plan.seed);

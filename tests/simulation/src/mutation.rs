@@ -1,12 +1,12 @@
-//! Mutation testing for the invariants: patches inject bugs into the product, and some seed must detect each one.
+//! Mutation tests for the invariants. Each patch in `mutations/` injects a bug into Baton, and some seed must detect
+//! that bug.
 //!
-//! The patches are in `mutations/`. The first line of each lists the invariants whose violation counts as detection.
-//! All patches are applied to one copy of the source tree, so a single build suffices. An environment variable enables
-//! one bug at a time. The product itself contains none of this code. The engine's internal invariant checks are
-//! disabled during these tests.
+//! The first line of a patch lists the invariants that the bug should violate. All patches are applied to one copy of
+//! the source tree, so a single build suffices. An environment variable enables one bug at a time. Baton itself
+//! contains none of this code. The engine's internal invariant checks are disabled during these tests.
 //!
-//! A simulation that fails for another reason does not count as detection. Otherwise a binary that fails to start would
-//! appear to detect every bug.
+//! A bug counts as detected only if a listed invariant is violated. Otherwise a binary that fails to start would appear
+//! to detect every bug.
 
 use std::{
     collections::BTreeSet,
@@ -23,7 +23,8 @@ use crate::{driver::SimulationRunner, invariant::INVARIANT_NAMES, plan::sequence
 const SWITCH: &str = "SIM_MUTATION";
 /// The value of the `SIM_MUTATION` environment variable that disables all injected bugs.
 const NO_MUTATION: &str = "none";
-/// Number of seeds that must pass with all mutations disabled before any detection counts.
+/// The number of seeds in the control run, in which all injected bugs are disabled. These seeds must pass before a
+/// failure counts as detecting a bug.
 const CONTROL_SEEDS: u64 = 20;
 /// The prefix of a mutation patch's first line, which lists the invariants that the bug should violate.
 const BREAKS: &str = "Breaks: ";
@@ -36,7 +37,7 @@ const IN_SEQUENCES: &str = "Seeds: sequences";
 struct InjectedBug {
     number: String,
     name: String,
-    /// The invariants whose violation counts as detection.
+    /// The invariants that this bug should violate. A violation of any of them detects the bug.
     breaks: Vec<String>,
     in_sequences: bool,
 }
@@ -56,8 +57,8 @@ enum MutationDetectionOutcome {
 pub struct MutationTestResult {
     pub number: String,
     pub name: String,
-    /// The detecting seed, the number of seeds tried and the violated invariant. `None` if no seed detected the
-    /// mutation.
+    /// The seed that detected the bug, the number of seeds tried, and the violated invariant. `None` if no seed
+    /// detected the bug.
     pub detected_by: Option<(u64, u64, String)>,
 }
 
@@ -127,11 +128,11 @@ fn find_detecting_seed(
 ) -> Result<Option<(u64, u64, String)>> {
     let (mut next, end) = (from, from + within);
     while next < end {
-        // `seeds` stops early at the first failure but skips no seed, so the search can continue after the seeds that
-        // it ran.
+        // This call stops at the first failure, but never skips a seed. The search can therefore resume after the last
+        // seed that it ran.
         let summary = enabled.seeds(next, end - next)?;
         next += summary.seeds;
-        // Process in seed order, so that the result does not depend on parallelism.
+        // Examine the failures in seed order, so that the result does not depend on the number of parallel jobs.
         for verdict in &summary.failed {
             let Some(failure) = &verdict.failure else { continue };
             let (InjectedBug { number, name, .. }, seed, description) = (bug, verdict.seed, format_failure(failure));
@@ -307,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn mutation_is_detected_only_by_its_target_invariant() {
+    fn injected_bug_counts_as_detected_only_if_expected_invariant_fails() {
         assert_eq!(bug().classify("truth"), MutationDetectionOutcome::Detected);
         assert_eq!(bug().classify("once"), MutationDetectionOutcome::OtherInvariant);
         for broken in ["simulation", "no spin", "no panic", "no end", "setup", "engine: order"] {

@@ -35,7 +35,7 @@ pub struct SimulatedNode {
     /// The tick at which a stopped process or machine restarts.
     pub up_at: Option<u64>,
     pub points: Arc<CrashPointTrigger>,
-    /// The duration in ticks of the power cut that accompanies an injected crash. If `None`, the crash kills only the
+    /// How many ticks the machine stays powered off after an injected crash. If `None`, the crash kills only the
     /// process and the machine stays up.
     pub cut: Option<u64>,
     pub starts: u64,
@@ -57,7 +57,8 @@ pub struct SimulatedMachine {
     pub boot_ms: u64,
     pub lived_ms: u64,
     pub boots: u64,
-    /// The value of `boots` when an agent last ran on this machine. It is used to detect a reboot since then.
+    /// The value of the `boots` counter when an agent last ran on this machine. If the counter differs now, the machine
+    /// has rebooted since.
     pub ran_in: Option<u64>,
 }
 

@@ -85,7 +85,7 @@ pub enum OperatorCommand {
     Status,
     /// Lists the cluster's coordinators.
     Count,
-    /// Confirms, retries, skips or aborts until the group has no unfinished run.
+    /// Confirms the primary, retries or skips steps, or aborts the run, until the group has no unfinished run.
     Mend {
         group: String,
     },
@@ -121,8 +121,8 @@ struct OperatorClusterView {
     status: Option<SystemStatusView>,
     /// The number of operator commands that have finished, and the error of the last one, if it failed.
     finished: (usize, Option<String>),
-    /// Whether each coordinator should now belong to the cluster, according to the completed membership changes that
-    /// named it.
+    /// For each coordinator that a completed membership change added or removed, whether it should now belong to the
+    /// cluster.
     expected_membership: BTreeMap<String, bool>,
 }
 

@@ -56,7 +56,7 @@ pub enum InjectedFault {
         who: String,
         ticks: u64,
     },
-    /// Cuts the machine's power at its `n`th disk sync from now.
+    /// Cuts the machine's power when it makes its `n`th disk sync (fsync), counted from now.
     CutAtSync {
         who: String,
         n: u64,
@@ -244,15 +244,15 @@ impl SimulationPlan {
         self.events.iter().any(begins)
     }
 
-    /// Returns a fault-free plan for every kind of membership change. Each plan contains a placeholder for a power cut,
-    /// which [`Self::cut_at`] can activate.
+    /// Returns one plan without faults for each kind of membership change. Each plan schedules a power cut for a disk
+    /// sync that is never reached. [`Self::cut_at`] moves it to an earlier sync.
     pub fn undisturbed() -> Vec<Self> {
         let all = scenarios::undisturbed();
         all.map(|(seed, of)| Self { seed, ticks: of.min_ticks, events: of.events }).collect()
     }
 
-    /// Returns a copy of this plan in which the power is cut at the given disk sync. Both plans behave identically up
-    /// to that point.
+    /// Returns a copy of this plan in which the power is cut at disk sync number `sync`. The copy behaves like the
+    /// original until that sync.
     pub fn cut_at(&self, sync: u64) -> Self {
         let mut plan = self.clone();
         for event in &mut plan.events {

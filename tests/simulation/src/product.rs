@@ -1,9 +1,9 @@
 //! The group and runbook files that operators apply in the simulation.
 //!
-//! There are three groups. `ledger` has no lease and uses every kind of step. `lone` has an exclusive service and a
-//! lease, and fails over automatically. `pair` also has an exclusive service, and two hosts per member. Its primary
-//! role moves only on operator request: with `switchover`, which stops the service first, or with `takeover`, which
-//! does not.
+//! There are three groups. The group `ledger` has no lease and uses every kind of step. The group `lone` has a
+//! primary-only service and a lease, and fails over automatically. The group `pair` also has a primary-only service,
+//! and two hosts per member. Its primary role moves only on an operator's request. Its `switchover` runbook stops the
+//! service first, and its `takeover` runbook does not.
 
 use baton_proto::v1::SourceFile;
 

@@ -23,15 +23,15 @@ use crate::{
     trace::SimulationTrace,
 };
 
-/// Records when the Raft log authorized a task, and when that authorization ended.
+/// Records the period in which a task may take effect, according to the Raft log.
 #[derive(Debug, Clone)]
-pub struct CommittedTaskOrder {
+pub struct TaskAuthorizationPeriod {
     pub due: u64,
-    /// The tick after which the task must no longer take effect, and the reason why its authorization ended.
+    /// The tick after which the task must no longer take effect, and the reason why.
     pub closed: Option<(u64, String)>,
 }
 
-pub type OrdersByTask = BTreeMap<TaskId, CommittedTaskOrder>;
+pub type OrdersByTask = BTreeMap<TaskId, TaskAuthorizationPeriod>;
 
 /// The history of committed Raft log entries. All clones share the same history.
 #[derive(Clone)]
@@ -48,7 +48,7 @@ struct RecordedRaftHistory {
     violations: Vec<InvariantViolation>,
     entries: u64,
     requests: CommittedRequests,
-    /// The ranges of Raft log indexes that disaster recoveries have lost, one per recovery.
+    /// For each disaster recovery, the range of Raft log indexes that it lost.
     lost: Vec<Range<u64>>,
     without_engine: bool,
 }
@@ -175,9 +175,9 @@ impl ApplyObserver for CommitObserver {
                 found.map(|found| InvariantViolation::new(&format!("engine: {}", found.invariant), found.message));
             history.violations.extend(found);
         }
-        // If the same request is accepted again at a higher log index, replace its record. A coordinator that a
-        // disaster recovery has excluded may keep accepting requests for a while, and those requests count as accepted
-        // too.
+        // If the same request is accepted again at a higher log index, keep the newer record. This can happen after a
+        // disaster recovery: an excluded coordinator may go on accepting requests for a while, and those requests count
+        // as accepted too.
         let is_newer = history.requests.get(&proposal.author.why).is_none_or(|request| position.index > request.index);
         if !matches!(answer, ProposalResult::Refused { .. }) && is_newer {
             let request = CommittedRequest {
@@ -259,11 +259,11 @@ fn summarize_command(command: &LogCommand) -> String {
     }
 }
 
-/// Records the tasks that this Raft log entry authorizes, and marks the tasks that it definitely ends as closed.
-/// Returns the finished tasks with their outcomes.
+/// Records the tasks that this Raft log entry starts, and closes those that can no longer take effect. Returns the
+/// finished tasks with their outcomes.
 ///
-/// `fenced` is true if the entry is a host's acknowledgement that it has persisted a fencing token and runs no older
-/// task. A task with an unknown outcome is closed only in that case, because it might otherwise still be running.
+/// `fenced` is true if, in this entry, a host confirms that it has stored a fencing token and runs no older task. Only
+/// such an entry closes a task with an unknown outcome. Until then, the task might still be running.
 fn track_orders(
     tasks: &mut OrdersByTask,
     before: &ReplicatedState,
@@ -284,7 +284,7 @@ fn track_orders(
                     continue;
                 }
                 if matches!(task.status, TaskStatus::Due { .. }) {
-                    tasks.entry(run.task_id(step, task)).or_insert(CommittedTaskOrder { due: tick, closed: None });
+                    tasks.entry(run.task_id(step, task)).or_insert(TaskAuthorizationPeriod { due: tick, closed: None });
                 }
                 if let TaskStatus::Ended { outcome } = task.status {
                     all.push((run.task_id(step, task), outcome));

@@ -20,8 +20,8 @@ pub fn shrink(driver: &SimulationRunner, failure: &SimulationFailure) -> Simulat
             None => false,
         }
     };
-    // Drop the events that come after the failure, because they cannot have caused it. A run that never finishes is
-    // detected only after the last event, so in that case all events are kept.
+    // Drop the events that come after the failure, because they cannot have caused it. If the failure is a runbook run
+    // that never finishes, this drops nothing, because that is detected only after the last event.
     let last = ((failure.at - failure.begun) * 1_000.0) as u64 / TICK_MS + 1;
     let mut early = failure.plan.clone();
     early.events.retain(|event| event.tick <= last);

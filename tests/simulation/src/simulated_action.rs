@@ -1,9 +1,11 @@
 //! Simulated actions, which the agent's executor runs in place of the real ones. They change the [`SimulatedHosts`].
 //!
-//! The agent can observe the effect of some actions but not of others. Each can fail, hang or have an unknown outcome.
-//! They follow the contract of [`HostAction`]: cancelling an action also stops what it started, and an action that
-//! reports a definite failure had no effect. Each is idempotent exactly when the real action is, because the executor
-//! relies on that.
+//! Each action can fail, hang or have an unknown outcome. For some actions, the agent can check afterwards whether they
+//! took effect.
+//!
+//! The actions follow the contract of [`HostAction`]. Cancelling an action also stops what it started, and an action
+//! that reports a definite failure had no effect. A simulated action is idempotent exactly when the real one is,
+//! because the executor relies on that.
 
 use std::{sync::Arc, time::Duration};
 
@@ -28,7 +30,7 @@ use crate::{
     simulator::TICK_MS,
 };
 
-/// How long a check of a service's state waits for a start or stop that is in progress.
+/// The timeout for checking a service's state. The check waits if the service is starting or stopping.
 const OBSERVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The simulated watchdog resets the host this many milliseconds later than the agent requests, like a real device.
 /// This gives the agent time to kill services that do not stop.
@@ -36,7 +38,7 @@ const WATCHDOG_GRACE_MS: u64 = 2_000;
 
 /// A handle through which one simulated agent process reads and changes its simulated host.
 #[derive(Clone)]
-pub struct SimulatedHostAccess {
+pub struct AgentHandleToSimulatedHost {
     pub hosts: SimulatedHosts,
     pub host: String,
     pub process: Arc<SimulatedProcessInstance>,
@@ -48,11 +50,11 @@ enum SimulatedActionKind {
 }
 
 struct SimulatedAction {
-    access: SimulatedHostAccess,
+    access: AgentHandleToSimulatedHost,
     kind: SimulatedActionKind,
 }
 
-impl SimulatedHostAccess {
+impl AgentHandleToSimulatedHost {
     pub fn bind(&self) -> ActionFactory {
         let access = self.clone();
         Arc::new(move |action| {
@@ -127,7 +129,7 @@ impl SimulatedAction {
 
 /// Cancels a running job on a simulated host when this guard is dropped.
 struct RunningJobGuard<'a> {
-    access: &'a SimulatedHostAccess,
+    access: &'a AgentHandleToSimulatedHost,
     waiting: HostJobHandle,
 }
 
@@ -146,7 +148,7 @@ impl HostAction for SimulatedAction {
         let SimulatedActionKind::Change { work, observable, .. } = &self.kind else {
             return Ok(DryRunObservation::CannotTell { why: "the action is only a check".to_owned() });
         };
-        let SimulatedHostAccess { hosts, host, process: life } = &self.access;
+        let AgentHandleToSimulatedHost { hosts, host, process: life } = &self.access;
         if let Some(task) = context.task() {
             hosts.kill_orphans(host, task, life);
         }
@@ -170,7 +172,7 @@ impl HostAction for SimulatedAction {
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
-        let SimulatedHostAccess { hosts, host, process: life } = &self.access;
+        let AgentHandleToSimulatedHost { hosts, host, process: life } = &self.access;
         match &self.kind {
             SimulatedActionKind::Check { service, runs } => loop {
                 if self.runs(service) == *runs {
@@ -216,7 +218,7 @@ impl HostAction for SimulatedAction {
 }
 
 #[async_trait]
-impl HostSimulator for SimulatedHostAccess {
+impl HostSimulator for AgentHandleToSimulatedHost {
     async fn answer(&self, probe: &ComponentProbe) -> ProbeResult {
         let mut rng = self.hosts.rng(&["probe", &self.host]);
         tokio::time::sleep(Duration::from_millis(TICK_MS * rng.up_to(2))).await;
@@ -240,7 +242,7 @@ impl HostSimulator for SimulatedHostAccess {
 }
 
 /// The agent's handle to the host's watchdog.
-impl SimulatedWatchdog for SimulatedHostAccess {
+impl SimulatedWatchdog for AgentHandleToSimulatedHost {
     fn feed(&mut self, within: TimeSpan) {
         if !self.process.is_dead() {
             self.hosts.set_watchdog(&self.host, Some((within.0 + WATCHDOG_GRACE_MS) / TICK_MS));
@@ -270,7 +272,8 @@ mod tests {
     fn simulated_actions_have_same_idempotency_as_real_actions() {
         let hosts = SimulatedHosts::new(1, &["e1"], SimulationTrace::default());
         let simulated =
-            SimulatedHostAccess { hosts, host: "e1".to_owned(), process: SimulatedProcessInstance::start("e1") }.bind();
+            AgentHandleToSimulatedHost { hosts, host: "e1".to_owned(), process: SimulatedProcessInstance::start("e1") }
+                .bind();
         let connection = json!({ "host": "e1", "database": "ledger", "user": "baton" });
         let statements = json!([{ "sql": "insert", "params": ["key"] }]);
         let unless = json!({ "sql": "is it there?" });

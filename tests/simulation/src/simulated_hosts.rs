@@ -42,8 +42,8 @@ struct SimulatedHostState {
     /// The watchdog resets the host at this tick.
     resets_at: Option<u64>,
     stop_faults: BTreeMap<String, ServiceStopFault>,
-    /// The next change of each service that happens without the agent: the tick of the change, and whether the service
-    /// runs afterwards.
+    /// The next start or stop of each service that the agent does not cause. Each entry has the tick, and `true` for a
+    /// start.
     scheduled_changes: BTreeMap<String, (u64, bool)>,
     /// Whether the host lacks a start condition. That is the check that keeps primary-only services from starting
     /// without the agent's permission.

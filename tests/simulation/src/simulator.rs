@@ -1,7 +1,7 @@
 //! One simulation: three coordinators, four agents, two operators, and the loop that advances their time.
 //!
-//! Each tick applies due faults, delivers messages, steps the hosts and then each process, and checks the invariants.
-//! Nothing here depends on coordinator or agent internals.
+//! Each tick injects the faults that are due, delivers messages, advances the hosts and then each process, and checks
+//! the invariants. Nothing here depends on coordinator or agent internals.
 
 use std::{
     fs,
@@ -34,7 +34,7 @@ use crate::{
     product,
     random_streams::NamedRandomStream,
     record::CommitHistory,
-    simulated_action::SimulatedHostAccess,
+    simulated_action::AgentHandleToSimulatedHost,
     simulated_hosts::{HostTickEvents, SimulatedHosts},
     trace::SimulationTrace,
     verdict::{SimulationFailure, SimulationResult},
@@ -72,13 +72,12 @@ pub struct Simulator {
     faults: faults::ActiveFaults,
     events: u64,
     crashes: u64,
-    /// The number of power cuts that happened at the disk sync for which they were scheduled.
+    /// The number of power cuts that were triggered by a disk sync (fsync), as the simulation plan scheduled.
     cuts: u64,
-    /// The node scheduled for a power cut at a disk sync, and how many syncs it had made when the power cut was
-    /// scheduled.
+    /// The node that will lose power at a later disk sync, and its count of disk syncs when that was scheduled.
     pending_power_cut: Option<(usize, u64)>,
-    /// How many disk syncs the node with a scheduled power cut made until the last membership change completed.
-    /// Counting starts when the power cut is scheduled.
+    /// The number of disk syncs on the node chosen for a power cut. Counting starts when the cut is scheduled, and ends
+    /// when the last membership change completes.
     syncs: Option<u64>,
     /// The tick at which fault injection began.
     faults_start_tick: u64,
@@ -218,8 +217,8 @@ impl Simulator {
     fn inject_faults(&mut self) -> bool {
         let begin = self.tick;
         self.faults_start_tick = begin;
-        // A recovery sequence tracks its progress by counting finished operator commands, so wait until the initial
-        // command has finished.
+        // A sequence of disaster recovery operations counts finished operator commands to track its progress. Wait for
+        // the setup command to finish, so that it is not counted as part of the sequence.
         while self.plan.is_sequence() && self.operator_log.finished().0 == 0 {
             if !self.step() {
                 return false;
@@ -256,14 +255,14 @@ impl Simulator {
             .iter()
             .position(|sim_node| sim_node.kind == SimulatedNodeKind::Operator)
             .expect("there are operators");
-        // List the cluster's coordinators only if the plan changes them. Sending this extra request in every simulation
-        // would alter the results of all other seeds.
+        // Ask for the list of coordinators only if the plan changes the cluster's membership. In other simulations, the
+        // extra request would change what their seeds produce.
         let changes = self.plan.changes_coordinators();
         let mut steady_since = None;
         let mut last = None;
         while self.tick < begin + RECOVERY_TICKS {
-            // Make the operators finish all open runs again every 2,000 ticks, because an automatic failover may start
-            // another run that halts.
+            // Every 2,000 ticks, tell the operators again to finish all open runs. An automatic failover may have
+            // started a new run that then halted.
             if (self.tick - begin) % 2_000 == 300 {
                 if changes {
                     self.send_command(first, OperatorCommand::Count);
@@ -383,7 +382,8 @@ impl Simulator {
         }
     }
 
-    /// A coordinator's data directory, or `None` if the plan has no disaster recovery.
+    /// Returns a coordinator's data directory. Returns `None` if the plan has no disaster recovery, because only a
+    /// recovery needs the directory.
     fn data_directory(&self, at: usize) -> Option<PathBuf> {
         self.plan.may_recover_cluster().then(|| self.directory.join("data").join(&self.nodes[at].name))
     }
@@ -436,7 +436,7 @@ impl Simulator {
             SimulatedNodeKind::Agent => {
                 let (boots, has_watchdog) = (machine.boots, machine.has_watchdog);
                 let rebooted = machine.ran_in != Some(boots);
-                let host_access = SimulatedHostAccess {
+                let host_access = AgentHandleToSimulatedHost {
                     hosts: self.hosts.clone(),
                     host: sim_node.name.clone(),
                     process: incarnation.clone(),

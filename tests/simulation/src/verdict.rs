@@ -17,9 +17,10 @@ pub struct SimulationResult {
     pub runs: u64,
     pub effects: u64,
     pub crashes: u64,
-    /// The number of power cuts that happened at the disk sync for which they were scheduled.
+    /// The number of power cuts that were triggered by a disk sync (fsync), as the simulation plan scheduled.
     pub cuts: u64,
-    /// How many disk syncs the coordinator with a scheduled power cut made until the last membership change completed.
+    /// The number of disk syncs on the coordinator chosen for a power cut, counted until the last membership change
+    /// completed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub syncs: Option<u64>,
     /// The number of lines in the trace. Like the trace's digest, it is the same in every run of a seed.
@@ -46,8 +47,8 @@ impl SimulationResult {
     /// The result for a simulation that did not complete.
     pub fn broken(plan: SimulationPlan, invariant: &str, message: String, at: f64, last_lines: Vec<String>) -> Self {
         let seed = plan.seed;
-        // The start time of fault injection is unknown here, so report 0. Plan shrinking then keeps every event that
-        // might have happened before the failure.
+        // Report 0 as the start time of fault injection, because the real time is unknown here. When the plan is later
+        // reduced to a minimal one, this keeps every event that might have preceded the failure.
         let failure =
             SimulationFailure { invariant: invariant.to_owned(), what: message, at, begun: 0.0, last_lines, plan };
         Self {

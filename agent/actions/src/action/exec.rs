@@ -117,8 +117,8 @@ async fn run_to_completion(
     }
     let is_proven = match (unverified, &expect) {
         (false, _) => true,
-        // The output can match the expression and still contain an access-denied error, because a client such as psql
-        // tries each address of a host name. Such output does not prove that the command took effect.
+        // A client such as psql prints one error for each address of a host name. Its output can therefore match
+        // `expect` and also contain an access-denied error. Such output does not prove that the command took effect.
         (true, Some(expect)) if !expect.ignores_output() => !db_client_errors::was_refused(&result),
         (true, _) => exit_proves_effect(&result, code).await,
     };
@@ -135,8 +135,8 @@ async fn run_to_completion(
     })
 }
 
-/// Whether the program's exit proves that the command took effect or had nothing to do. An ambiguous exit code counts
-/// only if the database client found no server listening.
+/// Whether the program's exit status proves that the command took effect or had nothing to do. Some exit codes can mean
+/// either "access denied" or "server down". Those count as proof only if the database client found no server listening.
 async fn exit_proves_effect(result: &ProgramOutput, code: i32) -> bool {
     !db_client_errors::was_not_executed(result)
         && (!AMBIGUOUS_EXIT_CODES.contains(&code) || db_client_errors::found_no_listener(result).await)
@@ -198,8 +198,8 @@ impl HostAction for ExecRunParams {
             Ok(result) => {
                 DryRunObservation::CannotTell { why: format!("{command} was terminated by {}", result.format_status()) }
             }
-            // If the `unless` command cannot run, report an unknown state instead of an error. An error would prevent
-            // the service supervisor from running the stop command.
+            // If the `unless` command cannot run, report an unknown state instead of an error. This action may be a
+            // service's stop command, and an error here would keep the supervisor from running it.
             Err(error) => {
                 let Fault { message, remedy, .. } = error.fault();
                 DryRunObservation::CannotTell { why: format!("{message} {remedy}").trim_end().to_owned() }
@@ -225,8 +225,8 @@ impl HostAction for ExecRunParams {
         Ok(json!({ "exit_code": self.exit_codes.first().copied().unwrap_or(0) }))
     }
 
-    /// A command with a `creates` or `unless` condition is safe to run again, because an unmet condition shows that the
-    /// command has not taken effect yet.
+    /// A command is safe to run again if it has a `creates` or `unless` condition. The condition shows whether the
+    /// earlier attempt took effect.
     fn repeatable(&self) -> bool {
         self.repeatable || self.creates.is_some() || self.unless.is_some()
     }

@@ -57,8 +57,8 @@ pub struct DesiredFileState {
 }
 
 impl DesiredFileState {
-    /// Whether the file is already in the desired state. A missing file counts as up to date if `unchanged_reason` is
-    /// set.
+    /// Whether the file is already in the desired state. A missing file qualifies only if the edit gave a reason why no
+    /// change is needed (`unchanged_reason`).
     fn matches(&self, original: &FileSnapshot) -> bool {
         original.bytes.as_ref().map_or(self.unchanged_reason.is_some(), |bytes| *bytes == self.bytes)
     }
@@ -178,8 +178,8 @@ fn act<E: FileEdit>(
             },
             false => desired.new_file.file_attributes(&path, worker)?,
         };
-        // If this attempt read the same content as the previous attempt, skip the check for concurrent modification.
-        // Only the file's timestamps have changed.
+        // The write normally fails if the file changed after it was read. Skip that check if the previous attempt read
+        // the same content, because then only the timestamps are changing.
         let is_unchanged = before.as_ref().is_some_and(|before| before.is_same(&original));
         match worker.write(&path, &desired.bytes, &attributes, (!is_unchanged).then_some(&original))? {
             FileWriteResult::Done { sync_error: sync_warning } => {
@@ -211,8 +211,8 @@ impl NewFileOptions {
     ) -> Result<NewFileAttributes<'static>, Fault> {
         let owner = match self.owner {
             Some(owner) => owner,
-            // A private file is given to the owner of its directory. That user can replace the file anyway, and often
-            // runs the program that needs it.
+            // Make the directory's owner the owner of a new file that holds a secret. That user can replace the file
+            // anyway, and often runs the program that needs it.
             None if self.is_private() => worker.directory_owner(path)?,
             None => FileOwner::Process,
         };

@@ -41,7 +41,7 @@ fn monitor_role_change<'a>(
     group: &'a str,
     now: &state::AvailabilityGroupState,
     statement: &'static str,
-    verdict: fn(&state::AvailabilityGroupState) -> Result<decide::ReplicaRoleChangeProgress, Fault>,
+    verdict: fn(&state::AvailabilityGroupState) -> Result<decide::AvailabilityGroupFailoverStatus, Fault>,
 ) -> role_change::ReplicaRoleChange<'a> {
     let own = decide::target_replica(now).ok();
     let start = decide::FailoverSourceAndTarget {

@@ -63,8 +63,8 @@ fn statement_error(error: &PgError) -> Fault {
     super::sql::fault(error)
 }
 
-/// Builds the result data that describes a server whose WAL ends at `end`. A later promotion step uses it as a
-/// [`NoDataLossProof`].
+/// Builds the result data for a server whose WAL ends at the LSN `end`. A later promotion step uses this data to check
+/// that no commit is lost; see [`NoDataLossProof`].
 fn wal_end_json(server: &LocalPgServer, status: &LocalPgServerStatus, role: &str, end: Option<Lsn>) -> Value {
     let timeline = server.timeline(&status.control);
     json!({ "role": role, "system": status.control.system.to_string(), "timeline": timeline, "wal": end.map(|end| end.0) })

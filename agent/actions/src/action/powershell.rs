@@ -115,8 +115,8 @@ impl CmdletCheck {
         let description = format!("{} returned {}", format_cmdlet(&self.cmdlet), truncate(&result.to_string()));
         let scope = ExpressionScope::from([("result".to_owned(), result.clone())]);
         let holds = self.expect.holds(&scope).map_err(|error| {
-            let message = format!("cannot evaluate the step's expect expression: {error}; {description}");
-            Fault::new("BTN-0554", message, "Correct the expect expression, or check what the cmdlet returns.")
+            let message = format!("cannot evaluate the step's \"expect\" expression: {error}; {description}");
+            Fault::new("BTN-0554", message, "Correct the \"expect\" expression, or check what the cmdlet returns.")
         });
         Ok(CmdletCheckResult { result, description, holds })
     }
@@ -144,7 +144,8 @@ impl HostAction for PowershellAction {
                 Ok(DryRunObservation::Differs { change: format!("{} ({description})", format_cmdlet(&self.cmdlet)) })
             }
             // The `expect` expression could not be evaluated, for example because some cmdlet versions do not report
-            // the value that they set. A step marked as repeatable is safe to run anyway.
+            // the value that they set. The step is marked as repeatable, so report an unknown state instead of an error
+            // and let it run.
             Err(fault) if self.repeatable && !self.is_check_only => {
                 Ok(DryRunObservation::CannotTell { why: fault.message })
             }
@@ -158,8 +159,8 @@ impl HostAction for PowershellAction {
             if holds? {
                 return Ok(ActionEffect { summary: description, data: result, changed: Some(false) });
             }
-            let remedy =
-                "Fix the state with the product's own tools or correct the step's expect, then retry the step.";
+            let remedy = "Fix the state with the application's own tools or correct the step's \"expect\" \
+                 expression, then retry the step.";
             return Err(Fault::new("BTN-0570", query.describe_mismatch(&description), remedy).into());
         }
         context.progress(format_cmdlet(&self.cmdlet), None);
@@ -172,8 +173,8 @@ impl HostAction for PowershellAction {
         Ok(ActionEffect { summary: format!("{} succeeded", format_cmdlet(&self.cmdlet)), data: result, changed: None })
     }
 
-    /// The action can be retried if it has a `get` cmdlet, because an unexpected result from that cmdlet shows that the
-    /// change has not taken effect.
+    /// The action can be retried if it has a `get` cmdlet, because that cmdlet shows whether the earlier attempt took
+    /// effect.
     fn repeatable(&self) -> bool {
         self.repeatable || self.get.is_some()
     }
@@ -250,7 +251,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cmdlet_is_retried_without_check_only_if_marked_idempotent() {
+    fn cmdlet_without_get_is_retried_only_if_marked_repeatable() {
         let flags = [false, true].map(|repeatable| {
             let params = json!({ "shell": "/opt/pwsh", "run": { "cmdlet": "Set-X" }, "repeatable": repeatable });
             let call = crate::action::test_support::action("exec.powershell", params);

@@ -36,7 +36,7 @@ const SYSTEMD_QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 /// may be missed.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
-/// The advice shown in an error when a process matches a component's status probe but may belong to another service.
+/// The advice to show when a process matches the probe that checks a service, but may belong to a different service.
 pub const AMBIGUOUS_PROCESS_REMEDY: &str = "If the process belongs to another service, add user or arguments_contain to the probe. Otherwise stop \
      it on the host.";
 
@@ -217,7 +217,8 @@ async fn terminate_all(
         progress(format!("sending SIGKILL to {}, which did not exit within {} of SIGTERM", process.info, stop.grace));
         process.signal(Signal::KILL).map_err(|error| cannot_terminate_fault(&process.info, &error.to_string()))?;
     }
-    // The wait after SIGKILL ignores the task's deadline, so that the operator learns which processes were killed.
+    // Wait for the processes to exit even if the task's deadline has passed, so that the result can list which ones
+    // were killed.
     let killed = Instant::now() + KILL_TIMEOUT;
     for process in survivors {
         if !exits_by(&process, killed).await {
@@ -231,8 +232,8 @@ async fn terminate_all(
     Ok(())
 }
 
-/// The systemd service units that own the processes to be stopped. They are checked because systemd may restart a unit
-/// later than the `settle` time for which `process.stop` watches for restarts.
+/// The systemd service units that own the processes to be stopped. `process.stop` watches for restarts only during the
+/// `settle` time, and systemd may restart a unit later than that. The action therefore asks systemd directly.
 struct OwningSystemdUnits {
     systemd: SystemdManager,
     units: BTreeMap<String, Vec<ProcessInfo>>,
@@ -362,7 +363,7 @@ pub(crate) fn bad_selector(error: ProcessSelectorError) -> Fault {
         ProcessSelectorError::Empty => Fault::new(
             "BTN-0511",
             format!("invalid process selector: {error}."),
-            "Set program, arguments_contain or user.",
+            "Set \"program\", \"arguments_contain\" or \"user\" in the step.",
         ),
         ProcessSelectorError::NoSuchUser(_) => Fault::new(
             "BTN-0516",
@@ -400,7 +401,8 @@ async fn respawned(restarted: &ProcessInfo, stop: &ProcessStopParams) -> Fault {
             short_command_line(restarted),
             stop.settle
         ),
-        "List the process that restarts it under watchdogs, or stop that service first, then retry the step.",
+        "Add the program that restarts it to the step's \"watchdogs\" list, or stop that program's service \
+         first. Then retry the step.",
     )
 }
 
@@ -433,8 +435,8 @@ impl HostAction for ProcessStopParams {
     }
 
     async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
-        // Check systemd's restart policy only when running a runbook step. When the agent stops a process to fence the
-        // host, it skips this check and terminates the process again after each restart.
+        // Check systemd's restart policy only in a runbook step. When the agent is fencing the host, it skips the check
+        // and simply terminates the process again whenever it restarts.
         let units = match context.task() {
             Some(_) => {
                 timeout(SYSTEMD_QUERY_TIMEOUT, OwningSystemdUnits::find(self, context.host())).await.ok().flatten()
@@ -456,8 +458,8 @@ impl HostAction for ProcessStopParams {
                 };
                 return Err(ActionFailure::UnknownOutcome(Fault::new(
                     "BTN-0517",
-                    format!("the step timed out before {} was confirmed stopped; {process}.", describe_selector(&self.selector())),
-                    "Set the step's timeout above the sum of grace and settle, then retry it.",
+                    format!("the step timed out before process {} was confirmed stopped; {process}.", describe_selector(&self.selector())),
+                    "Set the step's timeout higher than \"grace\" plus \"settle\", then retry the step.",
                 )));
             }
         };

@@ -100,7 +100,7 @@ impl HostAction for HostResourcesParams {
         match &self.path {
             None if self.free.is_some() => Err(Fault::new(
                 "BTN-0498",
-                "invalid host.room step: the parameter free is set without path.",
+                "invalid host.room step: the parameter \"free\" is set without \"path\".",
                 "Set path.",
             )),
             Some(path) if !paths::is_absolute(path) => {

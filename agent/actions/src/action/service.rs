@@ -121,8 +121,8 @@ impl ServiceAction {
         services::manager(&self.manager, context).await
     }
 
-    /// Returns why the service is not ready: the services in `ready.services` that are down, or the readiness probe's
-    /// result. Returns `None` if the service is ready.
+    /// Returns why the service is not ready, or `None` if it is ready. Either a service listed in `ready.services` is
+    /// down, or the readiness probe did not pass.
     async fn not_ready_reason(&self, manager: &dyn ServiceManager, context: &ActionContext) -> Option<String> {
         let ready = self.ready.as_ref()?;
         let mut down = Vec::new();
@@ -165,7 +165,7 @@ impl ServiceAction {
         ))
     }
 
-    /// Starts the service. Returns a note if it leaves no process to monitor, as a one-shot service does.
+    /// Starts the service. Returns a note for the operator if no process keeps running, as with a one-shot service.
     async fn start(
         &self,
         manager: &dyn ServiceManager,
@@ -258,8 +258,8 @@ impl ServiceAction {
         let _ = self.stop_marker_path(context).map(fs::remove_file);
     }
 
-    /// Whether this task undoes a `service.stop` that was interrupted, so that the service may still be about to exit.
-    /// An init script reports such a service as running, whereas systemd reports the pending stop.
+    /// Whether this task undoes an interrupted `service.stop`, and the service may still be shutting down. This matters
+    /// for init scripts, which report such a service as running. systemd shows that a stop is pending.
     async fn has_interrupted_stop(
         &self,
         state: &ManagedServiceState,
@@ -414,8 +414,9 @@ impl ServiceAction {
                 return Err(self.not_found_fault(&detail));
             }
             (DesiredServiceState::Running, state) => {
-                // If systemd would currently refuse to start the service on this host, mention that in the planned
-                // change instead of failing. The host may become primary before the step runs.
+                // If systemd would refuse to start the service on this host right now, say so in the dry run's output
+                // instead of failing. The service may be allowed to start by the time the step runs, because the host
+                // may be primary by then.
                 let denial_reason = manager.start_denial_reason(name, context).await.ok().flatten();
                 let until = denial_reason.map(|reason| {
                     format!("; systemd starts it only on a host where it is allowed to run, and currently {reason}")

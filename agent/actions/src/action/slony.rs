@@ -2,8 +2,8 @@
 //! on, with sources.
 //!
 //! Every action is idempotent. Before it changes anything, it reads the state of both nodes and verifies the direction
-//! of replication. No action relies solely on a process that appears to be running, on the vendor's verification query,
-//! or on an earlier step's result.
+//! of replication. None of the following is trusted on its own: a running process, the verification query from the
+//! Horizon DaaS manual, or an earlier step's result.
 
 use baton_model::{
     action::slony::{SlonyCaughtUpParams, SlonyOriginParams, SlonyStateParams},
@@ -81,8 +81,8 @@ fn check_origin_is_primary(origin: &str, primary: &str) -> Result<(), Fault> {
     Err(Fault::new(
         "BTN-0740",
         message,
-        "Use the primary as origin. If the recorded primary is wrong, correct it first; \"baton status \
-         GROUP\" shows it.",
+        "Use the primary as the Slony origin. \"baton status GROUP\" shows which host is recorded as the \
+         primary. If that is wrong, correct it first.",
     ))
 }
 
@@ -264,8 +264,8 @@ impl HostAction for SlonyCaughtUpParams {
             ));
             synced.push(pair);
         }
-        // Check for unreplicated tables only after all databases have caught up. If the operator continues the failover
-        // despite that error, the subscriber then has the replicated rows of every database.
+        // Check for unreplicated tables only after all databases have caught up. If this check fails and the operator
+        // continues the failover anyway, the subscriber at least has all replicated rows.
         for pair in synced {
             pair.check_coverage().await?;
         }

@@ -130,8 +130,9 @@ impl HostAction for SqlExecParams {
         self.unless.iter().try_for_each(|unless| read_only::reject_irreversible(self.connection.kind, &unless.sql))?;
         let mut session = SqlSession::open(&self.connection, context).await?;
         if let Some(unless) = &self.unless {
-            // Take an advisory lock, which waits for any session left by a killed agent to close. That session's COMMIT
-            // may still be in progress, and the step's `unless` query can only show afterwards whether it succeeded.
+            // Take an advisory lock before running the `unless` query. A killed agent may have left a session whose
+            // COMMIT is still in progress. The lock waits for that session to close, so that the query sees whether the
+            // COMMIT succeeded.
             session.acquire_lock(self.lock_key(), self.lock_timeout).await?;
             if evaluate_unless(&mut session, unless).await? {
                 let summary = format!("{}: `unless` is already true: {}", session.label(), unless.sql);
@@ -154,7 +155,8 @@ impl HostAction for SqlExecParams {
                 return Err(Fault::new(
                     "BTN-0720",
                     message,
-                    "Check the statement's parameters: a wrong name matches no rows without raising an SQL error.",
+                    "Check the statement's parameters. A misspelled value matches no rows, but does not \
+                     raise an SQL error.",
                 )
                 .into());
             }
@@ -180,11 +182,11 @@ impl HostAction for SqlExecParams {
     }
 }
 
-trait AdvisoryLockKey {
+trait ComputeAdvisoryLockKey {
     fn lock_key(&self) -> i64;
 }
 
-impl AdvisoryLockKey for SqlExecParams {
+impl ComputeAdvisoryLockKey for SqlExecParams {
     /// An advisory lock key derived from the statements.
     fn lock_key(&self) -> i64 {
         let digest = baton_model::digest::Digest::of(&(&self.statements, &self.unless)).0;
@@ -263,8 +265,8 @@ impl HostAction for SqlQueryParams {
         Ok(match rows_match(expectation.as_ref(), &found) {
             Ok(true) => DryRunObservation::InPlace { note: format!("{} rows, as expected", found.len()) },
             Ok(false) => DryRunObservation::Differs { change: describe_mismatch(self, &found) },
-            // If the step sets `wait`, report a difference instead of an error, because a real run keeps polling until
-            // the `expect` expression can be evaluated.
+            // The `expect` expression cannot be evaluated yet. If the step sets `wait`, a real run would keep polling,
+            // so the dry run reports the condition as unmet instead of failing.
             Err(fault) if self.wait => DryRunObservation::Differs { change: fault.message },
             Err(fault) => return Err(fault),
         })
@@ -296,8 +298,8 @@ impl HostAction for SqlQueryParams {
                 Ok(found) => match rows_match(expectation.as_ref(), &found) {
                     Ok(true) => return Ok(self.build_effect(found)),
                     Ok(false) => {
-                        let remedy = "Bring the server into the expected state or correct the step's expect, then retry \
-                         the step.";
+                        let remedy = "Bring the server into the expected state or correct the step's `expect` \
+                         expression, then retry the step.";
                         Fault::new("BTN-0723", describe_mismatch(self, &found), remedy)
                     }
                     // Keep waiting: the `expect` expression may become evaluable once the query returns a row.

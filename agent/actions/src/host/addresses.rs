@@ -27,8 +27,8 @@ fn source_address(address: SocketAddr) -> Option<IpAddr> {
     socket.local_addr().ok().map(|own| own.ip())
 }
 
-/// Whether `address` belongs to this host. `source` is the local address used to reach it, which for one of the host's
-/// own addresses is that same address.
+/// Whether `address` belongs to this host. `source` is the local address from which this host would connect to
+/// `address`. The two are equal if `address` is local.
 fn is_own(address: IpAddr, source: Option<IpAddr>) -> bool {
     address.is_loopback() || address.is_unspecified() || source == Some(address)
 }

@@ -112,8 +112,8 @@ pub fn hung_path_fault(error: &io::Error, message: &str) -> Option<Fault> {
     (error.kind() == io::ErrorKind::TimedOut).then(|| Fault::new("BTN-0467", message, HUNG_PATH_REMEDY))
 }
 
-/// Returns how long an I/O call may make no progress before it counts as hung, for a caller that has `time` left. The
-/// result is a third of `time`, so that the rest remains for later work.
+/// Returns how long an I/O call may make no progress before it counts as hung. `time` is the caller's remaining time.
+/// The result is about a third of that, so that the rest remains for later work.
 pub fn io_timeout(time: Duration) -> Duration {
     (time / 3).clamp(IO_TIMEOUT_MIN, IO_TIMEOUT)
 }
@@ -132,15 +132,15 @@ pub async fn run_blocking_call<T: Send + 'static>(
     run_and_keep_thread(stall_timeout, until, call).await
 }
 
-/// Like [`run_blocking_call`], for a call that can skip hung paths. The call is retried after each hang, and then gets an error from
-/// [`BlockingCallHandle::enter`] for that path.
+/// Like [`run_blocking_call`], but restarts the call each time it hangs on a path. On the next attempt,
+/// [`BlockingCallHandle::enter`] fails for that path, so the call can skip it.
 pub async fn run_skipping_hung_paths<T: Send + 'static>(
     stall_timeout: Duration,
     call: impl Fn(&BlockingCallHandle) -> T + Clone + Send + 'static,
 ) -> Result<T, BlockingCallError> {
     loop {
         match run_blocking_call(stall_timeout, call.clone()).await {
-            // The hung call is now registered, so the retry skips that path.
+            // The hung attempt stays in `CALLS`, so the next attempt knows to skip that path.
             Err(BlockingCallError::Hung(_)) => {}
             result => return result,
         }
@@ -255,8 +255,8 @@ pub struct BlockingCallHandle {
 impl BlockingCallHandle {
     /// Records that the call is about to access `target`, or has made progress on it.
     ///
-    /// Fails with `TimedOut` if an earlier call has been hung on that path for this call's timeout. Fails with another
-    /// error if the caller has stopped waiting.
+    /// Fails with `TimedOut` if another call is already stuck on that path, and has been for at least this call's
+    /// `stall_timeout`. Fails with a different error if the caller has stopped waiting.
     pub fn enter(&self, target: &Path) -> io::Result<()> {
         self.enter_path(target, false)
     }

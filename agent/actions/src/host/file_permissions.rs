@@ -36,18 +36,18 @@ impl fmt::Display for InsecureFileWarning {
     }
 }
 
-/// Returns the reason why an untrusted user can modify this file or directory, if any. Root, the agent's user and
-/// `besides` are trusted.
+/// Returns the reason why an untrusted user can modify this file or directory, if any. The trusted users are root, the
+/// agent's user, and the uid in `besides`.
 ///
-/// If `new` is true, a directory must also not let untrusted users add files.
+/// If `new` is true, it also counts if untrusted users can only add files to the directory, as in a sticky directory.
 pub fn untrusted_write_access(metadata: &Metadata, new: bool, besides: Option<u32>) -> Option<String> {
     let (user, group) = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
     let is_own = [0, user].contains(&metadata.uid());
     if !is_own && Some(metadata.uid()) != besides {
         return Some(format!("is owned by user {}", metadata.uid()));
     }
-    // In a sticky directory, users cannot replace each other's files. A symlink's own mode is irrelevant: it is
-    // replaced through its directory.
+    // Two cases are safe despite their mode. In a sticky directory, users cannot replace each other's files. And a
+    // symlink can be replaced only by a user who can write to its directory.
     if metadata.is_symlink() || metadata.is_dir() && !new && metadata.mode() & STICKY != 0 {
         return None;
     }

@@ -49,7 +49,7 @@ pub fn is_same_path(one: &Path, other: &Path) -> bool {
     one == other || (!CASE_SENSITIVE && is_same(&one.to_string_lossy(), &other.to_string_lossy()))
 }
 
-/// Whether the program is below the directory. The paths are compared as written.
+/// Whether the path `program` is inside `directory`. Symlinks are not resolved.
 pub fn is_ancestor(directory: &str, program: &str) -> bool {
     is_normal(Path::new(directory)) && is_normal(Path::new(program)) && Path::new(program).starts_with(directory)
 }

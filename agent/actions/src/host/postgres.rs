@@ -302,7 +302,8 @@ impl PgSession {
     fn classify(&self, error: &tokio_postgres::Error) -> PgError {
         let target = self.label.clone();
         match error.as_db_error() {
-            // The server closes the session with these codes, so the current statement may or may not have committed.
+            // These codes mean that the server terminated the session, so the current statement may or may not have
+            // committed.
             Some(db_error) if [SqlState::ADMIN_SHUTDOWN, SqlState::CRASH_SHUTDOWN].contains(db_error.code()) => {
                 PgError::Broken { target, reason: db_error.message().to_owned() }
             }

@@ -94,7 +94,7 @@ pub struct LocalPgServerStatus {
     pub processes: Vec<ProcessInfo>,
     /// Whether `standby.signal` exists.
     pub has_standby_signal: bool,
-    /// The content of [`PROMOTION_MARKER_FILE`].
+    /// The pid and start time of the postmaster that was asked to promote, as read from [`PROMOTION_MARKER_FILE`].
     promoted: Option<String>,
     lock: PostmasterPidFile,
 }
@@ -188,8 +188,10 @@ impl LocalPgServerStatus {
         matches!(self.control.state, PgControlState::StoppedInRecovery | PgControlState::InRecovery)
     }
 
-    /// Returns an LSN just past the start of the last WAL record, or `None` unless the server is a cleanly shut down
-    /// primary. Only then is the last checkpoint known to be the last record.
+    /// Returns the start LSN of the last WAL record plus one, so a standby that reaches it has replayed all WAL.
+    ///
+    /// Returns `None` unless the server is a cleanly shut down primary. Only then is the last checkpoint known to be
+    /// the last record.
     pub fn wal_end(&self) -> Option<Lsn> {
         let is_known = self.mode() == PgServerMode::Down && self.control.state == PgControlState::Stopped;
         is_known.then(|| Lsn(self.control.checkpoint.0 + 1))
@@ -241,7 +243,8 @@ impl LocalPgServer {
             Fault::new(
                 "BTN-0830",
                 message,
-                "Set server to a cluster as pg_lsclusters shows it (such as 15/main), or to { data, service }.",
+                "Set server to a cluster name as pg_lsclusters shows it (such as 15/main), or to a map with \
+                 the keys \"data\" (the data directory) and \"service\".",
             )
         })?;
         if server.version < MIN_SUPPORTED_VERSION {
@@ -266,8 +269,8 @@ impl LocalPgServer {
             return Err(Fault::new("BTN-0831", message, "Run the agent as root, or as that user."));
         }
         let snapshot = self.read_snapshot(io_timeout).await?;
-        // A standby that started between the read of its files and the read of its processes appears to have no
-        // postmaster. It would count as writable and be killed, so read its state again.
+        // If a standby starts after its files are read but before its processes are listed, it appears to have no
+        // postmaster. It would then count as writable and be killed. Read the state again in that case.
         let may_be_new =
             snapshot.has_standby_signal && snapshot.mode() == PgServerMode::Writable && snapshot.postmaster().is_none();
         if may_be_new { self.read_snapshot(io_timeout).await } else { Ok(snapshot) }
@@ -414,8 +417,8 @@ impl LocalPgServer {
 
     /// The server's `postgresql.conf` in Debian's configuration directory, or `None` if there is none.
     pub fn configuration(&self) -> Option<PathBuf> {
-        // A server not managed by Debian's tools is named by its absolute data directory, so `join` returns that
-        // directory.
+        // On hosts without Debian's tools, `name` is the absolute path of the data directory. `join` then discards the
+        // Debian prefix, so the file is looked up in the data directory.
         Some(Path::new(DEBIAN_CONFIG_ROOT).join(&self.name).join("postgresql.conf")).filter(|file| file.is_file())
     }
 
@@ -433,8 +436,9 @@ impl LocalPgServer {
     }
 
     /// Restores this server's own configuration files, certificate and key after it was cloned from another server.
-    /// `from` is the previous data directory, and `to` is the cloned one. Symlinks in `to` are left alone, because
-    /// cloning does not copy symlinks and they therefore belong to this server.
+    /// `from` is the previous data directory, and `to` is the cloned one.
+    ///
+    /// Symlinks in `to` are left alone. Cloning does not copy symlinks, so they already belong to this server.
     pub fn copy_host_specific_files(&self, from: &Path, to: &Path) -> Result<(), Fault> {
         for name in HOST_SPECIFIC_FILES.into_iter().filter(|name| !to.join(name).is_symlink()) {
             let restored = match fs::read(from.join(name)) {

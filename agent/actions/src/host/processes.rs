@@ -117,8 +117,8 @@ impl ProcessInfo {
         let cwd = || table::working_directory(self.pid).unwrap_or_default();
         let script = self.script().map(|script| cwd().join(script)).filter(|script| script.is_absolute());
         let script = script.and_then(|script| real_path(&script, enter).ok()).filter(|script| {
-            // Keep the script's path unless it is known not to exist, which means that the argument was not a script. A
-            // path on an unresponsive network share may still exist.
+            // If the path does not exist, the argument was not a script, so drop it. Keep the path after any other
+            // error, because it may be on an unresponsive network share.
             let metadata = enter(script).and_then(|()| script.symlink_metadata());
             !metadata.is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
         });
@@ -142,8 +142,8 @@ impl ProcessInfo {
                 paths::is_same(name, program)
                     || resolved_path.is_some_and(|real| paths::is_same_path(real, Path::new(name)))
             }
-            // Match by name against the executable as well as the arguments, because a process can change its own name.
-            // Examples are `postgres: checkpointer` and a login shell's `-bash`.
+            // Compare the name with the executable's file name, and not only with the arguments, because a process can
+            // rewrite its arguments. Examples are `postgres: checkpointer` and a login shell's `-bash`.
             false => paths::is_same(paths::program_name(paths::last_component(name)), paths::program_name(program)),
         })
     }
@@ -172,8 +172,8 @@ impl ProcessMatches {
         (self.matching.is_empty() && !reasons.is_empty()).then(|| reasons.join("; "))
     }
 
-    /// Returns a message if every matching process runs in a container. Baton then cannot tell whether the selector
-    /// refers to one of them or the host's process has stopped.
+    /// Returns a message if all matching processes run in containers. This result is ambiguous: one of them may be the
+    /// intended process, or they may be unrelated and the intended process has stopped.
     pub fn container_uncertainty(&self) -> Option<String> {
         // Name only the first process in the message, because a server's child processes all look the same.
         let process = self.in_containers.first().filter(|_| self.matching.is_empty())?;
@@ -224,8 +224,8 @@ pub async fn all() -> Result<Vec<ProcessInfo>, BlockingCallError> {
     scan_processes(scan).await
 }
 
-/// Runs a scan of the process table, skipping processes whose /proc files hang. After the first hung process, the
-/// others are checked concurrently, because a server blocked on a dead network share may have a hundred hung processes.
+/// Scans the process table, skipping processes whose /proc files hang. Once one process hangs, all others are tested
+/// concurrently. Waiting for each in turn would be too slow, because a dead network share can hang a hundred processes.
 async fn scan_processes<T: Send + 'static>(
     scan: impl Fn(&BlockingCallHandle) -> io::Result<T> + Clone + Send + 'static,
 ) -> Result<T, BlockingCallError> {

@@ -47,8 +47,8 @@ pub mod session;
 pub use launch::{DEFAULT_PATH, bind_to_agent, detach};
 pub use session::ProgramSession;
 
-/// The error code for a killed program that left some of its processes running. Those processes may still change the
-/// host, so checking the host's state cannot show whether the action took effect.
+/// The error code for a program that was killed, but some of whose processes survived. The survivors may still change
+/// the host, so a check of the host cannot prove whether the action took effect.
 pub const KILL_INCOMPLETE: &str = "BTN-0469";
 /// Error code for a killed program whose processes have all exited. The coordinators check for this code.
 pub const ALL_KILLED: &str = baton_model::error_code::PROCESS_TREE_KILLED;
@@ -90,8 +90,8 @@ pub enum OutputCaptureMode {
 /// Maximum bytes captured per stream.
 pub const CAPTURE_BYTES_MAX: usize = 1 << 20;
 
-/// The number of trailing bytes of captured output that are searched for the last line. It is twice the maximum secret
-/// length, so that a secret in that line is fully redacted.
+/// How many bytes at the end of the captured output are searched for the last line. The value is twice the maximum
+/// length of a secret, so that a secret in that line can be redacted in full.
 const TAIL_BYTES_MAX: usize = 2 * SECRET_BYTES_MAX;
 
 /// The exit status and output of a program that exited on its own.
@@ -129,8 +129,9 @@ impl ProgramOutput {
         let captured = [&self.stdout, &self.stderr].into_iter().find_map(|bytes| last_line_of(bytes, context));
         captured.or_else(|| self.last_output_line.clone())
     }
-    /// Formats the last captured line and its stream as a suffix for the exit status: `, "ERR …" on standard error`.
-    /// Prefers standard error after a failure, and standard output otherwise.
+    /// Returns the last captured line, quoted, for appending to the exit status in a message. Example: `, "ERR …" on
+    /// standard error`. If the program failed, the line is taken from standard error first, and otherwise from standard
+    /// output first.
     pub fn quoted_last_line(&self, context: &ActionContext) -> String {
         let (out, err) = ((&self.stdout, ""), (&self.stderr, " on standard error"));
         let order = if self.is_success() { [out, err] } else { [err, out] };
@@ -313,9 +314,9 @@ impl ProgramSpec {
         Ok(ProgramOutput { status, stdout: captured, stderr: captured_stderr, last_output_line: last_line })
     }
 
-    /// Starts the program on its own thread, because the program's files may be on an unresponsive network share. The
-    /// thread stays alive as long as the program does, because the kernel kills the program when its parent thread
-    /// exits (see [`ProgramSpec::command`]).
+    /// Starts the program from a dedicated thread, because the start blocks if the program's files are on a hung
+    /// network share. The thread must live as long as the program, because the kernel kills the program when its parent
+    /// thread exits (see [`ProgramSpec::command`]).
     async fn start(&self, context: &ActionContext, until: mpsc::Receiver<()>) -> Result<Child, ProgramError> {
         let account = match &self.user {
             None => None,
@@ -333,7 +334,7 @@ impl ProgramSpec {
         let runtime = runtime::Handle::current();
         let start = move |call: &BlockingCallHandle| {
             // Access the working directory and the program file before spawning. If they are on a hung network share,
-            // the call then blocks before any process exists.
+            // this thread then blocks here, before a child process exists.
             for path in directory.iter().chain([&program]) {
                 call.enter(path)?;
                 if path.metadata().is_ok_and(|found| found.is_file()) {
@@ -383,7 +384,8 @@ impl ProgramSpec {
     }
 }
 
-/// Fails if the program definitely cannot be started. An unresponsive network share is not a failure.
+/// Checks that the program exists and is executable. If the check itself is inconclusive, for example because a network
+/// share hangs, it returns `Ok`.
 pub async fn check_executable(program: &str, timeout: Duration) -> Result<(), Fault> {
     let path = PathBuf::from(program);
     let check = move |call: &BlockingCallHandle| call.enter(&path).and_then(|()| launch::is_executable(&path));

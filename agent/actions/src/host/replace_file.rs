@@ -1,9 +1,9 @@
-//! Replaces a file atomically through a directory handle that is opened once, so that the file that was read is the one
-//! replaced.
+//! Replaces a file atomically. The directory is opened once and used for both the read and the write, so that both
+//! refer to the same file.
 //!
-//! The order of system calls matters. Owner, ACLs and labels are set before the new file is renamed into place.
-//! Symlinks are never followed, because the directory's owner could add one after the policy check. A file that others
-//! may be reading is never modified in place.
+//! The order of system calls matters. Owner, ACLs and security labels are set before the new file is renamed into
+//! place. Symlinks are never followed, because the directory's owner could add one after the agent's policy has
+//! approved the path. A file that others may be reading is never modified in place.
 
 use std::{ffi::OsString, io};
 

@@ -1,6 +1,7 @@
-//! The service managers of this host: they report a service's state and start or stop it. systemd, SysV scripts and a
-//! product's own commands share one interface. An accepted request does not prove its effect, so callers check the
-//! state afterwards.
+//! The interface to this host's service managers, which report a service's state and start or stop it. It is
+//! implemented for systemd, SysV scripts and custom commands.
+//!
+//! A manager may accept a start or stop request that then has no effect, so callers check the state afterwards.
 
 use async_trait::async_trait;
 use baton_model::action::service::ServiceManagerSpec;
@@ -29,8 +30,8 @@ use scripts::CustomCommandServiceManager;
 pub enum ManagedServiceState {
     Running(String),
     Stopped(String),
-    /// The service was started and has no process of its own. It is unknown whether the programs that it started are
-    /// still running.
+    /// The service was started, but its start command has exited, as in systemd's "active (exited)". It is unknown
+    /// whether the programs that the command launched are still running.
     Exited(String),
     /// The service should have running processes, but the service manager sees none. They have died, or the manager has
     /// lost track of them.
@@ -76,8 +77,8 @@ impl ManagedServiceState {
 pub enum ServiceStartOutcome {
     /// The service should keep running; its state shows whether it does.
     LongRunning,
-    /// Like `LongRunning`, but the manager confirms that the service has started, so a stopped state means that it has
-    /// exited.
+    /// The service should keep running, and the manager has confirmed that it started. If it is later reported as
+    /// stopped, it has exited and is not merely slow to start.
     Started,
     /// The service ran to completion successfully.
     Completed(String),
@@ -86,8 +87,8 @@ pub enum ServiceStartOutcome {
 #[async_trait]
 pub trait ServiceManager: Send + Sync {
     async fn state(&self, name: &str, context: &ActionContext) -> Result<ManagedServiceState, Fault>;
-    /// Returns the service's state, and whether that state is certain because the manager tracks the service's
-    /// processes. The result of a status script is never certain.
+    /// Returns the service's state, and a flag that says whether the state is certain. The flag is true if the manager
+    /// tracks the service's processes, and always false if the state comes from a status script.
     async fn state_with_certainty(
         &self,
         name: &str,
@@ -103,8 +104,8 @@ pub trait ServiceManager: Send + Sync {
     async fn leftover_processes(&self, _name: &str, _context: &ActionContext) -> Result<Vec<String>, Fault> {
         Ok(Vec::new())
     }
-    /// Returns why systemd would currently refuse to start the service. Returns `None` if the start is allowed or needs
-    /// no permission from this agent.
+    /// If the service needs this agent's permission to start and the agent currently denies it, returns the reason.
+    /// systemd would refuse to start such a service. Otherwise returns `None`.
     async fn start_denial_reason(&self, _name: &str, _context: &ActionContext) -> Result<Option<String>, Fault> {
         Ok(None)
     }

@@ -4,8 +4,8 @@
 //! session in the middle of a failover. When a task is cancelled, the session sends a TDS attention signal to cancel
 //! the statement.
 //!
-//! A session verifies the instance: it rejects an unexpected server name and does not follow a listener's redirection.
-//! Passwords never appear in messages.
+//! A session must reach exactly the instance that was asked for. It fails if the server reports a different name, or if
+//! a listener redirects the connection. Passwords never appear in messages.
 
 use std::{fmt, path::Path, time::Duration};
 
@@ -200,8 +200,8 @@ impl SqlServerSession {
         if plaintext_fallback::is_needed(target) {
             return Self::connect(&clear, limits, deadline).await;
         }
-        // Try twice before concluding that the server shares no cipher with the agent. A server that is starting or
-        // stopping closes the connection in the same way.
+        // A server that shares no cipher with the agent closes the connection during the handshake. So does a server
+        // that is starting or stopping, so try twice before falling back to plaintext.
         for _ in 0..2 {
             match Self::connect(target, limits, deadline).await {
                 Err(SqlServerError::Handshake { .. }) => {}

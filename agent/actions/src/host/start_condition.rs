@@ -19,9 +19,10 @@ pub type StartPermitKey = (GroupName, ComponentName);
 /// Creates and removes the start permit files.
 #[async_trait]
 pub trait StartPermitProvider: fmt::Debug + Send + Sync {
-    /// Maps a host path to the path under which this process sees it.
+    /// Converts a path as written in a systemd unit to the path at which this process can access the same file.
     fn local_path(&self, path: &str) -> PathBuf;
-    /// Returns why a component may not start here; `None` if it may, now or shortly.
+    /// Returns the reason why a component may not start on this host. Returns `None` if it may start now, or will be
+    /// allowed to soon.
     fn denial_reason(&self, key: &StartPermitKey) -> Option<String>;
     /// Waits until the component's start permit file exists, or returns the reason why the component may not start.
     /// Used for systemd units that check that file.

@@ -1,8 +1,9 @@
 //! TLS client for connecting to managed components, such as an HTTP endpoint or a PostgreSQL server. It decides which
 //! certificates are accepted and explains rejections.
 //!
-//! Managed components may use TLS 1.2, a private CA or a self-signed certificate, none of which Baton's own connections
-//! (`platform/src/tls.rs`) accept. After a certificate is rejected, the client never retries without verification.
+//! It is more permissive than the TLS between Baton's own processes (`platform/src/tls.rs`): a managed component may
+//! use TLS 1.2, its own private CA or a self-signed certificate. After a certificate is rejected, the client never
+//! retries without verification.
 
 use std::{
     io,
@@ -62,8 +63,8 @@ pub struct TlsTrustConfig {
 }
 
 impl TlsTrustConfig {
-    /// Accepts certificates signed by a CA in this file, or contained in the file themselves. Returns an error if the
-    /// file cannot be used.
+    /// Accepts a server certificate if it is signed by a CA in this file, or is itself in the file. Returns an error if
+    /// the file cannot be used.
     pub async fn from_ca_file(ca_file: &str) -> Result<Self, String> {
         let text = blocking::read(Path::new(ca_file)).await.map_err(|error| error.to_string())?;
         let CaBundle { roots, certificates } = parse_ca_bundle(&text)?;
@@ -150,8 +151,9 @@ impl ServerCertVerifier for CertificateVerifier {
         let Some(inner) = &self.inner else { return Ok(ServerCertVerified::assertion()) };
         let verified = inner.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now);
         let verified = verified.or_else(|error| match error {
-            // Like OpenSSL and curl, accept a certificate that is itself in the file: "openssl req -x509" creates a CA
-            // certificate that a server uses directly. Its validity period was already checked.
+            // Accept a server certificate that is itself listed in the CA file, as OpenSSL and curl do. This is needed
+            // because "openssl req -x509" creates a CA certificate, which servers often use as their own. The validity
+            // period was already checked above.
             Error::InvalidCertificate(reason)
                 if (is_ca_used_as_end_entity(&reason) || is_name_mismatch(&reason)) && self.is_pinned(end_entity) =>
             {

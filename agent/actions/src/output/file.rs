@@ -21,7 +21,8 @@ const FILE_NAME: &str = "output.txt";
 const HEAD_BYTES: u64 = 4 << 20;
 /// Size of a tail segment. One full segment and the current one are retained.
 const SEGMENT_BYTES: u64 = 2 << 20;
-/// File name prefix of a segment, followed by its number. Files with such names cannot be fetched.
+/// File name prefix of an output segment; the segment's number is appended. Files with this prefix cannot be downloaded
+/// from the agent.
 const SEGMENT_PREFIX: &str = ".output-";
 
 pub struct TaskOutputFile {
@@ -30,7 +31,7 @@ pub struct TaskOutputFile {
     /// The size of the output file in bytes.
     bytes: u64,
     hash: Sha256,
-    /// The file already had output when opened: an earlier agent process started the task.
+    /// Whether the file already contained output when it was opened. If so, the task began before the agent restarted.
     pub continued: bool,
     /// The number of bytes received after the file's head was full, including those in tail segments that have since
     /// been deleted.
@@ -56,7 +57,8 @@ impl TaskOutputFile {
             lost: 0,
         };
         if let Some(last) = list_segments(directory)?.into_iter().max() {
-            // An earlier agent process was interrupted while merging the segments into the file.
+            // Segment files remain from before the agent restarted. A merge into the main file may have been
+            // interrupted, so cut that file back to its head.
             output.truncate_to_head()?;
             let segment = append(&output.segment_path(last))?;
             output.overflow_bytes = last * SEGMENT_BYTES + segment.metadata()?.len();
@@ -110,7 +112,8 @@ impl TaskOutputFile {
 
     fn merge_segments(&mut self) -> io::Result<()> {
         if self.overflow_bytes > 0 {
-            // Replace the tail of an earlier attempt's output with the tail of this attempt's output.
+            // If the task ran before, the file may already end with the tail of that attempt's output. Replace it with
+            // this attempt's tail.
             let earlier = self.bytes.saturating_sub(HEAD_BYTES);
             self.truncate_to_head()?;
             let last = (self.overflow_bytes - 1) / SEGMENT_BYTES;

@@ -1,10 +1,11 @@
-//! Lists the environment variables that affect which code a program runs. Only these variables need a policy entry.
+//! Lists the environment variables that affect which code a program runs. Only these variables need an entry in the
+//! agent's policy.
 //!
 //! Shells, the dynamic loader and most interpreters use such variables to load code before an allowed script even
-//! starts. Other variables name a program that a tool starts, or redirect the tool to another server.
+//! starts. Other listed variables make a tool start a different program, or connect to a different server.
 //!
-//! sudo removes most of these variables too. The rest are newer, or belong to tools that admin scripts call. Variables
-//! that only the script itself interprets are not covered.
+//! Most of them are also removed by sudo. The rest are newer than sudo's list, or belong to tools that admin scripts
+//! call. Variables that only a particular script interprets are not listed.
 
 use crate::host::paths;
 

@@ -29,9 +29,9 @@ pub(super) fn lint_policy(file: &PolicyFile, source: &ConfigSource) -> Vec<Strin
     let probes_warning = (!file.probes).then(|| {
         let location = source.location(&["probes"]);
         format!(
-            "BTN-0412 {location}: without \"probes = true\", the probes of a group file can run any program as \
-             the agent's user, regardless of this policy. Add the entries that the agent's log lists for \
-             them, then add that line"
+            "BTN-0412 {location}: without \"probes = true\", the probes of a group file can run any program \
+             as the agent's user, regardless of this policy. The agent's log lists the entries that those \
+             probes need. Add them to the policy, then set \"probes = true\""
         )
     });
     warnings.chain(probes_warning).collect()

@@ -1,7 +1,8 @@
-//! Non-blocking policy checks, for heartbeats, leases and the supervisor. Paths are resolved on separate threads.
+//! Policy checks that never block the caller's thread, so that they cannot delay heartbeats, lease renewals or the
+//! supervisor. Paths are resolved on separate threads.
 //!
-//! A path on an unresponsive network share is checked without resolving it. The action that uses the path then fails
-//! with the error.
+//! If a path is on an unresponsive network share, it is checked as written, without resolving symlinks. The action that
+//! uses the path reports the I/O error later.
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 

@@ -38,8 +38,8 @@ pub enum PolicyRequirement {
     Secret(String),
     /// An environment variable that affects which code the program runs.
     Variable(String),
-    /// A program's `PATH` or `HOME` variable. It needs a policy entry only if the directories that it names are
-    /// insecure. `user` is the user that the program runs as, if not the agent's.
+    /// A program's `PATH` or `HOME` variable. It needs a policy entry only if an untrusted user could write to one of
+    /// its directories. `user` is the user that the program runs as; `None` means the agent's user.
     SearchPath {
         variable: String,
         value: String,
@@ -226,8 +226,8 @@ impl PolicyRequirementList {
         self.command(&check.command());
         check.stdin.iter().for_each(|text| self.text(text));
     }
-    /// Adds the requirement for a process selector's program. If the selector names no program, nothing is added, and
-    /// the policy is checked for each process before any is stopped.
+    /// Adds the policy requirement for the program in a process selector. If the selector names no program, nothing is
+    /// added. The action then checks each matching process against the policy before it stops any of them.
     fn selector(&mut self, selector: &ProcessSelector) {
         self.0.extend(selector.program.clone().map(PolicyRequirement::Process));
     }
@@ -259,8 +259,8 @@ impl PolicyRequirementList {
     }
     fn postgres(&mut self, server: &PgServer) {
         self.0.push(PolicyRequirement::Postgres(server.name().to_owned()));
-        // For a Debian cluster, the service name is derived from the cluster name. For any other installation the
-        // parameters could name any service, so the policy must allow it.
+        // A custom PostgreSQL installation can name any service, so the policy must allow that service too. A Debian
+        // cluster needs no such check, because its service name is derived from the cluster name.
         if let PgServer::Installation(own) = server {
             self.0.push(PolicyRequirement::Service(own.service.clone()));
         }
@@ -283,8 +283,8 @@ impl PolicyRequirementList {
 fn variable(name: &str, text: &TextWithSecrets, user: Option<&str>) -> Option<PolicyRequirement> {
     let seen = environment::effective_name(name);
     Some(match text.plain() {
-        // `PATH` and `HOME` are allowed if the directories they list are safe. They need a policy entry instead if the
-        // value contains a secret, or the variable's name contains `=`.
+        // For `PATH` and `HOME`, check that their directories are safe. That is not possible if the value contains a
+        // secret, or if the name is written like `PATH=x`. The variable must then be listed in the policy.
         Some(value) if search_paths::DIRECTORY_VARIABLES.contains(&name) => PolicyRequirement::SearchPath {
             variable: name.to_owned(),
             value: value.to_owned(),
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn path_and_home_are_checked_by_directory_unless_value_is_secret() {
+    fn path_and_home_require_directory_check_or_policy_entry_if_secret() {
         let secret = json!({ "pieces": [{ "secret": "folders" }] });
         let params = json!({
             "argv": ["/bin/do"], "user": "app", "environment": { "HOME": "/srv/app", "LANG": "C", "PATH": secret },

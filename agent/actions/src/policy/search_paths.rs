@@ -1,9 +1,9 @@
-//! Checks a program's `PATH` and `HOME`. These variables need no policy entry if no untrusted user can put code into
-//! the directories they name.
+//! Checks a program's `PATH` and `HOME`. These variables need no policy entry if their directories are safe, meaning
+//! that no untrusted user can put code there.
 //!
-//! Whether a directory is safe depends on its owner and on whether the policy lets runbooks write to it. Trusted owners
-//! are the host's administrator and the user that the program runs as, which is how Oracle and many other products are
-//! installed.
+//! Safety depends on who owns a directory, and on whether the policy lets runbooks write to it. The host's
+//! administrator is a trusted owner. So is the user that the program runs as, because Oracle and many other products
+//! are installed in directories of that user.
 
 use std::{
     cell::{Cell, LazyCell, RefCell},
@@ -191,12 +191,12 @@ mod tests {
     }
 
     #[test]
-    fn default_or_listed_home_directory_is_always_allowed() {
+    fn home_is_allowed_if_user_default_or_listed_in_policy() {
         let home = |policy: &Policy, value: &str, user: Option<&str>| {
             policy.check_directories_with_hook("HOME", value, user, &allow_any_path).map_err(|fault| fault.code)
         };
-        // The policy lets runbooks write below `/root`, but that directory is still allowed as `HOME` because it is the
-        // program's default home.
+        // `/root` would normally be unsafe here, because the policy lets runbooks write to it. It is still allowed as
+        // `HOME` for a program that runs as root, because it is root's own home directory.
         let closed = policy("paths = ['/root/**']");
         assert_eq!(home(&closed, "/root", Some("root")), Ok(()));
         assert_eq!(home(&closed, "/root", None), Err("BTN-0410".to_owned()));

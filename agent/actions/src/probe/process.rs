@@ -11,9 +11,8 @@ use crate::{
     host::processes::{self, ProcessExitWaiter, ProcessHandle, ProcessInfo, ProcessMatcher},
 };
 
-/// Maximum number of matching processes that are tracked at once, oldest first, because each takes a file descriptor.
-/// If a server has more, [`ProcessProbe::changed`] resolves when the last tracked one has exited. Regular probes
-/// continue regardless.
+/// Maximum number of matching processes to track, because each takes a file descriptor. If more match, the oldest are
+/// tracked, and [`ProcessProbe::changed`] returns once those have exited. Periodic checks are not affected.
 const TRACKED_MAX: usize = 64;
 
 pub(super) struct ProcessProbe {
@@ -22,11 +21,11 @@ pub(super) struct ProcessProbe {
     tracked: Vec<TrackedProcess>,
     /// Whether all tracked processes have exited since the last check.
     all_exited: bool,
-    /// Whether the last tracked process has died. If so, a process whose details cannot be read is not the component,
-    /// because that process already existed before the death.
+    /// Whether all tracked processes have died. If so, a remaining process with unreadable details is not mistaken for
+    /// the component, because it already existed while the component was running.
     died: bool,
-    /// When a matching process was last seen alive on the host, in clock ticks since boot. A containerized process that
-    /// started before this time ran concurrently, so it is not the component.
+    /// When a matching process was last seen alive on the host, in clock ticks since boot. A matching process in a
+    /// container that started before then ran alongside the component, so it must be a different process.
     last_alive_ticks: u64,
     /// At the last check no process matched on the host, although matching processes run in containers.
     is_down_despite_container_match: bool,
@@ -84,8 +83,8 @@ impl ProcessProbe {
         let ran_concurrently = found.in_containers.iter().any(|process| process.started_ticks <= self.last_alive_ticks);
         let container_uncertainty = found.container_uncertainty().filter(|_| !ran_concurrently);
         let mut found = found.matching;
-        // An exiting process no longer matches the selector, because the kernel has released the memory that identifies
-        // it. Keep tracking the process until it has fully exited.
+        // A process that is exiting no longer matches the selector, because its command line can no longer be read.
+        // Keep tracking the process until it has fully exited.
         let unmatched = before.iter().filter(|process| !found.contains(process)).cloned().collect();
         let exiting = processes::filter_exiting(unmatched).await?;
         self.tracked.clear();
@@ -102,8 +101,8 @@ impl ProcessProbe {
                 self.tracked.push(TrackedProcess { exit: handle.exit_waiter(), info: handle.info });
             }
         }
-        // List the live processes before the exiting ones, so that a process that exits in between appears in both
-        // lists instead of in neither.
+        // Collect `alive` before `gone`. A process that exits between the two lines then appears in both lists, instead
+        // of in neither.
         let alive: Vec<&ProcessInfo> = found.iter().filter(|process| process.is_alive()).collect();
         let gone: Vec<&ProcessInfo> = before.iter().filter(|process| !process.is_alive()).collect();
         self.died = alive.is_empty() && (self.died || !gone.is_empty());

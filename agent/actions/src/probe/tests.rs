@@ -148,7 +148,7 @@ async fn exiting_process_is_reported_as_transitioning_then_dead() {
 }
 
 #[tokio::test]
-async fn matching_process_in_container_makes_probe_inconclusive_unless_proven_unrelated() {
+async fn probe_is_inconclusive_if_container_process_might_be_the_component() {
     if !is_root() {
         return;
     }

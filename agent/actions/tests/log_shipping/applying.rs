@@ -64,7 +64,7 @@ async fn missing_log_backup_fails_before_any_restore() {
 }
 
 #[tokio::test]
-async fn log_apply_fails_if_backups_end_before_target_lsn() {
+async fn applying_log_backups_fails_if_they_end_before_target_lsn() {
     let fixture = LogShippingFixture::with_seeded_secondary().await;
     fixture.log_backup(1, "own", "1.trn").await;
     let apply = |until: &str| {
@@ -78,7 +78,7 @@ async fn log_apply_fails_if_backups_end_before_target_lsn() {
 }
 
 #[tokio::test]
-async fn log_apply_resumes_after_crash_between_backup_files() {
+async fn applying_log_backups_resumes_after_crash_between_files() {
     for injected in [StatementFaultKind::DieBefore, StatementFaultKind::DieAfter] {
         let fixture = with_copied_backups().await;
         fixture.inject_fault(SECONDARY, "zz.trn' WITH", Some(1), injected.clone());
@@ -95,15 +95,15 @@ async fn log_apply_resumes_after_crash_between_backup_files() {
 }
 
 #[tokio::test]
-async fn log_apply_resumes_after_server_is_killed_during_restore() {
+async fn applying_log_backups_resumes_after_server_is_killed_during_restore() {
     let fixture = with_copied_backups().await;
     fixture.inject_fault(SECONDARY, "zz.trn' WITH", Some(1), StatementFaultKind::Delay { ms: 60_000 });
     let apply = fixture.apply();
     let killing = async {
         fixture.wait_for_restore("zz.trn").await;
         fixture.kill(SECONDARY);
-        // Clear the injected delay. If the instance was killed before recording that the delay had fired, it would
-        // apply the delay again.
+        // Clear the injected delay. The instance may have been killed before it marked the delay as used, and would
+        // then repeat it after the restart.
         fixture.update_simulation(|state| state.faults.clear());
     };
     let (result, ()) = tokio::join!(fixture.act(&*apply), killing);
@@ -114,7 +114,7 @@ async fn log_apply_resumes_after_server_is_killed_during_restore() {
 }
 
 #[tokio::test]
-async fn log_apply_succeeds_when_restore_response_is_lost() {
+async fn applying_log_backups_succeeds_when_restore_response_is_lost() {
     let fixture = with_copied_backups().await;
     fixture.inject_fault(SECONDARY, "zz.trn' WITH", Some(1), StatementFaultKind::DropAfter);
     fixture.assert_changes(&*fixture.apply()).await;
@@ -122,7 +122,7 @@ async fn log_apply_succeeds_when_restore_response_is_lost() {
 }
 
 #[tokio::test]
-async fn log_apply_succeeds_if_restore_works_but_returns_error() {
+async fn applying_log_backups_succeeds_if_restore_takes_effect_despite_error() {
     let fixture = with_copied_backups().await;
     fixture.inject_fault(
         SECONDARY,
@@ -175,7 +175,7 @@ async fn restore_error_identifies_instance_and_error_number() {
 }
 
 #[tokio::test]
-async fn log_apply_kills_sessions_reading_standby_database() {
+async fn applying_log_backups_kills_sessions_that_read_standby_database() {
     let fixture = with_copied_backups().await;
     let (first, undo) = (fixture.path_string("own/mgc_20240105.trn"), fixture.path_string("undo.tuf"));
     fixture
@@ -249,7 +249,7 @@ async fn kill_connections_terminates_and_reports_all_sessions() {
 }
 
 #[tokio::test]
-async fn log_apply_skips_files_outside_log_chain() {
+async fn applying_log_backups_skips_files_outside_log_chain() {
     let fixture = with_copied_backups().await;
     fixture.sql(PRIMARY, &["CREATE DATABASE [mgccomp]"]).await;
     let other = fixture.path_string("own/mgccomp.bak");
@@ -294,7 +294,7 @@ async fn long_restore_reports_per_file_and_overall_progress() {
 }
 
 #[tokio::test]
-async fn cancelled_log_apply_restores_no_further_files() {
+async fn no_more_log_backups_are_restored_after_cancellation() {
     let fixture = with_copied_backups().await;
     fixture.inject_fault(SECONDARY, "zz.trn' WITH", Some(1), StatementFaultKind::Delay { ms: 60_000 });
     let context = fixture.context("1", Duration::from_secs(60));
@@ -311,11 +311,12 @@ async fn cancelled_log_apply_restores_no_further_files() {
 }
 
 #[tokio::test]
-async fn log_apply_and_copy_reject_manually_recovered_secondary() {
+async fn applying_or_copying_log_backups_fails_on_manually_recovered_secondary() {
     let fixture = with_copied_backups().await;
     fixture.assert_changes(&*fixture.apply()).await;
     fixture.sql(SECONDARY, &[&format!("RESTORE DATABASE [{DATABASE}] WITH RECOVERY")]).await;
-    // The recover action finds the database already online. That must not be recorded as Baton having recovered it.
+    // The database was recovered manually, so the recover action finds it already online. The action must not record
+    // that Baton performed the recovery.
     fixture.assert_unchanged(&*fixture.recover()).await;
     fs::rename(fixture.path("share"), fixture.path("gone")).expect("renamed");
     for action in [fixture.apply(), fixture.copy(json!({ "source_may_be_down": true }))] {

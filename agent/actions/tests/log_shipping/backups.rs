@@ -108,8 +108,8 @@ async fn tail_log_backup_disconnects_users_and_leaves_database_restoring() {
     assert_eq!(fixture.state(PRIMARY).await, "RESTORING");
     assert!(user.batch("SELECT 1").await.is_err());
     fixture.assert_unchanged(&*action).await;
-    // Bring the database online again. The first tail-log backup holds the only copy of its log, so the next backup
-    // must not overwrite the file.
+    // Bring the database online again and take a second tail-log backup. It must not overwrite the first one, which is
+    // the only copy of that part of the log.
     fixture.sql(PRIMARY, &[&format!("RESTORE DATABASE [{DATABASE}] WITH RECOVERY")]).await;
     fixture.insert(2).await;
     let effect = fixture.act(&*action).await.expect("a second tail-log backup");
@@ -117,8 +117,8 @@ async fn tail_log_backup_disconnects_users_and_leaves_database_restoring() {
     fixture.assert_unchanged(&*action).await;
 }
 
-/// A run may be aborted while the tail-log backup is running. The database is still online at that point, but the
-/// backup would later leave it RESTORING.
+/// If a run is aborted during the tail-log backup, the database is still online. Recovery must wait anyway, because the
+/// backup leaves the database in RESTORING when it finishes.
 #[tokio::test]
 async fn database_recovery_waits_for_running_tail_log_backup() {
     let fixture = LogShippingFixture::with_seeded_secondary().await;

@@ -10,10 +10,11 @@ use serde_json::json;
 use super::fixture::{LogShippingFixture, SECONDARY};
 
 #[tokio::test]
-async fn log_copy_identifies_missing_backups_by_header() {
+async fn log_backups_to_copy_are_identified_by_header_not_name() {
     let fixture = LogShippingFixture::with_seeded_secondary().await;
     let files = fixture.create_five_log_backups().await;
-    // Put the first two backups in the secondary's directory under other names. Only the first one is applied.
+    // Copy the first two backups to the secondary's directory under different names. Restore the first one, but not the
+    // second.
     fs::copy(fixture.path("share").join(files[0]), fixture.path("own/other.trn")).expect("copied");
     fixture.act(&*fixture.apply()).await.expect("applied");
     fs::copy(fixture.path("share").join(files[1]), fixture.path("own/second.trn")).expect("copied");
@@ -30,7 +31,7 @@ async fn log_copy_identifies_missing_backups_by_header() {
 }
 
 #[tokio::test]
-async fn log_copy_reads_local_headers_if_server_cannot_access_share() {
+async fn backup_headers_are_read_from_copies_if_server_cannot_access_share() {
     let fixture = LogShippingFixture::with_seeded_secondary().await;
     let files = fixture.create_five_log_backups().await;
     fs::write(fixture.path("share/readme.txt"), "text").expect("written");
@@ -71,7 +72,7 @@ async fn partial_copy_never_gets_final_file_name() {
 }
 
 #[tokio::test]
-async fn log_copy_renames_backup_if_file_name_is_taken() {
+async fn copied_log_backup_is_renamed_if_file_name_is_taken() {
     let fixture = LogShippingFixture::with_seeded_secondary().await;
     fixture.log_backup(1, "own", "log.trn").await;
     fixture.log_backup(2, "share", "log.trn").await;
@@ -84,7 +85,7 @@ async fn log_copy_renames_backup_if_file_name_is_taken() {
 }
 
 #[tokio::test]
-async fn log_copy_fails_on_unreachable_share_unless_explicitly_allowed() {
+async fn copying_from_unreachable_share_fails_unless_explicitly_allowed() {
     let fixture = LogShippingFixture::with_seeded_secondary().await;
     fixture.create_five_log_backups().await;
     fs::rename(fixture.path("share"), fixture.path("gone")).expect("renamed");
@@ -96,7 +97,7 @@ async fn log_copy_fails_on_unreachable_share_unless_explicitly_allowed() {
 }
 
 #[tokio::test]
-async fn log_shipping_validates_and_uses_directory_path_seen_by_server() {
+async fn log_shipping_supports_directory_that_server_sees_under_another_path() {
     let fixture = LogShippingFixture::with_seeded_secondary().await;
     fixture.create_five_log_backups().await;
     let elsewhere = fixture.copy(json!({ "destination_at_server": "/nowhere" }));

@@ -147,8 +147,8 @@ async fn restore_does_not_overwrite_database_in_use() {
     assert_eq!(fixture.ids(SECONDARY).await, [0, 1, 2, 3]);
 }
 
-/// Creates a fixture with a full backup of `mgc` on one recovery fork, and a log backup that begins on the previous
-/// fork and ends on the next one.
+/// Creates a fixture whose backups of the database `mgc` span three successive recovery forks. The full backup is taken
+/// on the second fork. The log backup begins on the first fork and ends on the third.
 async fn with_backups_across_forks() -> (LogShippingFixture, Vec<String>) {
     let fixture = LogShippingFixture::start().await;
     fixture.sql(PRIMARY, &[&format!("CREATE DATABASE [{DATABASE}]")]).await;

@@ -116,8 +116,8 @@ async fn log_shipping_configuration_is_saved_before_removal() {
     assert_eq!((&data["shipping"], &data["removed"]), (&json!(null), &effect.data));
 }
 
-/// An undo must restore the STANDBY mode. Otherwise an aborted run would leave the secondary database unreadable for
-/// its users.
+/// Undoing the removal of log shipping must restore STANDBY mode. Otherwise an aborted run would leave the secondary
+/// database unreadable.
 #[tokio::test]
 async fn undoing_log_shipping_removal_restores_standby_settings() {
     let fixture = set_up().await;
@@ -176,7 +176,7 @@ async fn log_shipping_removal_fails_if_configuration_cannot_be_saved() {
 }
 
 #[tokio::test]
-async fn log_copy_uses_saved_configuration_when_share_is_unreachable() {
+async fn copying_log_backups_uses_saved_configuration_when_share_is_unreachable() {
     let fixture = set_up().await;
     fixture.act(&*remove(&fixture)).await.expect("removed");
     fs::rename(fixture.path("share"), fixture.path("gone")).expect("renamed");
@@ -201,7 +201,8 @@ async fn permission_error_identifies_instance_and_login() {
 #[tokio::test]
 async fn secondary_setup_renames_log_backups_from_abandoned_recovery_fork() {
     let fixture = LogShippingFixture::with_seeded_secondary().await;
-    // The primary continues on its old recovery fork, and is then replaced by an earlier backup.
+    // Write to the primary and back up its log. Then restore an earlier backup over the primary, which abandons the
+    // recovery fork of that log backup.
     for id in 1..=9 {
         fixture.insert(id).await;
     }

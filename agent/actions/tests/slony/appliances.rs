@@ -156,8 +156,8 @@ impl SlonyTestServer {
         let all: Vec<i32> = children(pid).into_iter().chain([pid]).collect();
         all.iter().for_each(|one| signal(*one, libc::SIGKILL));
         wait_until("the server is dead", || all.iter().all(|one| is_dead(*one)));
-        // Remove the pid file. Until init has reaped the killed postmaster, a new server would take it for a running
-        // one.
+        // Remove the pid file. The killed postmaster stays a zombie until init reaps it, and a new server would
+        // conclude from the file that it is still running.
         fs::remove_file(self.home.join("data/postmaster.pid")).expect("a dead server's lock");
     }
 

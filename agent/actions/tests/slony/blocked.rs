@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 use crate::appliances::{self, DATABASES, SlonyFixture, SlonyTestServer, signal};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn interrupted_slony_set_move_is_rolled_back_or_resumed() {
+async fn interrupted_slony_move_set_is_rolled_back_or_resumed() {
     let fixture = SlonyFixture::replicated().await;
     let (a, b) = (&fixture.a, &fixture.b);
     let forward = json!({ "old_origin": a.server(), "new_origin": b.server() });
@@ -58,14 +58,15 @@ async fn interrupted_slony_set_move_is_rolled_back_or_resumed() {
         .await
         .expect("A takes writes again");
 
-    // Simulate an agent that died and left the replication set locked. Aborting the run moves the set back to server A.
-    // Since A is still the origin, this only unlocks the set.
+    // Simulate an agent that died and left the replication set locked on server A. Aborting the run requests a move
+    // back to A. A is still the origin, so that request only unlocks the set.
     let back = json!({ "old_origin": b.server(), "new_origin": a.server() });
     a.client("fdb").await.batch_execute("SELECT _slony.lockSet(1)").await.expect("locked");
     fixture.assert_changes("slony.move_set", back.clone()).await;
     assert!(!locked().await, "nothing was moved, and A takes writes");
 
-    // An attempt that cannot continue also unlocks the replication set, and the next attempt then proceeds.
+    // A move that fails, here because the slon daemons are stopped, must also unlock the replication set. A later
+    // attempt then succeeds.
     a.client("fdb").await.batch_execute("SELECT _slony.lockSet(1)").await.expect("locked");
     fixture.stop_slons(b).await;
     fixture.assert_fails_with("slony.move_set", forward.clone(), "BTN-0771").await;
@@ -76,8 +77,9 @@ async fn interrupted_slony_set_move_is_rolled_back_or_resumed() {
     assert!(format!("{observed:?}").contains("from A, where an earlier attempt left the set locked"), "{observed:?}");
     fixture.assert_changes("slony.move_set", forward.clone()).await;
 
-    // Simulate a MOVE SET that was sent while the new origin's slon daemon is down, so that no node is the origin. An
-    // abort must wait for that daemon and then move the set back. A retry must find the set already moved.
+    // Simulate a MOVE SET that was sent while the new origin's slon daemon is down, so that no node is the origin. Test
+    // two ways to continue: an abort must wait for that daemon and then move the set back, and a retry must find the
+    // set already moved.
     for (is_abort, next) in [(true, &forward), (false, &back)] {
         fixture.stop_slons(a).await;
         for database in DATABASES {
@@ -130,8 +132,8 @@ async fn blocked_slony_schema_drop_reports_blocking_session() {
     reader.query("SELECT 1", &[]).await.expect_err("the blocker was ended");
 }
 
-/// Spawns a session that deadlocks with a schema drop. It locks one Slony table, waits until the drop holds a second
-/// table and blocks on the first, and then requests the second.
+/// Spawns a session that deadlocks with the drop of the Slony schema. The session locks one table, and waits until the
+/// drop is blocked on that lock. It then requests a table that the drop has already locked.
 async fn spawn_deadlocking_session(b: &SlonyTestServer) -> tokio::task::JoinHandle<String> {
     // PostgreSQL aborts whichever session checks for a deadlock first. This session checks much later, so the drop is
     // the one aborted.
@@ -140,8 +142,8 @@ async fn spawn_deadlocking_session(b: &SlonyTestServer) -> tokio::task::JoinHand
     let pid: i32 = user.query_one("SELECT pg_backend_pid()", &[]).await.expect("a row").get(0);
     let monitor = b.client("fdb").await;
     tokio::spawn(async move {
-        // Find a table that the blocked schema drop has already locked. The drop locks other tables before it reaches
-        // `session`.
+        // Find a table that the blocked schema drop has already locked. One must exist, because the table named
+        // `session` is not the first that the drop locks.
         let sql = "SELECT relation::regclass::text FROM pg_locks JOIN pg_class ON pg_class.oid = relation
                     WHERE granted AND mode = 'AccessExclusiveLock' AND relkind = 'r'
                       AND pid IN (SELECT pid FROM pg_stat_activity WHERE $1 = ANY (pg_blocking_pids(pid))) LIMIT 1";
@@ -161,8 +163,8 @@ async fn slony_drop_is_retried_after_deadlock() {
     let fixture = SlonyFixture::replicated().await;
     let b = &fixture.b;
     fixture.stop_slons(b).await;
-    // Make the deadlock timeout long enough for the other session to form the deadlock before the drop checks for one,
-    // which it does only once.
+    // The schema drop checks for a deadlock only once, after `deadlock_timeout`. Raise that timeout, so that the other
+    // session has time to create the deadlock first.
     b.client("postgres").await.batch_execute("ALTER DATABASE fdb SET deadlock_timeout = '3s'").await.expect("set");
     let user = spawn_deadlocking_session(b).await;
     let effect = fixture.assert_changes("slony.drop", json!({ "server": b.server(), "lock_timeout": "60s" })).await;

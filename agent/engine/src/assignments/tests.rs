@@ -98,7 +98,8 @@ fn host_removed_from_group_stays_standby_until_reassigned() {
         ..assignment("g", 3, index)
     };
     let group = of(HostRole::Standby, 1).group;
-    // A removed primary is also supervised as a standby, because it may have been down while the primary role moved.
+    // A host that is removed from the group keeps the group's components stopped, even if it was the primary. It may
+    // have been down while the primary role moved to another host.
     for part in [HostRole::Standby, HostRole::Yielding, HostRole::Primary] {
         let mut ledger = ledger();
         apply(&mut ledger, &assigning((1, 2, 10), vec![of(part, 10)]));
@@ -118,7 +119,8 @@ fn host_removed_from_group_stays_standby_until_reassigned() {
         apply(&mut ledger, &assigning((1, 2, 14), Vec::new()));
         assert_eq!(ledger.assigned.list, []);
     }
-    // A removed primary whose group has no lease is not supervised, because it may still be in use.
+    // If a primary is removed from a group that has no lease, the agent leaves its components alone, because they may
+    // still be in use.
     let mut ledger = ledger();
     apply(&mut ledger, &assigning((1, 2, 10), vec![RoleAssignment { lease: None, ..of(HostRole::Primary, 10) }]));
     apply(&mut ledger, &assigning((1, 2, 11), Vec::new()));
@@ -153,7 +155,7 @@ fn partial_role_assignment_update_leaves_other_groups_unchanged() {
 }
 
 #[test]
-fn former_group_no_longer_supervises_service_reused_by_current_group() {
+fn service_of_removed_group_is_not_fenced_once_another_group_uses_it() {
     let of = |group: &str, part, unit: &str, index| {
         let params = serde_json::json!({ "name": unit });
         let stop = Some(baton_model::assignment::StopAction { action: "service.stop".to_owned(), params });

@@ -151,8 +151,8 @@ fn log_index_recorded_for_run_never_decreases() {
     assert_eq!(ledger.high_water_mark(&run), 20);
 }
 
-/// The old coordinator cluster may have kept running without this host, so its Raft log may be longer and its term
-/// higher than the recovered cluster's.
+/// The old coordinator cluster may have kept running after the recovery. Its Raft log index and term can then be higher
+/// than those of the recovered cluster, but its tasks must still be rejected.
 #[test]
 fn old_cluster_task_orders_are_rejected_after_disaster_recovery() {
     let mut ledger = ledger();
@@ -175,8 +175,8 @@ fn old_cluster_task_orders_are_rejected_after_disaster_recovery() {
     }
 }
 
-/// A recovered cluster may not know recent runs: its backup may predate them, or the surviving coordinator may not have
-/// received them. Their tasks must not start, because the primary role may have moved since.
+/// A recovered cluster may not know about recent runs: its backup may be older, or the surviving coordinator may have
+/// been behind. The tasks of those runs must not start, because the primary role may have moved since.
 #[test]
 fn disaster_recovery_blocks_tasks_unknown_to_new_cluster() {
     let mut ledger = ledger();
@@ -223,7 +223,7 @@ fn crash_recovery_reruns_only_idempotent_tasks() {
 }
 
 #[test]
-fn new_task_runs_unless_already_done_superseded_or_uncheckable() {
+fn new_task_is_not_run_if_done_or_superseded_or_state_unknown() {
     let in_place = DryRunObservation::InPlace { note: String::new() };
     let differs = DryRunObservation::Differs { change: String::new() };
     let cannot_tell = DryRunObservation::CannotTell { why: String::new() };
@@ -232,8 +232,8 @@ fn new_task_runs_unless_already_done_superseded_or_uncheckable() {
         assert_eq!(begin(&in_place, repeatable, blind, ended), TaskStartDecision::InPlace);
         let expected = if ended { TaskStartDecision::Fenced } else { TaskStartDecision::Act };
         assert_eq!(begin(&differs, repeatable, blind, ended), expected, "{flags}");
-        // An action whose effect cannot be checked still runs. An action that has a state check is rejected if that
-        // check fails.
+        // An inconclusive check blocks only an action that relies on the check to be safe to repeat (`repeatable` but
+        // not `blind`). Other actions still run.
         let expected = if repeatable && !blind && !ended { TaskStartDecision::ObservationFailed } else { expected };
         assert_eq!(begin(&cannot_tell, repeatable, blind, ended), expected, "{flags}");
     }
@@ -251,7 +251,7 @@ fn completed_task_is_rejected_when_resent_with_higher_log_index() {
 }
 
 #[test]
-fn task_order_for_new_run_blocks_earlier_runs() {
+fn task_of_new_run_blocks_tasks_of_earlier_runs() {
     let mut ledger = ledger();
     let TaskOrderDecision::Run(changes) =
         admit(&ledger, "c1", &host(), &order(task(4, 1), (1, 5, 20)), TaskExecutionState::Absent, Moment(0))
@@ -262,9 +262,9 @@ fn task_order_for_new_run_blocks_earlier_runs() {
     assert_eq!(verdict(&ledger, "c1", &order(task(3, 9), (1, 5, 30)), false), "BTN-0433");
 }
 
-/// A step may run two tasks at once on one host. The task order for the second must not cancel the first.
+/// A step may run two tasks at once on one host. The arrival of the second task must not cancel the first.
 #[test]
-fn later_task_order_of_same_run_does_not_cancel_queued_task() {
+fn new_task_does_not_cancel_queued_task_of_same_run() {
     let mut ledger = ledger();
     let (first, second) = (order(task(3, 1), (1, 5, 10)), order(task(3, 2), (1, 5, 12)));
     for order in [&first, &second] {

@@ -1,7 +1,7 @@
-//! Decides whether a component may start on this host, regardless of who starts it.
+//! Decides whether a component may start on this host, whether through Baton, systemd or an operator.
 //!
-//! A coordinator must have confirmed the host's role, because after a boot the role assignment on disk may be stale.
-//! The decision is published as a file (`start_permits.rs`), so that systemd does not need to query the agent.
+//! A coordinator must first confirm the host's role, because after a boot the role assignment on disk may be stale. The
+//! decision is published as a file (see `start_permits.rs`), so that systemd does not need to query the agent.
 
 use std::collections::BTreeMap;
 
@@ -18,8 +18,8 @@ pub enum ComponentStartPermission {
     /// The supervisor allows the component to start, and a coordinator has confirmed the role assignment since this
     /// host booted.
     Granted,
-    /// The supervisor allows the component to start, but no coordinator has confirmed the role assignment yet. If a
-    /// previous agent process already created the start permit file, that file remains valid.
+    /// The stored role assignment allows the component to start, but no coordinator has confirmed that assignment yet.
+    /// The file that permits the start is not created, but one left by a previous agent process is kept.
     Unconfirmed,
     /// The supervisor would stop the component.
     Denied(ComponentStopReason),
@@ -72,8 +72,9 @@ impl HostState {
         }
     }
 
-    /// Whether a coordinator has confirmed the role assignment since boot. A valid lease counts as confirmation too.
-    /// Only the leader grants leases, but any coordinator can confirm a role assignment.
+    /// Whether the role assignment has been confirmed since boot. For a primary that needs a lease, this means holding
+    /// a valid lease, which only the leader grants. For any other assignment, a confirmation from any coordinator is
+    /// enough.
     fn is_confirmed(&self, assignment: &RoleAssignment, now_ms: u64) -> bool {
         if is_leased(assignment) {
             self.leases.remaining(&assignment.group, now_ms).0 > 0

@@ -68,7 +68,7 @@ fn is_quiet(state: &HostState, now_ms: u64) -> bool {
 }
 
 #[test]
-fn role_and_lease_determine_stop_reason_of_primary_only_component() {
+fn reason_to_stop_component_depends_on_host_role_and_lease() {
     let no_lease = |part| RoleAssignment { lease: None, ..assignment(part, 1) };
     let cases = [
         (no_lease(HostRole::Primary), None),
@@ -224,7 +224,7 @@ fn stopping(state: &HostState, now_ms: u64) -> RequiredComponentStop {
 }
 
 #[test]
-fn slow_component_is_killed_unless_leader_waits_for_its_stop() {
+fn overdue_component_is_killed_unless_leader_is_waiting_for_graceful_stop() {
     // Whether to kill a component that has been required to stop since `since_ms`.
     let should_kill = |state: &HostState, since_ms: u64, now_ms: u64| {
         state.should_kill(&key().0, &stopping(state, now_ms), since_ms, now_ms)
@@ -328,7 +328,8 @@ fn component_start_requires_role_assignment_confirmed_since_boot() {
         (HostRole::Shared, ComponentStartPermission::Unconfirmed, ComponentStartPermission::Granted),
         (HostRole::Standby, denied, denied),
     ] {
-        // The role may have moved while this host was off.
+        // Even without a lease, a start needs a coordinator's confirmation, because the primary role may have moved
+        // while this host was off.
         let mut state = no_lease(part);
         assert_eq!(permission(&state, 60_000), before, "{part:?}");
         state.mark_confirmed([key().0]);
@@ -360,7 +361,7 @@ fn boot_enabled_components_are_reported_per_group() {
 }
 
 #[test]
-fn host_without_self_test_cannot_become_primary_under_lease() {
+fn host_without_self_test_cannot_become_primary_of_group_with_lease() {
     let of = |part, lease| {
         let mut state = state(RoleAssignment { lease, ..assignment(part, 7) }, 0);
         state.set_unmeasured("nobody has measured it".to_owned());
@@ -372,7 +373,7 @@ fn host_without_self_test_cannot_become_primary_under_lease() {
     assert_eq!(code(&standby, Some(&group)).as_deref(), Some("BTN-0566"));
     assert_eq!(code(&standby, None).as_deref(), Some("BTN-0566"));
     let refused = standby.may_begin(&group, Some(0), 0).expect_err("refused");
-    // A running agent does not pick up the result of a later self-test.
+    // The remedy must mention a restart, because a running agent does not reload the self-test result.
     assert!(refused.code == "BTN-0566" && refused.remedy.contains("then restart the agent"), "{refused}");
     assert_eq!(standby.lease_reports(0)[0].unable.as_deref(), Some("nobody has measured it"));
     assert_eq!(code(&standby, Some(&"other".parse().expect("a name"))), None);

@@ -89,7 +89,7 @@ fn lease_starts_when_heartbeat_is_sent() {
 }
 
 #[test]
-fn first_lease_renewal_ends_grace_period_even_if_shorter() {
+fn short_first_renewal_replaces_longer_grace_period() {
     let (mut leases, assignment) = primary();
     assert!(leases.renew(&assignment, &LeaseRenewalMessage { lasts: TimeSpan(100), ..renewal(3, 10) }, 1_000));
     assert!(!leases.allows_serving(&group(), 1_100), "the first renewal ends the grace period");
@@ -160,9 +160,9 @@ fn steps() -> impl Strategy<Value = Vec<LeaseEvent>> {
 }
 
 proptest! {
-    /// Checks the leases against a model of what the coordinator assumes. The host must stop serving within the lease
-    /// duration after it sent its last renewed heartbeat in this epoch. If it was never renewed, it must stop within
-    /// `FIRST_MESSAGE_TIMEOUT` of becoming primary.
+    /// Checks the leases against a model of what the coordinator assumes. The host must stop serving within one lease
+    /// duration of sending the last heartbeat that renewed its lease in this epoch. If the lease was never renewed, the
+    /// host must stop within `FIRST_MESSAGE_TIMEOUT` of becoming primary.
     #[test]
     fn lease_never_lasts_longer_than_coordinator_assumes(steps in steps()) {
         let mut leases = LeaseTable::default();

@@ -21,8 +21,8 @@ const COMMON: [&str; 2] = [include_str!("checklist/host.yaml"), include_str!("ch
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SelfTestChecklist {
-    /// The services of each host role. Each entry is a service's name, or a variable of the group that holds one or
-    /// more (`vars.services.rest`).
+    /// The service names for each host role. An entry is either a name, or a reference to a group variable that holds
+    /// one or more names, such as `vars.services.rest`.
     #[serde(default)]
     pub services: BTreeMap<String, Vec<String>>,
     /// The host roles that connect to the group's databases.
@@ -41,7 +41,8 @@ pub struct SelfTestCheck {
     /// The host roles that this check runs on. If empty, it runs on every host.
     #[serde(default)]
     pub on: Vec<String>,
-    /// An expression that yields a list or map. The check runs once per `item`.
+    /// An expression that yields a list or map. The check runs once for each element, which it can read as the variable
+    /// `item`.
     #[serde(default, rename = "for")]
     pub items: Option<String>,
     /// One read-only action, with parameters as in a runbook.

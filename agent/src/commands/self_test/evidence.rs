@@ -73,7 +73,8 @@ impl fmt::Display for SelfTestWarning {
 /// Matches long base64-like strings, which may be keys or encrypted passwords.
 static KEY_PATTERN: LazyLock<Regex> =
     LazyLock::new(|| Regex::new("[A-Za-z0-9+/]{32,}={0,2}").expect("the pattern is fixed and a test uses it"));
-/// A base64-like string is treated as a path, and not redacted, if it has more than one slash per this many characters.
+/// Distinguishes file paths from base64 keys, because both may contain slashes. A string with more than one slash per
+/// this many characters is treated as a path, and is not redacted.
 const CHARS_PER_SLASH: usize = 16;
 
 /// Redacts passwords and keys, including those that are not among the agent's secrets.

@@ -16,8 +16,8 @@ use super::checklist::{SelfTestCheck, SelfTestChecklist};
 
 pub struct SelfTestHostContext {
     roles: BTreeSet<String>,
-    /// The variables available to expressions: `group`, `host`, `vars`, `services` (service names), and `sqlservers`
-    /// and `postgres` (connection names).
+    /// The variables that expressions can use: `group`, `host`, `vars`, `services`, `sqlservers` and `postgres`.
+    /// `services` lists service names, and the last two list names of database connections.
     scope: ExpressionScope,
     connections: BTreeMap<String, Result<Value, ExpressionError>>,
 }

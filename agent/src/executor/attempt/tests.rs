@@ -19,12 +19,12 @@ use crate::{
 
 /// A mock service that is already stopping, and is down by the time the action runs.
 #[derive(Default)]
-struct StoppingService {
+struct MockStoppingService {
     is_down: AtomicBool,
 }
 
 #[async_trait]
-impl HostAction for StoppingService {
+impl HostAction for MockStoppingService {
     async fn observe(&self, _: &ActionContext) -> Result<DryRunObservation, Fault> {
         Ok(match self.is_down.load(Ordering::Relaxed) {
             true => DryRunObservation::InPlace { note: "it is down".to_owned() },
@@ -55,7 +55,7 @@ async fn attempt_outcome(interrupted: bool, begin_reply: Result<(), Fault>) -> T
             policy: Arc::new(ArcSwap::from_pointee(policy)),
             secrets: Arc::new(SecretStore::new(Default::default())),
             host: HostEnvironment::default(),
-            bind: Arc::new(|_: &Action| Ok(Box::new(StoppingService::default()) as Box<dyn HostAction>)),
+            bind: Arc::new(|_: &Action| Ok(Box::new(MockStoppingService::default()) as Box<dyn HostAction>)),
         },
         clock: clock.clone(),
         tasks_max: 1,

@@ -59,19 +59,20 @@ pub(super) struct ComponentSupervisor {
     unverified_stop: Option<UnverifiedComponentStop>,
     /// When the pending stop became required. Cleared once the component is seen stopped.
     stop_required_since_ms: Option<u64>,
-    /// Whether the health probe saw the component running although the stop action reported it as stopped. While this
-    /// is set, neither a successful stop action nor a probe timeout proves that the component has exited.
+    /// Whether the health probe has seen the component running while the stop action's own check reported it as
+    /// stopped. While this is set, the component does not count as stopped just because the stop action succeeds or the
+    /// probe times out.
     probe_disagrees: bool,
     /// The last value seen of `allowed_count`, which increases each time the component is allowed to run again.
     allowed: u64,
-    /// The reason why the last health probe was inconclusive. The preflight check uses it, because a server that
-    /// rejects the probe may also reject the stop command.
+    /// Why the last health probe was inconclusive. This is used when checking in advance whether the component can be
+    /// stopped: a server that rejects the probe may also reject the stop command.
     probe_error: Option<String>,
     preflight: StopPreflightCache,
     /// The policy that the probe was last checked against.
     checked_policy: Option<Arc<Policy>>,
-    /// The version (cluster generation and Raft log index) of the role assignments that was last used to list other
-    /// groups' systemd units.
+    /// The cluster generation and Raft log index of the role assignments at the time when the list of other groups'
+    /// systemd units was last built.
     shared_units_version: Option<(u64, u64)>,
 }
 
@@ -90,8 +91,8 @@ enum ComponentRunningState {
     Running(String),
     /// It is unknown whether the component is running. The stop action is idempotent, so it can be run anyway.
     Unknown(String),
-    /// The health probe gets no response, so the component may be hung. Earlier, the probe saw the component running
-    /// although the stop action reported it as stopped.
+    /// The health probe gets no response, so the component may be hung. The stop action reports it as stopped, but that
+    /// is not trusted, because the probe has contradicted it before.
     Unresponsive(String),
 }
 
@@ -103,8 +104,8 @@ impl ComponentSupervisor {
         host_state: SharedHostState,
         random: RandomSource,
     ) -> Self {
-        // Disable stray process detection for the stop action, because a process that only the probe sees may belong to
-        // another service.
+        // Do not let the stop action search for leftover processes with the probe's selector. A process that only the
+        // probe matches may belong to another service.
         performer.host.stray_process_detector = None;
         let probe = watched.probe.as_ref().map_err(Fault::clone).and_then(HealthProbe::new);
         let count = ProbeFailureCounter::new(watched.checks);
@@ -132,8 +133,8 @@ impl ComponentSupervisor {
         loop {
             let input = *inputs.borrow_and_update();
             if input.allowed_count != self.allowed {
-                // The component was allowed to run in the meantime and may have been started unnoticed, so discard the
-                // earlier stop state.
+                // Since the last iteration, the component was allowed to run for a time and may have been started.
+                // Discard everything known about its earlier stop.
                 self.allowed = input.allowed_count;
                 (self.unverified_stop, self.stop_required_since_ms, self.probe_disagrees) = (None, None, false);
             }
@@ -178,8 +179,8 @@ impl ComponentSupervisor {
         }
         let Ok((_, host_action)) = self.prepare_stop_action().await else { return probe_result };
         match self.performer.observe(host_action.as_ref(), self.watched.timeout.to_std()).await {
-            // The stop action reports nothing to stop only if the PostgreSQL server is not writable, which is unhealthy
-            // on a primary.
+            // `pg.stop` finds nothing to stop only if the PostgreSQL server is not writable. On a primary, that means
+            // unhealthy.
             Ok(DryRunObservation::InPlace { note }) => ProbeResult::Unhealthy(note),
             Ok(DryRunObservation::Differs { .. } | DryRunObservation::CannotTell { .. }) | Err(_) => probe_result,
         }
@@ -194,7 +195,8 @@ impl ComponentSupervisor {
         match &probe_result {
             Some(ProbeResult::Healthy(_) | ProbeResult::Transitioning(_)) => self.mark_seen_running(),
             Some(ProbeResult::Died(_) | ProbeResult::Stopped(_)) => self.probe_disagrees = false,
-            // A failure that arrives after the deadline counts as a timeout.
+            // The probe failed before its deadline, so the component is no longer seen running. A failure after the
+            // deadline is only a timeout, and proves nothing.
             Some(ProbeResult::Unhealthy(_)) if !context.is_overdue() => self.probe_disagrees = false,
             Some(ProbeResult::Unhealthy(_) | ProbeResult::Unknown(_)) | None => {}
         }
@@ -211,8 +213,8 @@ impl ComponentSupervisor {
         let was_down = self.health_counter.has_failures();
         let health = self.health_counter.record(&probe_result);
         if was_down && health == ComponentHealth::Healthy {
-            // The component may have been restarted in a way that its stop action does not detect, so repeat the
-            // preflight check.
+            // The component has recovered, so it may have been restarted in a way that its stop action cannot see.
+            // Check again that it can be stopped.
             self.preflight = StopPreflightCache::default();
         }
         self.report_health(health, probe_result.text(), None);
@@ -251,13 +253,14 @@ impl ComponentSupervisor {
                 self.recorder.record_stop_started(stopping).await;
                 true
             }
-            // It is unknown whether the component is running, so stop it to be safe. No intervention is recorded,
-            // because it was not seen running.
+            // It is unknown whether the component is running, so stop it to be safe. Do not record the stop as an agent
+            // intervention, because the component was not seen running.
             Ok(ComponentRunningState::Unknown(reason)) => {
                 self.report_health(ComponentHealth::Unknown, &format!("{reason}; stopping it as a precaution"), None);
                 false
             }
-            // The component may be hung, but the stop action cannot see it and would have nothing to stop.
+            // The component may be hung. Running the stop action would not help, because that action cannot see the
+            // component.
             Ok(ComponentRunningState::Unresponsive(reason)) => {
                 self.report_health(ComponentHealth::Unknown, &reason, None);
                 return self.probe_interval().min(RETRY_MAX);
@@ -349,7 +352,8 @@ impl ComponentSupervisor {
             // If the stop action cannot observe the component, stop it anyway.
             Err(fault) => fault.to_string(),
         };
-        // After lease expiry, the stop does not wait for a slow probe unless the stop action has already run once.
+        // If the lease has expired, limit the probe to a short timeout, so that it cannot delay the stop. Allow the
+        // full timeout only if the stop action has already run and the component has not been seen running since.
         let unverified_stop = self.unverified_stop.filter(|unverified_stop| unverified_stop.index == stopping.index);
         let use_short_timeout = stopping.reason == ComponentStopReason::LeaseExpired
             && unverified_stop.is_none_or(|unverified_stop| unverified_stop.seen_running_since);
@@ -401,10 +405,10 @@ impl ComponentSupervisor {
         }
     }
 
-    /// Returns whether the component is down although processes in containers still match its selector.
+    /// Whether the component is down, and the only processes that still match its selector belong to containers.
     ///
-    /// The stop action cannot tell container processes from the component's own. The health probe can, because it saw
-    /// both kinds while the component was running.
+    /// The stop action cannot tell those processes from the component's own. The health probe can, because it saw both
+    /// kinds while the component was running.
     fn only_container_processes_remain(&self, action: &Action) -> bool {
         let (Action::ProcessStop(stop), Ok(ComponentProbe::Process(selector))) = (action, &self.watched.probe) else {
             return false;

@@ -22,7 +22,8 @@ impl ProbeFailureCounter {
         self.failures > 0
     }
 
-    /// Records a probe result. A dead process fails immediately, without waiting for further probes.
+    /// Records a probe result and returns the component's health. If the process has died, the component counts as
+    /// failed at once, without waiting for further probes.
     pub fn record(&mut self, result: &ProbeResult) -> ComponentHealth {
         match result {
             ProbeResult::Healthy(_) => self.failures = 0,
@@ -46,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn component_fails_after_consecutive_probe_failures_or_process_death() {
+    fn component_is_marked_failed_after_repeated_probe_failures_or_process_death() {
         let answer = |letter: char| match letter {
             '+' => ProbeResult::Healthy(String::new()),
             '-' => ProbeResult::Unhealthy(String::new()),

@@ -1,10 +1,10 @@
 //! Kills a component that did not stop within its stop timeout: either a whole service or individual processes.
 //!
-//! This module kills only what the host policy allows, and nothing that another group may run on this host.
-//! `HostState::is_stop_overdue` decides when to kill.
+//! This module kills only what the host's policy allows, and nothing that another group may run on this host.
+//! `SharedHostState::is_stop_overdue` decides when to kill.
 //!
-//! The target comes from the component's stop action. The health probe may also match other instances of the same
-//! program, so it is used only if the stop action names no systemd unit or processes.
+//! The component's stop action says what to kill. Only if it names no systemd unit or processes is the health probe's
+//! selector used, because that selector may also match other instances of the same program.
 
 use std::time::Duration;
 
@@ -113,8 +113,8 @@ impl ComponentKillTarget {
             if let Some(process) = matched.iter().find(belongs_to_other) {
                 let message =
                     format!("refusing to kill {process}: it belongs to component {component} of group {group}");
-                let remedy = "Use service.stop or process.stop as the component's stop action, naming its own unit \
-                     or processes.";
+                let remedy = "Use service.stop or process.stop as the stop action of the component being stopped, and \
+                 name only that component's unit or processes.";
                 return Err(Fault::new("BTN-0512", message, remedy));
             }
         }

@@ -1,8 +1,8 @@
-//! Records each component stop that the fencing supervisor initiates (an "intervention"), first as pending and then
-//! with its result.
+//! Records each component stop that the fencing supervisor initiates, called an intervention. A stop is first recorded
+//! as pending, and later with its result.
 //!
-//! The executor writes these records to the journal. The supervisor waits for that only briefly, so that a slow disk
-//! does not delay a stop.
+//! The task executor writes these records to the agent's journal. The supervisor waits only briefly for that write, so
+//! that a slow disk does not delay a stop.
 
 use std::{sync::Arc, time::Duration};
 
@@ -55,8 +55,8 @@ impl ComponentStopRecorder {
         }
     }
 
-    /// Records a stop that turned out to be unnecessary: the component was never seen running, and is now allowed to
-    /// run again. Such stops are not recorded on a standby host.
+    /// Records a stop that was made only as a precaution: the component was never seen running, and is now allowed to
+    /// run again. Nothing is recorded if the reason for the stop was that this host was a standby.
     pub fn record_precautionary_stop(&mut self, stopping: &RequiredComponentStop, summary: &str) {
         if stopping.reason != ComponentStopReason::Standby {
             let _ = self.begin(stopping);

@@ -1,8 +1,9 @@
-//! Detects VM pauses. The lease clock stops during a pause, so the primary role may have moved meanwhile.
+//! Detects VM pauses. The clock that times leases stands still during a pause, so the lease can look valid although
+//! another host has become primary.
 //!
-//! Compares the system clocks with the hardware clock (RTC), which is slow to read, has one-second resolution, and can
-//! be set by operators or programs. A clock adjustment must not be mistaken for a pause, or the primary would lose its
-//! lease unnecessarily.
+//! Pauses are found by comparing the system clocks with the hardware clock (RTC), which keeps running. The RTC is slow
+//! to read, has one-second resolution, and can be set by operators or programs. Such an adjustment must not be mistaken
+//! for a pause, or the primary would lose its lease unnecessarily.
 
 use std::{path::Path, sync::Arc, time::Duration};
 
@@ -21,10 +22,12 @@ const RTC_DIRECTORY: &str = "/sys/class/rtc";
 const MIN_PAUSE_MS: i64 = 3_000;
 /// A reading is discarded if sampling all clocks takes longer than this.
 const MAX_READ_DURATION_MS: u64 = 500;
-/// If the hardware clock is within this tolerance of the wall clock, a jump is assumed to be a clock adjustment.
+/// If the hardware clock jumps and ends up this close to the wall clock, the jump is assumed to be a clock adjustment
+/// and not a VM pause.
 const SYNC_TOLERANCE_MS: i64 = 2_000;
-/// Time zone offsets are multiples of 15 minutes. The hardware clock may run on local time, so such offsets are
-/// ignored. As a result, a VM pause of exactly such a length can go undetected.
+/// Time zone offsets are multiples of 15 minutes. The hardware clock may run on local time, so a difference from the
+/// wall clock that is such a multiple is ignored. As a result, a VM pause that lasts a multiple of 15 minutes can go
+/// undetected.
 const ZONE_MS: i64 = 15 * 60 * 1_000;
 
 /// All clocks, read at the same moment.
@@ -124,8 +127,9 @@ mod tests {
 
     const HOUR: i64 = 3_600_000;
 
-    /// Compares two clock readings taken one second apart. `hardware` and `wall` are the extra jumps of those clocks,
-    /// and `offset` is the hardware clock's initial error, all in milliseconds.
+    /// Simulates two clock readings one second apart, and compares them. Between the readings, the hardware clock jumps
+    /// by `hardware` and the wall clock by `wall`. `offset` is the hardware clock's initial error. All values are in
+    /// milliseconds.
     fn jumped(offset: i64, hardware: i64, wall: i64) -> VmPauseCheckResult {
         let begun = 1_800_000_000_000_i64;
         let reading = |seconds: i64, hardware: i64, wall: i64| ClockReading {

@@ -129,10 +129,11 @@ impl WatchdogDevice for KernelWatchdog {
         self.nowayout
     }
 
-    /// Intel chipset watchdogs reset the host on the second timeout, unless the firmware does so on the first.
+    /// Returns true for Intel's iTCO watchdog. It resets the host only when its timeout expires for the second time,
+    /// although some firmware resets on the first.
     ///
-    /// The kernel version does not help to decide this: Linux 5.14 compensated for the second timeout, but the change
-    /// was reverted ("Revert watchdog: iTCO_wdt: Account for rebooting on second timeout", 2021).
+    /// This does not depend on the kernel version. Linux 5.14 compensated for the second timeout, but the change was
+    /// reverted ("Revert watchdog: iTCO_wdt: Account for rebooting on second timeout", 2021).
     fn may_expire_twice(&self) -> bool {
         self.supports_timeout && self.driver() == "iTCO_wdt"
     }
@@ -167,8 +168,8 @@ pub(super) fn has_nowayout(device: &Path, sys: &Path) -> bool {
     let name = real.file_name().and_then(|name| name.to_str()).unwrap_or("watchdog");
     let read = |path: &str| std::fs::read_to_string(sys.join(path)).ok();
     let value = match name {
-        // `watchdog` is an alias for the first device. It can also be the only device of a driver outside the watchdog
-        // class, such as IPMI.
+        // `/dev/watchdog` is normally an alias for `watchdog0`. It can also belong to a driver such as IPMI, which does
+        // not appear under `/sys/class/watchdog`.
         "watchdog" => {
             read("class/watchdog/watchdog0/nowayout").or_else(|| read("module/ipmi_watchdog/parameters/nowayout"))
         }

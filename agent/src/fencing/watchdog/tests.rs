@@ -88,7 +88,7 @@ impl WatchdogDevice for MockWatchdog {
 }
 
 #[test]
-fn watchdog_is_fed_while_primary_and_disarmed_when_idle() {
+fn watchdog_is_fed_on_primary_and_disarmed_when_not_needed() {
     let mock = MockWatchdog::default();
     let (mut watchdog, problem) = mock.after_preflight();
     assert_eq!(
@@ -171,7 +171,7 @@ fn required_watchdog_held_by_another_program_is_reported() {
 /// Intel's `mei_wdt` is often a machine's first watchdog device. It accepts keepalives like any other, but only raises
 /// an alarm and never resets the host.
 #[test]
-fn alarm_only_watchdog_is_reported_as_unusable() {
+fn watchdog_that_cannot_reset_host_is_reported_as_unusable() {
     // The option flags of softdog, mei_wdt, and a driver without magic close.
     let limitations = [0x8180, 0x8480, 0x8080].map(|flags| device::driver_limitation(flags, false));
     assert!(
@@ -187,7 +187,7 @@ fn alarm_only_watchdog_is_reported_as_unusable() {
 }
 
 #[test]
-fn watchdog_timeout_longer_than_lease_allows_is_reported() {
+fn watchdog_is_reported_if_its_timeout_is_too_long_for_lease() {
     let mock = MockWatchdog::default();
     mock.hardware().fixed_timeout = Some(TimeSpan::from_secs(60));
     let (mut watchdog, problem) = mock.after_preflight();
@@ -200,7 +200,7 @@ fn watchdog_timeout_longer_than_lease_allows_is_reported() {
 }
 
 #[test]
-fn timeout_is_halved_for_required_watchdog_that_must_expire_twice() {
+fn required_watchdog_that_resets_on_second_expiry_gets_half_the_timeout() {
     let mock = MockWatchdog::default();
     mock.hardware().expires_twice = true;
     let (_, problem) = mock.after_preflight();

@@ -59,7 +59,7 @@ fn render_metrics() -> String {
 }
 
 #[test]
-fn agent_metrics_report_tasks_stops_and_lease_time() {
+fn agent_metrics_include_task_counts_component_stops_and_remaining_lease() {
     let text = render_metrics();
     let expected = [
         ("baton_agent_coordinators", 3.0),

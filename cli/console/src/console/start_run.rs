@@ -21,7 +21,7 @@ use super::{WebConsole, code, field, is_unavailable, local_time, lock};
 use crate::{
     page::{
         self,
-        plan::{CachedRunPlan, RunPlanPageParams},
+        plan::{CachedRunPlan, PlanPageParams},
     },
     plan_requests::{self, DisplayedPlan},
     run_commands::parse_form,
@@ -60,8 +60,8 @@ pub(super) async fn start(State(console): State<Arc<WebConsole>>, RawForm(form):
     }
 }
 
-/// Builds the view of the built-in `adopt` runbook, which records a change of primary made outside Baton. The
-/// coordinators list this runbook only if the group file defines its own version.
+/// Describes the built-in `adopt` runbook, which records a change of primary made outside Baton. The console must
+/// supply this description itself: the coordinators list `adopt` only if the group file defines its own version.
 fn builtin_adopt_runbook(name: &RunbookName) -> RunbookView {
     RunbookView {
         name: name.clone(),
@@ -124,7 +124,7 @@ impl WebConsole {
         status: StatusCode,
     ) -> Response {
         let reader = self.new_page_context();
-        let wanted = RunPlanPageParams { group, runbook, request: &request, now: local_time() };
+        let wanted = PlanPageParams { group, runbook, request: &request, now: local_time() };
         let offer = planned.as_ref().map(|view| CachedRunPlan { id: &reader.page_id, view });
         let sheet = page::plan::render(&wanted, offer.as_ref(), refused, &reader);
         let html = page::render_document(&sheet, None, &reader);
@@ -134,8 +134,8 @@ impl WebConsole {
         (status, Html(html)).into_response()
     }
 
-    /// Requests a plan from the coordinators. `accept_data_loss` is set only if the plan can lose data, because the
-    /// flag can affect the plan's steps.
+    /// Requests a plan from the coordinators, with `accept_data_loss` set exactly when the plan can lose data. If the
+    /// first guess at that flag is wrong, plans again, because the flag can change the plan's steps.
     async fn request_plan(&self, plan_request: &mut PlanRequest, runbook: &RunbookView) -> Result<PlanView, Fault> {
         plan_request.accept_data_loss = runbook.kind == RunbookKind::Forced;
         let view = self.backend.plan(plan_request.clone()).await?;

@@ -2,16 +2,16 @@
 
 use baton_model::{
     digest::Digest,
-    view::{RunCommandView, RunView},
+    view::{AvailableRunCommandView, RunView},
 };
 use maud::html;
 
 use super::{PageBody, PageFragment, PageRenderContext, run::title, run_buttons::label};
 use crate::run_commands::RunControlCommand;
 
-/// Returns a digest of what the operator confirms: the command, the run's phase, and whether the primary role has
-/// moved. The last two decide the command's effect.
-pub fn confirmation_token(view: &RunView, offered: &RunCommandView) -> String {
+/// Returns a digest of the command that the operator confirms, and of the run state that determines its effect. That
+/// state is the run's phase and whether the primary role has moved.
+pub fn confirmation_token(view: &RunView, offered: &AvailableRunCommandView) -> String {
     let facts = format!("{} {} {}", view.summary.phase, view.transferred, offered.command);
     Digest::of_bytes(facts.as_bytes()).short().to_owned()
 }
@@ -19,7 +19,7 @@ pub fn confirmation_token(view: &RunView, offered: &RunCommandView) -> String {
 /// Renders the confirmation page. `reason` is the text that the operator entered on the run page.
 pub fn render(
     view: &RunView,
-    offered: &RunCommandView,
+    offered: &AvailableRunCommandView,
     command: &RunControlCommand,
     reason: &str,
     context: &PageRenderContext,

@@ -73,7 +73,8 @@ fn render_header(view: &GroupView, context: &PageRenderContext) -> Markup {
     }
 }
 
-/// Renders a card for each member of the group, side by side. Hosts that belong to no member follow, grouped by role.
+/// Renders a card for each member of the group, side by side. Hosts outside any member, such as proxies, come next,
+/// with one card per host role.
 fn render_members(view: &GroupView) -> Markup {
     html! {
         div.sites {

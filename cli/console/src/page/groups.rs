@@ -89,8 +89,8 @@ pub(super) fn alert_link(alert: &Alert, groups: &[GroupView], context: &PageRend
     Some((context.url(page), format!("Plan {runbook}…")))
 }
 
-/// Returns whether the alert is about the group's run. The whole alert key is compared, not just its last part, because
-/// a component may also be named `run`.
+/// Returns whether the alert is about a run, which means that its key is exactly `GROUP/run`. Checking only the end of
+/// the key would also match an alert about a component named `run`.
 fn is_run_alert(alert: &Alert) -> bool {
     alert.group.as_ref().is_some_and(|group| alert.key.strip_prefix(group.as_str()) == Some("/run"))
 }
@@ -249,8 +249,8 @@ fn render_readiness(group: &GroupView, alerts: &[&Alert], now: Moment, context: 
     }
 }
 
-/// Renders the status of a group that has no alerts: "ready" if its runbooks have had a readiness check, otherwise
-/// "healthy".
+/// Renders the status of a group that has no alerts. The label is "ready" if any of its runbooks has been checked for
+/// readiness to run, and "healthy" if none has.
 pub(super) fn render_healthy(group: &GroupView) -> Markup {
     let is_known = group.runbooks.iter().any(|runbook| runbook.ready.is_some());
     let moves = group.automatic.as_ref().is_some_and(|automatic| automatic.mode == "on");

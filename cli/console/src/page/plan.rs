@@ -25,7 +25,7 @@ use serde_json::Value;
 use super::{PageBody, PageFragment, PageRenderContext, StatusIcon, render_fault};
 
 /// The group, runbook and request that a plan page is rendered for.
-pub struct RunPlanPageParams<'a> {
+pub struct PlanPageParams<'a> {
     pub group: &'a GroupView,
     pub runbook: &'a RunbookView,
     /// The request as the user submitted it.
@@ -42,12 +42,12 @@ pub struct CachedRunPlan<'a> {
 
 /// Renders the plan page, including any error that prevented planning or starting the run.
 pub fn render(
-    params: &RunPlanPageParams,
+    params: &PlanPageParams,
     offer: Option<&CachedRunPlan>,
     refused: Option<&Fault>,
     context: &PageRenderContext,
 ) -> PageBody {
-    let RunPlanPageParams { group, runbook, now, .. } = params;
+    let PlanPageParams { group, runbook, now, .. } = params;
     let markup = html! {
         @if let Some(refused) = refused { (render_fault(refused, context)) }
         @if let Some(offer) = offer { (render_heading(offer.view, *now, context)) }
@@ -98,12 +98,8 @@ fn render_heading(view: &PlanView, now: Moment, context: &PageRenderContext) -> 
 
 /// Renders the form in which the operator chooses the target member, runbook inputs and safety-check overrides. If
 /// there is no plan yet, the form is expanded, because the operator must fill it in first.
-fn render_options_form(
-    params: &RunPlanPageParams,
-    plan: Option<&ExecutionPlan>,
-    context: &PageRenderContext,
-) -> Markup {
-    let RunPlanPageParams { group, runbook, request, .. } = params;
+fn render_options_form(params: &PlanPageParams, plan: Option<&ExecutionPlan>, context: &PageRenderContext) -> Markup {
+    let PlanPageParams { group, runbook, request, .. } = params;
     let others = group.members.iter().filter(|member| !member.primary);
     let overrides: BTreeMap<&String, &String> = request.overrides.iter().collect();
     html! {
@@ -358,7 +354,7 @@ fn render_task(
 }
 
 /// Renders the start form: the reason, the data-loss confirmation and the button.
-fn render_start_form(params: &RunPlanPageParams, offer: &CachedRunPlan, context: &PageRenderContext) -> Markup {
+fn render_start_form(params: &PlanPageParams, offer: &CachedRunPlan, context: &PageRenderContext) -> Markup {
     let CachedRunPlan { id, view } = offer;
     let (plan, accepts) = (&view.plan, params.request.accept_data_loss || view.needs_acceptance());
     let disabled_reason = match context.role {

@@ -13,8 +13,8 @@ use maud::{Markup, html};
 
 use super::{PageBody, PageFragment, PageRenderContext, StatusIcon, run_buttons::render_buttons};
 
-/// The run page does not show a wait shorter than this. A normal transfer of the primary role finishes before the
-/// operator could read the message.
+/// How long a run must have been waiting before the page says so. Moving the primary role normally involves a shorter
+/// wait, and its message would disappear before it could be read.
 const MIN_SHOWN_WAIT: TimeSpan = TimeSpan::from_secs(3);
 /// Maximum number of failed tasks shown, each with its last lines of output.
 const FAULTS_MAX: usize = 4;
@@ -108,7 +108,7 @@ fn render_service_status(view: &RunView, context: &PageRenderContext) -> Markup 
     }
 }
 
-/// Returns whether the reason that the run is waiting is already shown on one of its steps.
+/// Returns whether one of the run's steps already shows why the run is waiting.
 fn has_step_level_wait(view: &RunView) -> bool {
     let waits = |step: &StepView| {
         step.state == StepDisplayState::Waiting || !step.waits_for.is_empty() || !step.holders.is_empty()

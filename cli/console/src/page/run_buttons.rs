@@ -2,7 +2,7 @@
 
 use baton_model::{
     author::ChangeActor,
-    view::{RunCommandView, RunView},
+    view::{AvailableRunCommandView, RunView},
 };
 use baton_platform::identity::OperatorRole;
 use maud::{Markup, html};
@@ -36,7 +36,12 @@ pub fn render_buttons(view: &RunView, context: &PageRenderContext) -> Markup {
     html! { details { summary { "Commands" } (form) } }
 }
 
-fn render_button(offered: &RunCommandView, is_first: bool, view: &RunView, context: &PageRenderContext) -> Markup {
+fn render_button(
+    offered: &AvailableRunCommandView,
+    is_first: bool,
+    view: &RunView,
+    context: &PageRenderContext,
+) -> Markup {
     let command = RunControlCommand::from_offered(offered, &view.summary.id);
     let denial = disabled_reason(offered, command.as_ref(), view, context);
     let encoded = command.as_ref().map(RunControlCommand::encode).unwrap_or_default();
@@ -54,7 +59,7 @@ fn render_button(offered: &RunCommandView, is_first: bool, view: &RunView, conte
 
 /// Returns why the button is disabled for this user, if it is.
 fn disabled_reason(
-    offered: &RunCommandView,
+    offered: &AvailableRunCommandView,
     command: Option<&RunControlCommand>,
     view: &RunView,
     context: &PageRenderContext,
@@ -74,7 +79,7 @@ fn disabled_reason(
 }
 
 /// Returns a button's label. It ends with `…` if a confirmation page follows.
-pub fn label(offered: &RunCommandView) -> &str {
+pub fn label(offered: &AvailableRunCommandView) -> &str {
     match offered.verb.as_str() {
         "resume" => "Resume",
         "retry" => "Retry",

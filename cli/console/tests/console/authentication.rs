@@ -23,7 +23,8 @@ async fn reused_login_url_is_rejected_with_warning() {
     assert!(browser.backend.0.lock().unwrap().messages.is_empty());
     let gone = browser.get(&browser.login_path).await.expect(StatusCode::GONE).body;
     let messages = browser.backend.0.lock().unwrap().messages.join("\n");
-    // The second visitor may be the real operator, so the HTTP response must also warn that someone else has access.
+    // The login URL has now been opened twice. If an intruder opened it first, this response goes to the real operator,
+    // so it must warn that someone else has access.
     assert!(gone.starts_with("BTN-0280 ") && gone.contains("someone else has"), "{gone}");
     assert!(
         messages.contains("a second time") && messages.contains("someone else has access to the console"),
@@ -34,7 +35,7 @@ async fn reused_login_url_is_rejected_with_warning() {
 #[tokio::test]
 async fn request_without_secret_key_or_with_foreign_host_is_rejected() {
     let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
-    // The `once` prefix of the login URL is not a valid session key either.
+    // Login URLs start with `/once/`. The console must not accept `once` in place of its secret key.
     let under_once = ["/once", "/once/", "/once/run/pom-17", "/once/group/pom", "/once/live/groups", "/once/0/hosts"];
     for path in ["/", "/favicon.ico", "/0/", "/run/pom-17", "/once/0"].into_iter().chain(under_once) {
         assert!(browser.get(path).await.expect(StatusCode::NOT_FOUND).body.starts_with("BTN-0283 "), "{path}");

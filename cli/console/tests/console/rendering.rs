@@ -96,7 +96,7 @@ fn alert_unrelated_to_a_run_links_to_plan_or_group_page() {
 }
 
 #[test]
-fn run_report_title_labels_forced_failover() {
+fn run_report_title_says_that_failover_was_forced() {
     let mut view = documents::finished(documents::transferred(), "succeeded", "");
     view.summary.kind = RunbookKind::Forced;
     let file = report::render_document(&view, &clusters::group_view(), &jiff::tz::TimeZone::UTC);
@@ -219,7 +219,7 @@ fn public_status_page_hides_user_names_and_free_text() {
 }
 
 #[test]
-fn overview_shows_members_in_one_column_with_too_many_sites() {
+fn overview_uses_one_member_column_if_there_are_too_many_sites() {
     let mut group = clusters::group_view();
     let member = group.members[0].clone();
     group.members.extend(["a", "b", "c", "d"].map(|site| {
@@ -340,7 +340,7 @@ fn run_timeline_shows_when_primary_role_moved() {
 }
 
 #[test]
-fn run_page_explains_aborting_run_and_unknown_step_outcome() {
+fn run_page_says_when_run_is_aborting_or_step_outcome_is_unknown() {
     let mut view = documents::view("aborting", vec![]);
     view.words.clear();
     let page = render_text(&run::render(&view, &page_context(OperatorRole::Operator)));

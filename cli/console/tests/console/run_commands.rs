@@ -68,7 +68,7 @@ async fn confirmation_is_invalidated_when_run_state_changes() {
 }
 
 #[tokio::test]
-async fn cross_origin_and_read_only_commands_are_rejected() {
+async fn commands_are_rejected_from_other_origins_and_in_read_only_mode() {
     let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
     let (command_url, fields) = (format!("{base}/run/pom-17/say"), [("word", "verb=retry")]);
     for origin in ["http://example.org", "http://127.0.0.1:80", "null"] {

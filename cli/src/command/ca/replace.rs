@@ -30,8 +30,8 @@ use crate::{
     failure::{CliError, code},
 };
 
-/// During a CA rotation, a certificate that expires within this period is renewed without waiting for the rotation. For
-/// a short-lived certificate, the last quarter of its validity applies instead.
+/// A certificate that expires within this period is renewed at once, even if a CA rotation would otherwise delay its
+/// renewal. The period is capped at a quarter of the certificate's lifetime.
 const URGENT_RENEWAL_WINDOW: Duration = Duration::from_secs(21 * 86_400);
 
 /// Rotate to a new CA
@@ -56,13 +56,15 @@ pub struct RotateCaArgs {
 pub enum CaRotationPhase {
     /// At least one coordinator does not trust the new CA yet.
     Blocked,
-    /// All coordinators trust the new CA, but some clients may not yet accept a coordinator certificate from it.
+    /// All coordinators trust the new CA, but some clients may not. Agents may get certificates from the new CA, while
+    /// coordinators must wait.
     AgentsOnly,
     Unrestricted,
 }
 
 impl CaRotationPhase {
-    /// Returns the current phase. Unless a rotation is in progress, every request is allowed.
+    /// Returns the current phase of the CA rotation. If no rotation is in progress, returns `Unrestricted`, which
+    /// allows every certificate request.
     pub async fn current(client: &CoordinatorClient, rotation: Option<&CaRotation>) -> Result<Self, CliError> {
         match rotation.filter(|rotation| !rotation.is_finished()) {
             Some(rotation) => Ok(CaRotationProgress::fetch(client, rotation).await?.phase()),
@@ -84,8 +86,8 @@ impl CaRotationPhase {
 /// Returns whether the identity urgently needs a certificate, because it has none or its certificate expires soon. An
 /// urgent request is signed even if some peers do not trust the new CA yet, because having no certificate is worse.
 ///
-/// A newly invited host or coordinator is always urgent. It may replace a lost coordinator that the CA rotation is
-/// waiting for.
+/// A request made with a join token is always urgent. It may come from the replacement for a lost coordinator, and the
+/// CA rotation may be waiting for that coordinator.
 fn is_urgent(identity: &Identity, validity: CertificateValidity) -> bool {
     let lifetime = validity.ends_unix_s.saturating_sub(validity.begins_unix_s);
     let window = URGENT_RENEWAL_WINDOW.min(Duration::from_secs(lifetime.unsigned_abs() / 4));
@@ -123,8 +125,8 @@ impl CaRotationProgress {
             for trust in reply.trust {
                 let name = trust.identity.strip_prefix("baton://").unwrap_or_default();
                 if let Some(known) = trust_states.get_mut(name) {
-                    // Keep the most advanced CA trust state reported for this identity, because some coordinators may
-                    // hold older reports.
+                    // Coordinators may disagree on how far this identity is in the rotation, because some hold older
+                    // reports. Keep the furthest state.
                     *known = (*known).max(Some(rotation.progress(&trust.authorities)));
                 }
             }

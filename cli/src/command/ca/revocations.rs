@@ -1,4 +1,5 @@
-//! Fetches revocations from the coordinators. A new certificate for a revoked identity must carry the revocation ID.
+//! Fetches certificate revocations from the coordinators. After an identity is revoked, a new certificate for it is
+//! accepted only if it contains the ID of that revocation.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -23,15 +24,16 @@ use crate::{
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Args)]
-pub(super) struct AfterRevocationArgs {
+pub(super) struct RevocationIdArgs {
     /// For a revoked identity: the ID of its latest revocation [default: ask the coordinators]
     #[arg(long, value_name = "ID")]
     after_revocation: Option<RevocationId>,
 }
 
-impl AfterRevocationArgs {
-    /// Returns the revocation ID that a new certificate for `identity` must carry. `previous` is the ID in the
-    /// certificate being replaced. It is used unless the coordinators report a different ID.
+impl RevocationIdArgs {
+    /// Returns the revocation ID that a new certificate for `identity` must contain. `--after-revocation` takes
+    /// precedence, then the ID that the coordinators report. The fallback is `previous`, the ID in the certificate
+    /// being replaced.
     pub(super) async fn resolve(
         &self,
         session: &CliSession,

@@ -21,13 +21,13 @@ pub struct ForceQuorumArgs {
     /// The surviving coordinator: the one with the most complete Raft log
     #[arg(value_name = "COORDINATOR")]
     name: String,
-    /// The coordinators whose disks are permanently lost; every unreachable coordinator must be one of them
+    /// The coordinators that have permanently lost their disks; the list must include every unreachable coordinator
     #[arg(long, required = true, value_delimiter = ',', value_name = "COORDINATORS")]
     gone: Vec<String>,
     /// The reason, for the audit trail
     #[arg(short, long, value_parser = parse_reason)]
     reason: String,
-    /// The number of unreachable or outdated hosts that you have checked by hand
+    /// Proceed although this many agents are disconnected or too old; first check that they reach no other coordinator
     #[arg(long = "unreachable-agents", alias = "unheard", value_name = "HOSTS")]
     unheard: Option<u32>,
     /// The cluster's name, instead of typing it to confirm
@@ -58,8 +58,8 @@ impl ForceQuorumArgs {
         Ok(CliExitStatus::Done)
     }
 
-    /// Replaces the error's advice when the surviving coordinator takes longer than the timeout to restart. The default
-    /// advice would wrongly suggest that force-quorum was not applied.
+    /// Replaces the advice in the error that occurs if the surviving coordinator does not restart within the timeout.
+    /// The default advice would suggest that force-quorum had no effect, but the coordinator has already accepted it.
     fn explain_slow_restart(&self, failure: CliError) -> CliError {
         let name = &self.name;
         let remedy = format!(

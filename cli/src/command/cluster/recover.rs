@@ -1,5 +1,6 @@
-//! `baton cluster recover`: resumes operation after the coordinators were restored or rolled back. It raises the
-//! cluster generation, group epochs and run numbers above the values that the agents report.
+//! `baton cluster recover`: resumes operation after the coordinators were restored or reverted to an older state. The
+//! agents may remember newer counter values than the coordinators do. The command raises those counters (cluster
+//! generation, group epochs and run numbers) above the agents' values.
 
 use baton_model::view::MembershipChangeView;
 use baton_proto::v1::ClusterRequest;
@@ -13,7 +14,7 @@ pub struct ClusterRecoverArgs {
     /// The reason, for the audit trail
     #[arg(short, long, value_parser = parse_reason)]
     reason: String,
-    /// Accept this many disconnected hosts, after checking that they reach no other coordinator
+    /// Proceed although this many agents are disconnected or too old; first check that they reach no other coordinator
     #[arg(long = "unreachable-agents", alias = "unheard", value_name = "HOSTS")]
     unheard: Option<u32>,
     /// The cluster's name, instead of typing it to confirm

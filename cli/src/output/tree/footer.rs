@@ -13,8 +13,8 @@ use crate::output::{
     tree::phase_paint,
 };
 
-/// The footer does not show a wait shorter than this. A normal transfer of the primary role or an agent reconnect
-/// finishes before the operator could read the message.
+/// How long a run must have been waiting before the footer says so. Moving the primary role or reconnecting an agent
+/// normally takes less time, and its message would disappear before it could be read.
 const MIN_SHOWN_WAIT: TimeSpan = TimeSpan::from_secs(3);
 /// Maximum number of host names shown in a message. Any further hosts appear only as a count.
 const HOSTS_MAX: usize = 4;
@@ -92,8 +92,8 @@ fn window_wait_lines(view: &RunView, style: &OutputStyle) -> Vec<StyledLine> {
         .collect()
 }
 
-/// Renders the message for a step that cannot move the primary role until the old primary has stopped. It lists each
-/// host that is awaited, the reason and the remaining time.
+/// Renders the message for a step that cannot move the primary role until the old primary has stopped. For each host
+/// that the step waits for, it shows the reason and the remaining time.
 fn transfer_wait_lines(view: &RunView, now: Moment, style: &OutputStyle) -> Vec<StyledLine> {
     let long = |step: &&StepView| step.began.is_none_or(|began| now.since(began) >= MIN_SHOWN_WAIT);
     let Some(step) = view.steps.iter().filter(|step| !step.holders.is_empty()).find(long) else { return Vec::new() };

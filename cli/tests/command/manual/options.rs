@@ -11,8 +11,8 @@ use serde_json::Value;
 
 use super::read;
 
-/// Schema definitions that appear under two names. Each pair maps one name to the other, so that their keys are
-/// collected only once.
+/// Pairs of names that refer to the same JSON Schema definition. The first name is replaced with the second, so that
+/// the definition's keys are collected only once.
 const SCHEMA_ALIASES: [(&str, &str); 2] = [("Connection", "group.connections"), ("Component.probe", "ComponentProbe")];
 
 /// Returns every command, flag, parameter and key.

@@ -4,8 +4,8 @@ use super::{contains_word, read, search_term};
 
 /// The inline code and code blocks in one section of the user manual. They are searched for option names.
 pub struct UserManualSection {
-    /// The title and text of each subsection, starting with the section's own text. The value is `None` if the option
-    /// is documented by `--help`, which clap generates.
+    /// The title and text of each subsection, starting with the section's introduction. `None` if the "section" is a
+    /// command's `--help` output, which clap generates.
     parts: Option<Vec<(String, String)>>,
 }
 

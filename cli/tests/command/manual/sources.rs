@@ -41,9 +41,8 @@ impl TestSourceFile {
     /// Parses rustfmt-formatted source, in which a function ends at the first brace with the same indentation.
     fn parse(text: &str) -> Self {
         let (mut tests, mut rest) = (BTreeMap::new(), String::new());
-        // Replace each `
-        // ` escape with a space. Otherwise its `n` would join the next word, and the whole-word search would miss that
-        // word.
+        // Replace each newline escape (a backslash and `n`) with a space. Otherwise the `n` would become part of the
+        // next word, and the whole-word search would miss that word.
         let text = text.replace("\\n", " ");
         let mut lines = text.lines();
         let mut is_test = false;

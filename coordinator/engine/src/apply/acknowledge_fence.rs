@@ -1,5 +1,6 @@
-//! Handles a host's acknowledgement of a new fencing token. The host confirms that it has stored the token and is
-//! running no older task. The retry, skip or abort that was waiting for this confirmation then takes effect.
+//! Handles a host's acknowledgement of a new fencing token. A retry, skip or abort issues such a token when a task may
+//! still be running. The host confirms that it has stored the token and is running no older task, and the retry, skip
+//! or abort then takes effect.
 
 use baton_model::{
     ids::{HostName, RunId, StepId},
@@ -9,7 +10,7 @@ use baton_model::{
 use crate::{
     command::ProposalResult,
     progress,
-    state::{ReplicatedState, TaskStatus, run::ActionAfterFenceAck},
+    state::{ReplicatedState, TaskStatus, run::ActionAfterTaskCancellation},
 };
 
 use super::{LogApplyContext, with_run};
@@ -25,7 +26,7 @@ pub(super) fn acknowledge(
         return Ok(ProposalResult::Already);
     }
     with_run(state, id, |state, run| {
-        let waiting: Vec<(StepId, ActionAfterFenceAck)> = run
+        let waiting: Vec<(StepId, ActionAfterTaskCancellation)> = run
             .steps
             .iter()
             .flat_map(|(step, state)| state.tasks.iter().map(move |task| (step, task)))
@@ -42,13 +43,13 @@ pub(super) fn acknowledge(
         }
         for (step, intent) in waiting {
             match intent {
-                // The new attempt starts when the run continues, within the step's `parallel` limit.
-                ActionAfterFenceAck::Retry => progress::set_task_status(run, &step, host, TaskStatus::Pending),
-                ActionAfterFenceAck::Skip { why } => {
+                // Only queue the task here. It starts when the run continues and the step's `parallel` limit allows it.
+                ActionAfterTaskCancellation::Retry => progress::set_task_status(run, &step, host, TaskStatus::Pending),
+                ActionAfterTaskCancellation::Skip { why } => {
                     progress::set_task_status(run, &step, host, TaskStatus::Skipped { why })
                 }
                 // The run is being aborted, and the task was cancelled before it reported an outcome.
-                ActionAfterFenceAck::Abort => {
+                ActionAfterTaskCancellation::Abort => {
                     progress::set_task_status(run, &step, host, TaskStatus::Ended { outcome: TaskOutcome::Unknown })
                 }
             }

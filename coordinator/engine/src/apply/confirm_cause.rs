@@ -11,8 +11,8 @@ use crate::{
 
 use super::{LogApplyContext, with_run};
 
-/// Confirms that the failure that triggered an automatic failover still exists, and lets the run proceed. Further
-/// automatic failovers of the group are then blocked, even if this run fails.
+/// Confirms that the failure that triggered an automatic failover still exists, and lets the run proceed. This also
+/// blocks further automatic failovers of the group, whether or not this run succeeds.
 pub(super) fn confirm(
     state: &mut ReplicatedState,
     context: &LogApplyContext<'_>,

@@ -79,8 +79,10 @@ pub(super) fn confirm(
     Ok(ProposalResult::Done)
 }
 
-/// Makes `member` the recorded primary when the operator confirms a different primary than the recovered state shows.
-/// An unfinished run cannot roll back this change. Such a run can continue only if `member` was its target.
+/// Records `member` as the primary, when the operator's confirmation contradicts the recovered state.
+///
+/// If the group has an unfinished run, aborting it does not reverse this change. That run can continue only if it was
+/// going to make `member` the primary.
 fn record_moved_role(
     name: &GroupName,
     group: &mut Group,
@@ -107,8 +109,8 @@ fn record_moved_role(
     }
 }
 
-/// Rejects a command that would move the primary role before an operator has confirmed the primary after disaster
-/// recovery. Also rejects continuing a run that was planned for a different primary.
+/// After disaster recovery, rejects commands that could move the primary role until an operator has confirmed which
+/// member is primary. Also refuses to continue a run whose plan assumes a different primary.
 pub(super) fn check_command_allowed(state: &ReplicatedState, command: &LogCommand) -> Result<(), Fault> {
     let (name, run) = match command {
         LogCommand::StartRun { plan, .. } | LogCommand::StartBooked { plan, .. } => (&plan.group, None),

@@ -66,8 +66,8 @@ pub(super) fn confirm(
         let note = if approval { "approved" } else { "confirmed" };
         match &step_state.verdict {
             StepVerdict::Waiting => {}
-            // If the step is already confirmed, still record a confirmation from another operator or with another
-            // reason.
+            // The step is already confirmed. Add this confirmation to the history anyway if it comes from a different
+            // operator or gives a different reason.
             StepVerdict::Done { by: Some(by), .. } if prompt.is_some() && adds_information(by, context.author) => {
                 run.record_event(context.author, format!("{note} step {step} as well"));
                 return Ok(ProposalResult::Done);

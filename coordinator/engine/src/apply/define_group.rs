@@ -14,15 +14,15 @@ use baton_model::{
 
 use crate::{
     assign,
-    command::{GroupDefinition, GroupLeaseSettings, HostsWithUnchangedLeaseTerms, ProposalResult},
+    command::{GroupDefinition, GroupLeaseSettings, HostsWithUnchangedLeaseRequirements, ProposalResult},
     level::{FeatureLevel, GatedClusterFeature},
     state::{Group, REMOVED_MAX, RemovedGroup, ReplicatedState},
 };
 
 use super::{LogApplyContext, group_not_found, lease_holders, record_history, recover_cluster::jump_counter};
 
-/// A group created within this period after disaster recovery is treated with caution: it may already have existed in
-/// the Raft log entries that were lost.
+/// For this long after disaster recovery, a new group is assumed to have possibly existed before. Its earlier
+/// definition may have been in the Raft log entries that were lost.
 const POST_RECOVERY_PERIOD: TimeSpan = TimeSpan::from_secs(30 * 86_400);
 
 pub(super) fn define(
@@ -30,7 +30,7 @@ pub(super) fn define(
     context: &LogApplyContext<'_>,
     name: &GroupName,
     definition: &GroupDefinition,
-    as_before: Option<&HostsWithUnchangedLeaseTerms>,
+    as_before: Option<&HostsWithUnchangedLeaseRequirements>,
 ) -> Result<ProposalResult, Fault> {
     let defined = (state.level.has(GatedClusterFeature::LeaseAcknowledgement)).then_some(context.index);
     if !definition.members.contains(&definition.first_primary) {
@@ -53,8 +53,8 @@ pub(super) fn define(
             ));
         }
         let before = state.removed.remove(name);
-        // A group applied soon after disaster recovery may have existed before it. Hosts may then remember its epoch
-        // and run numbers, and its real primary may differ from the one in the file.
+        // A group that looks new soon after disaster recovery may have existed in the lost state. Its hosts may then
+        // remember its epoch and run numbers, and its real primary may differ from the one in the group file.
         let recent_recovery =
             state.last_recovery.filter(|recovery| context.author.when.since(recovery.at) < POST_RECOVERY_PERIOD);
         let first_number = recent_recovery.map_or(0, |recovery| jump_counter(0, recovery.leap));
@@ -111,9 +111,9 @@ pub(super) fn define(
     // After disaster recovery, no host holds a lease until an operator confirms the primary.
     let is_confirmed = group.unsettled.is_none();
     if let Some(open) = &group.open_run {
-        // A group with an unfinished run can be updated only while its primary is unconfirmed after disaster recovery.
-        // The run cannot finish until the primary is confirmed, and the real primary may be a member that must first be
-        // added to the recovered group.
+        // Normally a group cannot be updated while it has an unfinished run. The exception is after disaster recovery,
+        // until an operator confirms the primary. The run cannot finish without that confirmation, and the real primary
+        // may be missing from the recovered group.
         if is_confirmed || !state.level.has(GatedClusterFeature::RedefineDuringRecovery) {
             return Err(group_busy(name, open, context.level));
         }
@@ -190,8 +190,8 @@ fn host_leaves_primary(primary: &MemberName, host: &HostName, new: &GroupDefinit
     !new.hosts.contains(host) || of_others.into_iter().any(|(_, hosts)| hosts.contains(host))
 }
 
-/// Returns the lease terms that hosts may still rely on after a group update. Leases already granted stay valid even if
-/// the update shortens or removes the lease.
+/// Returns the earlier lease settings that may still be in effect on hosts after a group update. A lease that was
+/// already granted stays valid, even if the update shortens or removes the lease.
 fn outstanding_lease(
     before: Option<GroupLeaseSettings>,
     old: &GroupDefinition,

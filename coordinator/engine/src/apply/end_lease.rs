@@ -37,7 +37,8 @@ pub(super) fn end(
         else {
             return Ok(ProposalResult::Already);
         };
-        // Ignore a report that belongs to an earlier wait for the lease, because the lease has been renewed since.
+        // Ignore a duplicate report. Also ignore one from an earlier attempt to move the primary role, because the
+        // lease has been renewed since then.
         if *index != since || ended.contains_key(host) {
             return Ok(ProposalResult::Already);
         }

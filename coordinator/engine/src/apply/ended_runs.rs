@@ -1,8 +1,8 @@
-//! Retention of a group's finished runs.
+//! Decides how long a group's finished runs are kept.
 //!
-//! Every coordinator and snapshot holds them, so both their count and size are bounded. Routine runs are pruned first.
-//! Runs that accepted data loss, overrode a safety check or left a member detached are kept longer, because operators
-//! investigate them much later.
+//! Every coordinator and snapshot stores these runs, so their number and size are bounded. Routine runs are pruned
+//! first. A run is kept longer if it accepted data loss, overrode a safety check, or left a member that still had to
+//! rejoin. Operators investigate such runs much later.
 
 use std::collections::BTreeSet;
 
@@ -22,8 +22,8 @@ use crate::{
     },
 };
 
-/// Name of the attachment that holds a task's full output on its host. Every task with large output has one, so this
-/// file is no reason to keep a run longer.
+/// The name of the file that holds a task's full output on its host. A run that left files on hosts is normally kept
+/// longer. This file does not count, because every task with large output has one.
 const OUTPUT_FILE: &str = "output.txt";
 
 /// Stores a summary of a finished run and updates the permanent counters.
@@ -65,8 +65,8 @@ pub(super) fn prune(state: &mut ReplicatedState, group: &GroupName) {
     }
     let referenced: BTreeSet<RunId> = referenced_runs(state, group).into_iter().rev().take(EVIDENCE_RUNS_MAX).collect();
     let mut slots = EVIDENCE_RUNS_MAX - referenced.len();
-    // Runs kept only because they overrode a safety check may use at most half of the long-term retention slots.
-    // Otherwise nightly runs with overrides could evict the record of a failover.
+    // Only `EVIDENCE_RUNS_MAX` runs are kept long-term. Allow at most half of them to be runs that merely overrode a
+    // safety check. Otherwise nightly runs with overrides could push out the record of a failover.
     let mut override_slots = EVIDENCE_RUNS_MAX / 2;
     let (mut newer, mut tasks, mut bytes) = (0, 0, 0);
     let (mut expired, mut oversized) = (Vec::new(), Vec::new());
@@ -107,8 +107,8 @@ fn prune_oldest(state: &mut ReplicatedState, group: &GroupName) {
     }
 }
 
-/// Returns the finished runs that `baton status` still mentions: those that detached a member, blocked automatic
-/// failover or were aborted with changes left behind.
+/// Returns the finished runs that `baton status` still mentions. Such a run has left a member that must rejoin, has
+/// blocked automatic failover, or was aborted and left changes on hosts.
 fn referenced_runs(state: &ReplicatedState, group: &GroupName) -> BTreeSet<RunId> {
     let aborted_run = state.unresolved_aborted_run(group).map(|run| run.id.clone());
     let Some(group) = state.groups.get(group) else { return BTreeSet::new() };

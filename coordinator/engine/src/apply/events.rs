@@ -1,8 +1,9 @@
-//! Generates notification events: a run starts or finishes, the role moves, or an operator changes a group or overrides
-//! a safety check.
+//! Generates notification events: a run starts or finishes, the primary role moves, or an operator changes a group or
+//! overrides a safety check.
 //!
-//! Command handlers are unaware of events, which are derived by comparing a group before and after the entry. The texts
-//! are part of the replicated state, so changing one requires a new feature level.
+//! Command handlers do not emit events. This module derives them by comparing a group before and after a Raft log
+//! entry. The event texts are part of the replicated state, so a changed text may be used only once all coordinators
+//! support it (a new feature level).
 
 use baton_model::{
     author::ChangeAuthor,
@@ -76,7 +77,7 @@ pub(super) fn record(
         if raise_alert(notifications, context.index, &event)
             && let Some(alert) = notifications.noted.get_mut(&key)
         {
-            // An event is stored as an alert that is already resolved.
+            // An event has no duration, so store it as an alert that is resolved as soon as it is raised.
             alert.ended = Some(since);
         }
     }

@@ -37,7 +37,8 @@ pub(super) fn record(state: &mut ReplicatedState, id: &RunId) {
         forget_superseded(group, run);
         for (host, tasks) in skipped_tasks(run) {
             let member = run.plan.member_of(&host);
-            // Do not record skipped steps for a detached or lost member, because its rejoin runbook repairs it.
+            // Do not record skipped steps for a member that must rejoin the group or was declared lost. The rejoin
+            // runbook repairs such a member anyway.
             if member.as_ref().is_some_and(|member| group.standings.contains_key(member)) {
                 continue;
             }
@@ -55,8 +56,8 @@ pub(super) fn record(state: &mut ReplicatedState, id: &RunId) {
     }
 }
 
-/// Forgets steps that earlier runs skipped on unreachable hosts, if `run` has made it wrong or unnecessary to catch up
-/// on those steps.
+/// Steps that were skipped on unreachable hosts are recorded so that they can be run later. Drops the recorded steps
+/// that `run` has made unnecessary or wrong.
 fn forget_superseded(group: &mut Group, run: &Run) {
     if run.transferred {
         return group.skipped.clear();
@@ -73,8 +74,8 @@ fn forget_superseded(group: &mut Group, run: &Run) {
             .filter(has_ended)
             .any(|step| matches!(&step.work, StepOperation::Rejoin { member: back } if *back == member))
     };
-    // Steps skipped during a change of primary must still be caught up on after an unrelated maintenance run, so keep
-    // them.
+    // If a step was skipped during a change of primary, an unrelated maintenance run on that host does not replace it.
+    // Keep the step, so that it can still be run later.
     group.skipped.retain(|host, work| {
         let is_redone = changed.contains(host) && (is_catch_up || !work.transferred);
         !is_redone && !work.member.clone().is_some_and(rejoined)

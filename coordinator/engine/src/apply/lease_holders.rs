@@ -1,9 +1,9 @@
-//! Tracks which hosts are confirmed lease holders. A host is confirmed when its agent has acknowledged the lease and
-//! all requirements of the group file. An unreachable host counts as fenced after its lease expires only if it was
-//! confirmed.
+//! Tracks which hosts can be trusted to fence themselves when their lease expires. These are the confirmed lease
+//! holders. Only a confirmed holder counts as fenced if it is unreachable and its lease has expired.
 //!
-//! A confirmation is valid for the whole epoch, across runs, retries and leader changes. It covers only requirements
-//! that the agent is known to have received and can meet.
+//! A host is confirmed once its agent has acknowledged the lease and the group file's lease requirements, such as which
+//! services to stop. The confirmation covers only requirements that the agent is known to have received and can meet.
+//! It stays valid for the whole epoch, across runs, retries and leader changes.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use baton_model::ids::{Epoch, GroupName, HostName};
 
 use crate::{
     assign,
-    command::{GroupDefinition, HostsWithUnchangedLeaseTerms, ProposalResult},
+    command::{GroupDefinition, HostsWithUnchangedLeaseRequirements, ProposalResult},
     level::FeatureLevel,
     state::{Group, ReplicatedState},
 };
@@ -59,12 +59,15 @@ pub(super) fn unconfirm_holder(
     ProposalResult::Done
 }
 
-/// Updates the confirmed lease holders before the group's definition changes. `defined` is the Raft log index of the
-/// change, if the cluster's feature level records it.
+/// Prepares for a new group definition by withdrawing the lease confirmations that may no longer hold. Those hosts'
+/// agents must then acknowledge the lease again.
+///
+/// `defined` is the Raft log index of the new definition. It is `None` in older clusters, which do not record that
+/// index.
 pub(super) fn redefine(
     group: &mut Group,
     new: &GroupDefinition,
-    as_before: Option<&HostsWithUnchangedLeaseTerms>,
+    as_before: Option<&HostsWithUnchangedLeaseRequirements>,
     defined: Option<u64>,
     level: FeatureLevel,
 ) {

@@ -1,5 +1,7 @@
-//! Pauses, resumes or rearms automatic failover. Rearming allows automatic failover again after it has triggered. An
-//! operator rearms only after inspecting the group, so rearming also marks changes left by an aborted run as resolved.
+//! Pauses, resumes or rearms automatic failover.
+//!
+//! After an automatic failover, further ones are blocked until an operator rearms the group. The operator is expected
+//! to inspect the group first, so rearming also clears the unresolved status of an aborted run.
 
 use baton_model::{author::ChangeAuthor, ids::GroupName, outcome::Fault};
 

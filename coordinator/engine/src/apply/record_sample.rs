@@ -1,8 +1,8 @@
 //! Records a sample: the result of a periodic query on a host, such as its replication status.
 //!
-//! Samples arrive constantly, so they must not invalidate plans. They therefore do not increment the group's revision
-//! and are not part of a plan's digest. The exception is a sample that contradicts stored proof of synchronous
-//! replication, which does increment the revision.
+//! Samples arrive constantly, so they must not invalidate plans. They are not part of a plan's digest, and normally do
+//! not increment the group's revision. A sample increments the revision only if it contradicts the stored evidence that
+//! replication is synchronous.
 
 use baton_model::{
     data_loss::{HostSamples, TimestampedHostSample},
@@ -62,7 +62,8 @@ pub(super) fn record(
         return Ok(ProposalResult::Done);
     }
     if group.samples.values().map(|hosts| hosts.len()).sum::<usize>() >= SAMPLED_HOSTS_MAX {
-        // Evict the oldest stored query result, which belongs to an earlier group definition.
+        // The group has reached its limit of stored query results. Evict the oldest, which is left over from an earlier
+        // group definition.
         let all = group
             .samples
             .iter()

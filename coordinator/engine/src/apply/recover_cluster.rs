@@ -23,13 +23,13 @@ pub(super) fn recover(
     jump: u64,
     provisional: bool,
 ) -> Result<ProposalResult, Fault> {
-    // A provisionally restored cluster does not contact any host. Its counters are advanced later, when it takes over
-    // from the former cluster.
+    // Do not advance the counters if the restore is `provisional`, meaning that the former cluster may still be
+    // running. The restored cluster contacts no host until it takes over, and advances the counters then.
     let advance = |number: u64| if provisional { number } else { jump_counter(number, jump) };
     raise_generation::raise(state, generation)?;
     state.begun = context.index;
-    // The stored counter jump accumulates over all disaster recoveries, because the log entries lost in earlier
-    // recoveries are still unknown.
+    // `leap` is how far the counters jump. Add this recovery's jump to that of earlier recoveries, because the log
+    // entries that those lost are still unknown.
     let lost = state.last_recovery.map_or(0, |before| before.leap);
     state.last_recovery =
         Some(RecoveryRecord { at: context.author.when, leap: lost.saturating_add(jump), provisional });
@@ -37,8 +37,8 @@ pub(super) fn recover(
         removed.epoch = Epoch(advance(removed.epoch.0));
         removed.revision = advance(removed.revision);
         removed.last_run = advance(removed.last_run);
-        // Do not notify hosts that the group was removed. The group may have been recreated in the lost log entries,
-        // and the notification would make its hosts stop fencing its primary-only services.
+        // Do not tell the hosts of a removed group that it was removed. The lost log entries may have recreated the
+        // group. Its hosts would then wrongly stop fencing its primary-only services.
         removed.hosts.clear();
     }
     let why = text!(
@@ -55,8 +55,8 @@ pub(super) fn recover(
         group.last_run = advance(group.last_run);
         group.unsettled = Some(context.author.when);
         group.disputed = None;
-        // Require hosts to confirm their leases again. The former coordinators may still renew the lease of a host that
-        // does not know of the recovery, so such a host must not count as fenced.
+        // Require every host to acknowledge its lease again. A host that is unaware of the recovery may still get lease
+        // renewals from the former coordinators, so it must not count as fenced.
         group.defined = context.index;
         group.holding.clear();
         if group.definition.automatic.is_some() && group.automatic.paused.is_none() {
@@ -115,8 +115,8 @@ fn halt(state: &mut ReplicatedState, context: &LogApplyContext<'_>, id: &RunId, 
                 step.ended = Some(context.author.when);
             }
         }
-        // Raise the run's fencing token, so that hosts treat any task sent to them from the lost log entries as stale.
-        // Tasks that the recovered state knows about continue.
+        // Raise the run's fencing token, so that hosts treat as stale any task that was sent only because of a lost log
+        // entry. Tasks that are in the recovered state continue.
         run.mark = context.index;
         run.phase = match std::mem::replace(&mut run.phase, RunPhase::Running) {
             RunPhase::Running => RunPhase::Halted { why: reason.to_owned() },

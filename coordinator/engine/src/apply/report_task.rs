@@ -11,7 +11,7 @@ use crate::{
     command::ProposalResult,
     level::{FeatureLevel, GatedClusterFeature},
     progress,
-    state::{ReplicatedState, Run, RunPhase, TaskStatus, run::ActionAfterFenceAck},
+    state::{ReplicatedState, Run, RunPhase, TaskStatus, run::ActionAfterTaskCancellation},
 };
 
 use super::{LogApplyContext, with_run};
@@ -39,8 +39,8 @@ pub(super) fn report(
     check_size(report, context.level)?;
     with_run(state, &id.run, |state, run| {
         let is_finished = run.phase.is_finished();
-        // A task whose work was already done on the host reports no result data. In that case, reuse the result data
-        // from an earlier run.
+        // If the host found the task's work already done, its report has no result data. Use the data that the same
+        // task produced in an earlier run.
         let previous_data = progress::previous_result(state, run, id, report);
         let Some((position, task)) = run.task_at_mut(id) else { return Ok(ProposalResult::Already) };
         let was_due = matches!(task.status, TaskStatus::Due { .. });
@@ -51,17 +51,24 @@ pub(super) fn report(
         let ended = TaskStatus::Ended { outcome: report.outcome };
         let next = match &task.status {
             TaskStatus::Due { .. } => Some(ended),
-            // The task ended before the host received the new fencing token, so the pending retry, skip or abort need
-            // not wait for an acknowledgement.
+            // A retry, skip or abort is waiting for the host to confirm that this task has stopped. The report shows
+            // that the task has ended, so that confirmation is no longer needed.
             TaskStatus::Fencing { intent, .. } => match (intent, report.outcome) {
-                (ActionAfterFenceAck::Abort, _) | (_, TaskOutcome::Unchanged | TaskOutcome::Changed) => Some(ended),
-                (ActionAfterFenceAck::Retry, TaskOutcome::Failed | TaskOutcome::Refused) => Some(TaskStatus::Pending),
-                (ActionAfterFenceAck::Skip { why: reason }, TaskOutcome::Failed | TaskOutcome::Refused) => {
+                (ActionAfterTaskCancellation::Abort, _) | (_, TaskOutcome::Unchanged | TaskOutcome::Changed) => {
+                    Some(ended)
+                }
+                (ActionAfterTaskCancellation::Retry, TaskOutcome::Failed | TaskOutcome::Refused) => {
+                    Some(TaskStatus::Pending)
+                }
+                (ActionAfterTaskCancellation::Skip { why: reason }, TaskOutcome::Failed | TaskOutcome::Refused) => {
                     Some(TaskStatus::Skipped { why: reason.clone() })
                 }
                 // The task may still be running, so the retry or skip must keep waiting until the host acknowledges the
                 // new fencing token.
-                (ActionAfterFenceAck::Retry | ActionAfterFenceAck::Skip { .. }, TaskOutcome::Unknown) => None,
+                (
+                    ActionAfterTaskCancellation::Retry | ActionAfterTaskCancellation::Skip { .. },
+                    TaskOutcome::Unknown,
+                ) => None,
             },
             // The task's outcome was recorded as unknown. This late report replaces it with the reported outcome.
             TaskStatus::Ended { outcome: TaskOutcome::Unknown } => Some(ended),

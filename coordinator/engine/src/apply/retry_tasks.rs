@@ -15,7 +15,7 @@ use crate::{
     progress::{self, RunBlocker},
     state::{
         ReplicatedState, Run, RunPhase, TaskState, TaskStatus,
-        run::{ActionAfterFenceAck, StepVerdict},
+        run::{ActionAfterTaskCancellation, StepVerdict},
     },
 };
 
@@ -62,7 +62,14 @@ pub(super) fn retry(
                     progress::set_task_status(run, &step, &host, TaskStatus::Pending);
                 }
             }
-            progress::fence(run, &step, &unknown, &ActionAfterFenceAck::Retry, context.author.when, context.index);
+            progress::fence(
+                run,
+                &step,
+                &unknown,
+                &ActionAfterTaskCancellation::Retry,
+                context.author.when,
+                context.index,
+            );
             if count > 0 {
                 retried.push((step, count));
             }
@@ -105,7 +112,8 @@ pub(super) fn describe_steps(steps: &[(StepId, usize)], level: FeatureLevel) -> 
     steps.iter().map(describe).collect::<Vec<_>>().join(", ")
 }
 
-/// Resets a step that failed in the coordinator before any task was sent, and restarts its stage.
+/// Resets a step that failed on the coordinator before any of its tasks was sent. Also restarts the step's stage (the
+/// steps that start together with it).
 pub(super) fn restart_step(run: &mut Run, step: &StepId) {
     let Some(state) = run.steps.get_mut(step) else { return };
     state.verdict = StepVerdict::Open;
@@ -179,8 +187,8 @@ fn blocked_tasks(run: &Run, level: FeatureLevel) -> Vec<String> {
     truncate_list(progress::blockers(run, level).into_iter().flat_map(at).collect(), LISTED_TASKS_MAX)
 }
 
-/// Lists all tasks of the current steps that have not succeeded, including those with a queued retry. Used instead of
-/// `blocked_tasks` in clusters below feature level 4.
+/// Lists all tasks of the current steps that have not succeeded, including those with a queued retry. This is the older
+/// form of `blocked_tasks`, for clusters below feature level (compatibility version) 4.
 fn unfinished_tasks(run: &Run) -> Vec<String> {
     run.current_steps()
         .iter()

@@ -35,8 +35,8 @@ pub(super) fn schedule_run(
     plan: &ExecutionPlan,
 ) -> Result<ProposalResult, Fault> {
     check_schedulable(plan, at, context.author.when, context.level)?;
-    // A group can have only one scheduled run. While a failover drill is running, reserve that slot for the drill's
-    // failback. Otherwise the primary role would never move back.
+    // A failover drill ends by scheduling a failback, and a group can have only one scheduled run. So accept no other
+    // scheduled run while a drill is running. Otherwise the primary role would never move back.
     let has_failback = |run: &&Run| run.drill.as_ref().is_some_and(|drill| drill.back.is_some());
     if let Some(run) = state.open_run(&plan.group).filter(has_failback) {
         let message = text!(
@@ -132,8 +132,8 @@ fn store_schedule(
     Ok(ProposalResult::Done)
 }
 
-/// Updates the schedule after a run has moved the role. A scheduled drill or failback assumed the old primary, so it is
-/// removed. If the run was the successful first half of a drill, its failback is scheduled.
+/// Updates the group's schedule after a run has moved the primary role. Removes any scheduled drill or failback,
+/// because it was meant for the old primary. If the run was a drill and succeeded, schedules the failback.
 pub(super) fn update_after_transfer(state: &mut ReplicatedState, id: &RunId) {
     let (number, latest) = (state.index, state.latest);
     let (Some(run), Some(group)) = (state.runs.get(id), state.groups.get_mut(&id.group)) else { return };
@@ -149,7 +149,8 @@ pub(super) fn update_after_transfer(state: &mut ReplicatedState, id: &RunId) {
     }
 }
 
-/// Postpones automatic drills and cancels a scheduled drill, but not a failback.
+/// Postpones automatic failover drills, and cancels a drill that is already scheduled. A drill's scheduled failback is
+/// not cancelled.
 pub(super) fn postpone_drill(
     state: &mut ReplicatedState,
     context: &LogApplyContext<'_>,
@@ -200,7 +201,8 @@ fn check_unattended(plan: &ExecutionPlan, level: FeatureLevel) -> Result<(), Fau
     Err(Fault::new("BTN-0350", message, text!(level, not_schedulable_remedy, "Start it manually, without --at.")))
 }
 
-/// Cancels the scheduled run. A coordinator can only cancel an automatically scheduled drill.
+/// Cancels the group's scheduled run. An operator can cancel any scheduled run. A coordinator can cancel only a drill
+/// that was scheduled automatically.
 pub(super) fn cancel(
     state: &mut ReplicatedState,
     context: &LogApplyContext<'_>,
@@ -269,8 +271,8 @@ pub(super) fn start(
         run.record_event(context.author, description);
     }
     if let Some(group) = state.groups.get_mut(&plan.group) {
-        // Remove the schedule entry only if it still describes the run just started. A drill that finished immediately
-        // has already replaced the entry with its failback.
+        // Clear the group's scheduled run, but only if it is still the one that just started. A drill that finished
+        // immediately has already scheduled its failback in that place.
         group.booking.take_if(|scheduled| scheduled.number == number);
     }
     Ok(result)

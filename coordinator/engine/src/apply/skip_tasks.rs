@@ -4,8 +4,9 @@
 //! If the request names a host, only that host is skipped. If it names no step, only the tasks that halt the run are
 //! skipped.
 //!
-//! Old Raft logs must replay with the old behaviour. Below feature level 2, a step that had not started was skipped on
-//! all its hosts. Below feature level 4, all failed tasks were skipped at once.
+//! Old Raft logs must replay with the old behaviour, which depends on the cluster's feature level (its compatibility
+//! version). Below level 2, skipping one host of an unstarted step skipped all its hosts. Below level 4, a request that
+//! named no step skipped all failed tasks.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +22,7 @@ use crate::{
     progress::{self, RunBlocker},
     state::{
         ReplicatedState, Run, StepState, TaskState, TaskStatus,
-        run::{ActionAfterFenceAck, StepVerdict},
+        run::{ActionAfterTaskCancellation, StepVerdict},
     },
 };
 
@@ -89,8 +90,8 @@ pub(super) fn skip(
                 skipped.push((step, 1));
                 continue;
             }
-            // A step fails before it starts if its condition or parameters cannot be evaluated. Such a step blocks all
-            // its hosts, but only while the run is halted.
+            // A step can fail before it sends any task, if its condition or parameters cannot be evaluated. Individual
+            // hosts of such a step can be skipped only while the run is halted.
             let never_started = one_host && matches!(step_state.verdict, StepVerdict::Failed { .. });
             if never_started && !halted {
                 continue;
@@ -113,8 +114,8 @@ pub(super) fn skip(
             for (host, status) in hosts {
                 match status {
                     TaskStatus::Due { .. } => drop(running.insert(host)),
-                    // This task already waits for its host to acknowledge an earlier retry, skip or abort. That earlier
-                    // request takes effect first, so leave the task unchanged.
+                    // An earlier retry, skip or abort is still waiting for the host to confirm that this task has
+                    // stopped. That request takes effect first, so leave the task unchanged.
                     TaskStatus::Fencing { .. } => continue,
                     TaskStatus::Pending | TaskStatus::Ended { .. } => {
                         progress::set_task_status(run, &step, &host, TaskStatus::Skipped { why: reason.clone() });
@@ -123,7 +124,7 @@ pub(super) fn skip(
                 }
                 count += 1;
             }
-            let intent = ActionAfterFenceAck::Skip { why: reason.clone() };
+            let intent = ActionAfterTaskCancellation::Skip { why: reason.clone() };
             progress::fence(run, &step, &running, &intent, context.author.when, context.index);
             if count > 0 && state.level.has(GatedClusterFeature::SkipOneHost) {
                 finish_if_all_skipped(run, &step, &reason, context);
@@ -216,8 +217,9 @@ fn skips_work(
     run.current_steps().iter().chain(&target.step).any(is_skipped)
 }
 
-/// Returns whether a request to skip one host would skip the step on all hosts, as happens in clusters below feature
-/// level 2. The coordinator must reject such a request before writing it to the Raft log.
+/// Returns whether a request to skip one host would in fact skip the step on all hosts. Clusters that still use the
+/// oldest behaviour (feature level 1) do that. The coordinator must reject such a request before writing it to the Raft
+/// log.
 pub fn skips_all_hosts(state: &ReplicatedState, id: &RunId, target: &TaskSelector) -> bool {
     let Some(run) =
         state.runs.get(id).filter(|_| target.host.is_some() && !state.level.has(GatedClusterFeature::SkipOneHost))

@@ -322,8 +322,9 @@ fn check_transfer_allowed(state: &ReplicatedState, plan: &ExecutionPlan) -> Resu
     for (member, status) in &group.standings {
         let overridden = plan.overrides.contains_key("detached");
         match status {
-            // A detached member does not block the run if the plan rejoins that member before moving the primary role.
-            // If an operator skips the rejoin step, the step that moves the role fails instead.
+            // A member that has yet to rejoin the group normally blocks the run. Allow the run if its plan rejoins that
+            // member before moving the primary role. If an operator later skips the rejoin step, the step that moves
+            // the role fails.
             MemberUnavailability::Detached { .. } if plan.rejoins_before_transfer(member) => {}
             MemberUnavailability::Detached { by, because, .. } if !overridden => {
                 return Err(Fault::new(

@@ -1,5 +1,5 @@
 //! Invariant: in a group with a lease, the primary role moves only after the lease has ended on every host of the old
-//! primary. Also, no host is both a confirmed and an unconfirmed lease holder.
+//! primary. Also, no host is recorded as both trusted and not trusted to fence itself when its lease expires.
 
 use std::collections::BTreeSet;
 
@@ -26,17 +26,17 @@ pub(super) fn check(before: &ReplicatedState, after: &ReplicatedState) -> Vec<St
         if required.is_empty() || group.unsettled.is_some() {
             continue;
         }
-        // Below feature level 3, overriding the lease check skipped the wait for all hosts, so there is nothing to
-        // verify. From feature level 3 on, the override covers only unreachable hosts, and the end of each lease is
-        // still recorded.
+        // Older clusters (below feature level 3) did not wait for any lease once an operator had overridden the lease
+        // check, so there is nothing to verify. In newer clusters the override covers only unreachable hosts, and the
+        // end of each lease is still recorded.
         let runs = after.runs.values().filter(|run| run.id.group == *name && run.id.number == now.last_run);
         if !before.level.has(GatedClusterFeature::LeaseOverridePerHost)
             && runs.into_iter().any(|run| run.overridden("lease").is_some())
         {
             continue;
         }
-        // The log entry that moves the primary role also ends the last lease. So exactly one lease must have been
-        // outstanding before that entry.
+        // A single log entry both records the end of the last lease and moves the primary role. So before that entry,
+        // exactly one lease must not have ended yet.
         let run = before.open_run(name);
         let waits = run.into_iter().flat_map(|run| run.steps.values()).find_map(|step| match &step.verdict {
             StepVerdict::AwaitsLease { ended, .. } => Some(ended),

@@ -11,8 +11,8 @@ pub(super) fn check(before: &ReplicatedState, after: &ReplicatedState) -> Vec<St
         }
         let Some(earlier) = before.groups.get(name) else {
             let first = before.removed.get(name).map_or(1, |removed| removed.epoch.0 + 1);
-            // A new group may start at a higher epoch if it was created soon after a disaster recovery, because it may
-            // have existed before.
+            // A new group normally starts at the first unused epoch. Soon after disaster recovery it may start higher,
+            // because the group may have existed in the lost state.
             if group.epoch.0 < first || (group.epoch.0 > first && group.unsettled.is_none()) {
                 violations.push(format!("{name}: first epoch is {}", group.epoch));
             }

@@ -1,7 +1,7 @@
-//! Invariant: no task of step n+1 is sent before every task of step n has a committed outcome, and no fence index
-//! exceeds the applied log index.
+//! Invariant: no task of step n+1 is sent before every task of step n has a committed outcome. Also, the log index in a
+//! fencing token never exceeds the last applied log index.
 
-use crate::state::{ReplicatedState, StepState, TaskStatus, run::ActionAfterFenceAck};
+use crate::state::{ReplicatedState, StepState, TaskStatus, run::ActionAfterTaskCancellation};
 
 pub(super) fn check(state: &ReplicatedState) -> Vec<String> {
     let mut violations = Vec::new();
@@ -45,11 +45,11 @@ pub(super) fn check(state: &ReplicatedState) -> Vec<String> {
     violations
 }
 
-/// Returns whether the step's tasks are only being cancelled. An abort may fence tasks with an unknown outcome in an
-/// earlier stage, but sends no new tasks for it.
+/// Returns whether every task of the step has finished or is being cancelled by an abort. An abort may go back to an
+/// earlier step to cancel a task with an unknown outcome. That does not count as sending a task.
 fn only_withdrawn(step: &StepState) -> bool {
     step.tasks.iter().all(|task| {
         task.status.is_finished()
-            || matches!(task.status, TaskStatus::Fencing { intent: ActionAfterFenceAck::Abort, .. })
+            || matches!(task.status, TaskStatus::Fencing { intent: ActionAfterTaskCancellation::Abort, .. })
     })
 }

@@ -6,7 +6,7 @@ use crate::{
     command::{LogCommand, Proposal, TaskSelector},
     level::{FeatureLevel, GatedClusterFeature},
     progress,
-    state::{ReplicatedState, Run, TaskStatus, run::ActionAfterFenceAck},
+    state::{ReplicatedState, Run, TaskStatus, run::ActionAfterTaskCancellation},
 };
 
 pub(super) fn check(before: &ReplicatedState, after: &ReplicatedState, proposal: &Proposal) -> Vec<String> {
@@ -18,7 +18,7 @@ pub(super) fn check(before: &ReplicatedState, after: &ReplicatedState, proposal:
     }
     let skip_reason = format!("{}: {}", proposal.author.who, proposal.author.why);
     let is_skipped = |status: &TaskStatus| match status {
-        TaskStatus::Skipped { why } | TaskStatus::Fencing { intent: ActionAfterFenceAck::Skip { why }, .. } => {
+        TaskStatus::Skipped { why } | TaskStatus::Fencing { intent: ActionAfterTaskCancellation::Skip { why }, .. } => {
             *why == skip_reason
         }
         _ => false,

@@ -1,5 +1,5 @@
-//! Invariant: a step with a maintenance window starts only if a Raft log entry with a timestamp inside that maintenance
-//! window allowed it, or if an operator overrode the check.
+//! Invariant: a step with a maintenance window starts only after a Raft log entry has allowed it to. That entry's
+//! timestamp must be inside the window, unless an operator overrode the check.
 
 use crate::state::{ReplicatedState, run::StepVerdict};
 
@@ -35,8 +35,8 @@ pub(super) fn check(before: &ReplicatedState, after: &ReplicatedState) -> Vec<St
                 violations.push(format!("{id}: step {} has started but is still waiting for its window", step.id));
             }
         }
-        // No step of a stage starts while another waits for its maintenance window. Steps that were already running
-        // before a retry continue.
+        // The steps of a stage start together, so none may start while one of them waits for its maintenance window.
+        // The exception is a retry: steps that were already running before it may continue.
         let stage = run.plan.stages.get(run.stage).filter(|_| run.undo.is_none());
         let earlier = before.runs.get(id).filter(|earlier| earlier.stage == run.stage);
         let awaits = |step: &baton_model::plan::PlanStep| {

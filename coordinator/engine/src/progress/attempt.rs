@@ -1,4 +1,4 @@
-//! Starts and cancels task attempts, and maintains the fencing index that is sent with each task.
+//! Starts and cancels task attempts, and maintains each task's fencing index (the Raft log index in its fencing token).
 //!
 //! An agent rejects a task whose fencing index is lower than one it has seen, so the index must never decrease. All
 //! code that starts or cancels a task therefore goes through this module.
@@ -16,7 +16,7 @@ use baton_model::{
 
 use crate::state::{
     Run, TaskState, TaskStatus,
-    run::{ActionAfterFenceAck, StepVerdict},
+    run::{ActionAfterTaskCancellation, StepVerdict},
 };
 
 /// Whether the step's `retry` setting allows another attempt. Attempts before an operator's last retry do not count.
@@ -65,8 +65,8 @@ pub(super) fn start_pending(run: &mut Run, step: &StepId, parallel: Option<u32>,
     new_attempts(run, step, &next, now, index);
 }
 
-/// Starts another attempt on each host with fence index `index`. The other unfinished tasks on these hosts get the same
-/// index, because an agent rejects an index lower than one it has seen.
+/// Starts another attempt of the step's task on each of `hosts`, with `index` in its fencing token. The run's other
+/// unfinished tasks on these hosts are raised to the same index. Otherwise the agents would reject them as stale.
 fn new_attempts(run: &mut Run, step: &StepId, hosts: &BTreeSet<HostName>, not_before: Moment, index: u64) {
     if hosts.is_empty() {
         return;
@@ -98,7 +98,7 @@ pub(crate) fn fence(
     run: &mut Run,
     step: &StepId,
     hosts: &BTreeSet<HostName>,
-    intent: &ActionAfterFenceAck,
+    intent: &ActionAfterTaskCancellation,
     now: Moment,
     index: u64,
 ) {
@@ -110,7 +110,8 @@ pub(crate) fn fence(
             task.set(TaskStatus::Fencing { index, since: now, intent: intent.clone() });
         }
     }
-    // Raise the fence index of the other steps' tasks on these hosts, or the hosts would reject them as stale.
+    // The new fencing token must cancel only this step's tasks. Give the same token to other steps' tasks on these
+    // hosts, or the hosts would reject them as stale too.
     raise_open_orders(run, hosts, index);
 }
 

@@ -22,7 +22,8 @@ const TRANSIENT_ACTIONS: [&str; 3] = ["mssql.kill_connections", "slony.caught_up
 /// Returns whether any attempt of the task may have changed its host. The last attempt alone is not enough: a retry may
 /// report no change because a failed earlier attempt already made it.
 pub(super) fn may_have_had_an_effect(step: &PlanStep, task: &TaskState, level: FeatureLevel) -> bool {
-    // With `unreachable: skip`, the log records whether the task may have been sent.
+    // Only a step with `unreachable: skip` records whether its tasks were sent. A task that was skipped before being
+    // sent cannot have changed its host.
     let never_sent = step.unreachable == UnreachableHostPolicy::Skip
         && !task.dispatched
         && matches!(task.status, TaskStatus::Skipped { .. })
@@ -44,7 +45,8 @@ pub fn may_have_changed(run: &Run) -> bool {
     run.transferred || run.plan.steps().any(|step| tasks_with_effect(run, step).next().is_some())
 }
 
-/// Returns the tasks that may have changed a host for which their step has no undo action.
+/// Returns the tasks that may have changed a host and cannot be undone, because their step has no undo action for that
+/// host.
 pub(super) fn without_undo(run: &Run) -> impl Iterator<Item = (&PlanStep, &TaskState)> {
     run.plan.steps().flat_map(move |step| {
         let undo: BTreeSet<&HostName> = step.undo.iter().map(|task| &task.host).collect();

@@ -46,7 +46,7 @@ fn render_template(run: &Run, step: &PlanStep, text: &str) -> Option<String> {
     Some(normalize_text(&template.render_for_display(&scope)))
 }
 
-/// Renders the reason why a member is detached.
+/// Renders the reason why a step marks a member as detached (unusable as a standby until it rejoins).
 pub(super) fn render_detach_reason(
     run: &Run,
     step: &PlanStep,
@@ -57,8 +57,8 @@ pub(super) fn render_detach_reason(
         return Ok(normalize_text(&sentence.text));
     }
     let scope = scope::step_scope(run, step);
-    // Since feature level 4, a reason that cannot be rendered is shown as written. Before that, the error halted the
-    // run, and a transfer step could not recover from it.
+    // If the reason cannot be rendered, show its template unchanged. Older clusters (below feature level 4) fail the
+    // step instead. That halted the run, and a step that moves the primary role could not recover from it.
     if level.has(GatedClusterFeature::StepTextValues) {
         let message = StringTemplate::parse(&sentence.text).map(|template| template.render_for_display(&scope));
         return Ok(normalize_text(&message.unwrap_or_else(|_| sentence.text.clone())));

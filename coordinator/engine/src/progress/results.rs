@@ -1,5 +1,5 @@
-//! Stores step results: values saved with `register` for later steps of the run, and group facts saved with `keep` for
-//! later runs.
+//! Stores step results. The step option `register` saves a result for later steps of the same run. The option `keep`
+//! saves it on the group, as a "fact" for later runs.
 //!
 //! A step that was skipped or had nothing to do does not erase an existing value.
 
@@ -44,7 +44,7 @@ pub(super) fn store_result(state: &mut ReplicatedState, run: &mut Run, step: &Pl
     if let Some(name) = &step.register {
         let value = result.unwrap_or_default();
         if value.is_null() && state.level.has(GatedClusterFeature::KeepKnownValues) {
-            // Do not overwrite a value that another step has registered under this name.
+            // This step has no result. Keep any value that another step has already stored under the same name.
             run.registered.entry(name.clone()).or_default();
         } else {
             run.registered.insert(name.clone(), value);
@@ -148,7 +148,8 @@ pub(crate) fn previous_result(state: &ReplicatedState, run: &Run, id: &TaskId, r
         return None;
     }
     let task = run.task(id).filter(|task| RUN_ONCE_ACTIONS.contains(&task.action.as_str()))?;
-    // If `exec.run` skipped its command, the host reports the success code and not the command's original exit code.
+    // Prefer the data in the report, except for `exec.run`. When that action skips its command, it reports a success
+    // code instead of the exit code from the run that executed the command.
     if !report.data.is_null() && task.action != "exec.run" {
         return None;
     }

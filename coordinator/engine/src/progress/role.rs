@@ -38,8 +38,9 @@ pub(super) fn transfer(
     let Some(group) = state.groups.get_mut(&run.plan.group) else {
         return StepVerdict::Failed { why: format!("group {} is gone", run.plan.group) };
     };
-    // Fail if the group's epoch has changed since the plan was made. A disaster recovery during the run does not count:
-    // it advances the epoch and run number without changing the primary.
+    // Fail if the group's epoch has changed since the plan was made, unless the cause was a disaster recovery. A
+    // recovery advances the epoch without changing the primary. It can be recognized because it also advances
+    // `last_run` past this run's number.
     let is_current_epoch = group.epoch == run.plan.epoch || run.id.number < group.last_run;
     if !is_current_epoch || group.primary != run.plan.old {
         return StepVerdict::Failed {
@@ -63,8 +64,9 @@ pub(super) fn transfer(
             }
             continue;
         }
-        // A member that an earlier run detached blocks the transfer, even if it is not the target. This run was allowed
-        // to start only because one of its steps would rejoin that member.
+        // An earlier run left this member needing to rejoin the group. This run was allowed to start only because one
+        // of its steps would rejoin the member. That has not happened, so do not move the primary role, even if the
+        // member is not the target.
         if !run.plan.overrides.contains_key("detached") {
             let why = text!(
                 state.level,
@@ -107,8 +109,8 @@ fn save_member_status(run: &mut Run, group: &Group, member: &MemberName, level: 
 
 /// Restores the members' statuses when a run is aborted before the primary role has moved.
 ///
-/// A member that the run rejoined is detached again. A member that the run detached becomes a standby again only if
-/// `undone` is true, meaning that all the run's changes were undone.
+/// If the run rejoined a member, that member is marked as needing to rejoin again (detached). If the run detached a
+/// member, it becomes a standby again only if `undone` is true, which means that all the run's changes were undone.
 pub(super) fn restore_statuses(state: &mut ReplicatedState, run: &mut Run, author: &ChangeAuthor, undone: bool) {
     let GroupStateBeforeRun { standings: statuses, limited } = std::mem::take(&mut run.before);
     let Some(group) = state.groups.get_mut(&run.plan.group) else { return };
@@ -223,7 +225,8 @@ pub(super) fn rearm(state: &mut ReplicatedState, run: &mut Run, author: &ChangeA
             run.before.limited = remembers.then_some(limited);
             note
         }
-        // A detached member also prevents automatic failover, but this step does not change that.
+        // The message says only that automatic failover was armed. A member that has yet to rejoin can still prevent a
+        // failover, and this step does not change that.
         None if level.has(GatedClusterFeature::AlreadyArmedNote) => "automatic failover was armed already".to_owned(),
         None => released!(already_armed_before_level_5).to_owned(),
     };

@@ -14,11 +14,12 @@ use baton_model::{
 use super::{attempt::fence, blockers, unknown_outcome};
 use crate::{
     level::{FeatureLevel, GatedClusterFeature},
-    state::{Run, RunPhase, StepState, TaskState, TaskStatus, run::ActionAfterFenceAck},
+    state::{Run, RunPhase, StepState, TaskState, TaskStatus, run::ActionAfterTaskCancellation},
 };
 
-/// Returns whether a run with failed steps should roll back automatically instead of halting. A task with an unknown
-/// outcome makes the run halt for an operator, unless that outcome is harmless.
+/// Returns whether a run with failed steps should roll back automatically instead of halting. If a task's outcome is
+/// unknown, the run halts for an operator. The exceptions are read-only actions, and idempotent actions that the agent
+/// has killed.
 pub(super) fn is_automatic(run: &Run, steps: &[PlanStep], level: FeatureLevel) -> bool {
     if !level.has(GatedClusterFeature::AutomaticRollback) || run.transferred {
         return false;
@@ -48,7 +49,7 @@ pub(crate) fn fence_open_tasks(run: &mut Run, now: Moment, index: u64) {
     };
     let open: Vec<_> = run.steps.iter().map(|(step, state)| (step.clone(), open(state))).collect();
     for (step, hosts) in open {
-        fence(run, &step, &hosts, &ActionAfterFenceAck::Abort, now, index);
+        fence(run, &step, &hosts, &ActionAfterTaskCancellation::Abort, now, index);
     }
 }
 

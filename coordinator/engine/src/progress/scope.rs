@@ -32,8 +32,8 @@ pub(super) fn host_scope(run: &Run, host: &HostName) -> ExpressionScope {
 
 /// Renders the task parameters that depend on results of earlier steps, and so were unknown at planning time.
 ///
-/// Parameters of skipped hosts are not rendered. The exception is a cluster below feature level 2, because old Raft
-/// logs must replay to the same state.
+/// Parameters of skipped hosts are not rendered. Clusters that still use the oldest behaviour (feature level 1) do
+/// render them, because old Raft logs must replay to the same state.
 pub(super) fn resolve(run: &mut Run, step: &PlanStep, level: FeatureLevel) -> Result<(), String> {
     let StepOperation::Act { tasks } = &step.work else { return Ok(()) };
     if tasks.iter().all(|task| !task.deferred) {

@@ -115,8 +115,8 @@ fn has_succeeded(task: &TaskState) -> bool {
 
 /// Lists the changes that remain after an abort because their steps have no undo action. `None` if there are none.
 pub fn changes_without_undo(run: &Run) -> Option<String> {
-    // Leave out failed tasks, which are assumed to have changed nothing. A task that an operator skipped after an
-    // attempt still counts, because the operator may have completed it manually.
+    // A failed task is assumed to have changed nothing, so it is not listed. A task that was attempted and then skipped
+    // is listed, because the operator may have completed it manually.
     let has_failed = |task: &TaskState| {
         let ended = match &task.status {
             TaskStatus::Ended { outcome } => Some(*outcome),

@@ -3,8 +3,9 @@
 //! A step's own timeout can be too short for its undo: stopping a service may take one minute, but starting it again
 //! may take five.
 //!
-//! The timeouts are copied from the action catalog, because the catalog may change between versions and every
-//! coordinator must compute the same state. Changing them requires a new feature level.
+//! The timeouts duplicate those in the action catalog on purpose. The catalog may change between versions, but every
+//! coordinator must compute the same state. A changed timeout may be used only once all coordinators support it (a new
+//! feature level).
 
 use baton_model::time::TimeSpan;
 use serde_json::Value;
@@ -44,8 +45,8 @@ const LONGER_TIMEOUTS: [(u64, &[&str]); 6] = [
     (14_400, &["mssql.backup", "mssql.restore", "mssql.log_shipping.apply"]),
 ];
 
-/// Returns the undo timeout for an action: its default timeout, or the time that it waits for the service to become
-/// ready plus one minute, whichever is longer.
+/// Returns the timeout for an undo action, which is normally the action's default timeout. If the action waits for a
+/// service to become ready, the timeout is at least that wait plus one minute.
 pub(super) fn timeout_for(action: &str, params: &Value) -> TimeSpan {
     let longer = LONGER_TIMEOUTS.iter().find(|(_, names)| names.contains(&action));
     let own = longer.map_or(MINUTE, |(seconds, _)| TimeSpan::from_secs(*seconds));

@@ -1,7 +1,7 @@
-//! Decides whether a run may continue after a task's outcome is unknown, in a step that is allowed to fail.
+//! Decides whether a run may continue when a task's outcome is unknown and its step is allowed to fail.
 //!
 //! Every coordinator version must reach the same decision. The actions are therefore listed here instead of being read
-//! from the action catalog, and changing the lists requires a new feature level.
+//! from the action catalog. A changed list may be used only once all coordinators support it (a new feature level).
 
 use serde_json::Value;
 

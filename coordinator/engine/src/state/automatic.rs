@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 /// Maximum number of failover decisions kept per group.
 pub const DECISIONS_MAX: usize = 20;
-/// Maximum number of intervention alerts kept per group. The Raft log has all of them.
+/// Maximum number of alerts kept per group about actions that agents took on their own. The Raft log has all of them.
 pub const ALERTS_MAX: usize = 50;
 /// Maximum length of the text of a decision or alert.
 pub const TEXT_BYTES_MAX: usize = 1100;
@@ -30,8 +30,8 @@ pub struct AutomaticFailoverState {
     /// When the most recent automatic failover was confirmed and began its first step.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fired: Option<Moment>,
-    /// Recent automatic failovers that did not happen: those only logged by a policy in observe mode, and those
-    /// canceled before their first step.
+    /// Recent decisions to fail over that were not carried out. Either automatic failover was in observe-only mode, or
+    /// the run was canceled before its first step.
     #[serde(default, skip_serializing_if = "VecDeque::is_empty")]
     pub judged: VecDeque<FailoverDecision>,
 }

@@ -70,8 +70,8 @@ pub struct Run {
     /// The failure that triggered an automatic rollback. Since feature level 7.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollback_cause: Option<String>,
-    /// The remaining undo steps, with the next one last. Set during an abort, once all hosts have confirmed that their
-    /// tasks have stopped.
+    /// The undo steps that remain; the last in the list runs next. Set during an abort, once all hosts have confirmed
+    /// that their tasks have stopped.
     pub undo: Option<Vec<StepId>>,
     /// The highest Raft log index at which this run issued or cancelled tasks.
     pub mark: u64,
@@ -154,7 +154,7 @@ pub struct StepState {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub question: Option<String>,
     pub tasks: Vec<TaskState>,
-    /// The status of the step itself, when its tasks do not determine it.
+    /// The status of the step itself. It is `Open` while the status depends on the step's tasks.
     pub verdict: StepVerdict,
     /// When the step's maintenance window was confirmed open. The step may start from then on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -234,7 +234,7 @@ pub enum TaskStatus {
     Fencing {
         index: u64,
         since: Moment,
-        intent: ActionAfterFenceAck,
+        intent: ActionAfterTaskCancellation,
     },
     Ended {
         outcome: TaskOutcome,
@@ -244,10 +244,10 @@ pub enum TaskStatus {
     },
 }
 
-/// The action to take once the host has acknowledged a fence.
+/// The retry, skip or abort that takes effect once the host confirms that it has stopped the task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case", tag = "intent")]
-pub enum ActionAfterFenceAck {
+pub enum ActionAfterTaskCancellation {
     Retry,
     Skip { why: String },
     Abort,
@@ -324,8 +324,8 @@ impl Run {
         self.history.push_back(HistoryEvent { author: author.clone(), what: message.into() });
     }
 
-    /// Cancels a failover drill's automatic failback when the run halts, so that the operator decides when to fail
-    /// back. Returns text to append to the run's history message.
+    /// If this run is a failover drill, cancels its automatic failback. Called when the run halts, so that the operator
+    /// decides when to fail back. Returns text to append to the run's history message.
     pub(crate) fn cancel_failback(&mut self, level: FeatureLevel) -> String {
         let had_failback = self.drill.as_mut().is_some_and(|drill| drill.back.take().is_some());
         if had_failback {

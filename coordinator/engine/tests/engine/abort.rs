@@ -43,7 +43,7 @@ fn undo_step_respects_parallel_limit_of_original_step() {
 }
 
 #[test]
-fn host_skipped_before_task_was_sent_runs_no_undo_action() {
+fn abort_does_not_undo_task_that_skipped_host_never_received() {
     let mut fixture = EngineFixture::at_level(4);
     let mut step = undoable("1", &["h1", "h2"]);
     step.unreachable = UnreachableHostPolicy::Skip;
@@ -60,10 +60,10 @@ fn host_skipped_before_task_was_sent_runs_no_undo_action() {
     assert_eq!(fixture.phase(&run), "rolled back");
 }
 
-/// The primary keeps accepting writes after the abort, so a member that the run had rejoined is stale again and must be
-/// detached.
+/// Aborting must mark a member that the run had rejoined as needing to rejoin again (detached). The primary keeps
+/// accepting writes after the abort, so that member's data becomes stale.
 #[test]
-fn abort_before_role_transfer_detaches_rejoined_member_again() {
+fn abort_before_primary_moves_reverts_rejoin_of_standby() {
     let after = |level| {
         let mut fixture = EngineFixture::at_level(level);
         fixture.start(vec![vec![transfer("1", true)]]);
@@ -82,7 +82,7 @@ fn abort_before_role_transfer_detaches_rejoined_member_again() {
 }
 
 #[test]
-fn abort_restores_detached_member_only_if_all_changes_were_undone() {
+fn abort_reattaches_standby_only_if_all_other_changes_were_undone() {
     let detached = |first: PlanStep| {
         let mut fixture = EngineFixture::at_level(4);
         let because = PlanDisplayText { text: "paused".to_owned(), deferred: false };
@@ -164,8 +164,8 @@ fn aborted_run_is_resolved_by_operator_or_later_successful_run() {
         fixture.abort(&run);
         (fixture, run)
     };
-    // Case 1: the run is aborted after the primary role has moved. An unrelated later run does not resolve it, but an
-    // operator's rearm does.
+    // Case 1: the run is aborted after the primary role has moved. It stays unresolved after an unrelated run, and is
+    // resolved when an operator re-enables automatic failover (`rearm`).
     let (mut fixture, run) = aborted(
         vec![vec![transfer("1", false)], vec![action_step("2", &["h1"])], vec![action_step("3", &["h2"])]],
         "2@h1#1",
@@ -249,7 +249,7 @@ fn abandoned_undo_is_not_reported_as_rolled_back() {
 /// A task that expired and was then skipped may still be running on its host. The undo action must cancel that task
 /// first.
 #[test]
-fn undo_first_cancels_skipped_attempt_with_unknown_outcome() {
+fn skipped_task_that_may_still_run_is_canceled_before_its_undo() {
     let mut fixture = EngineFixture::at_level(4);
     let run = fixture.start(vec![vec![undoable("1", &["h1"])], vec![action_step("2", &["h2"])]]);
     let first = fixture.due().orders.remove(0);

@@ -72,7 +72,8 @@ fn audit_line_and_replicated_state_keep_their_serialized_format() {
     let bytes = codec::encode_state(&fixture.state);
     assert_golden("state_audit.json", &bytes);
     assert_eq!(codec::decode_state(&bytes).expect("the encoded value decodes"), fixture.state);
-    // At feature level 4 there is no audit trail, because older coordinators would not store the hash of its last line.
+    // A cluster at feature level 4 has no audit trail. It may contain older coordinators, which would not store the
+    // hash of the trail's last line.
     assert_eq!((EngineFixture::at_level(4).state.audit.trail, lines(&EngineFixture::at_level(4)).len()), (None, 0));
 }
 

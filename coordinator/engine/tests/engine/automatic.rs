@@ -147,10 +147,10 @@ fn rearm_step_allows_automatic_failover_again() {
     assert!(!is_locked_out(&fixture));
 }
 
-/// A `rearm` step can run when automatic failover is already armed, for example after a manual failover. The history
-/// message for this case changed at feature level 5.
+/// A `rearm` step re-enables automatic failover. It may find it already enabled, for example after a manual failover.
+/// The history message for that case changed at feature level 5.
 #[test]
-fn rearm_step_reports_already_armed_failover_from_feature_level_5() {
+fn rearm_step_message_for_armed_failover_depends_on_feature_level() {
     for (level, expected) in [(4, "the group was not limited"), (5, "automatic failover was armed already")] {
         let mut fixture = EngineFixture::at_level(level);
         let run = fixture.start(vec![vec![step_with("1", StepOperation::Rearm)]]);
@@ -160,7 +160,7 @@ fn rearm_step_reports_already_armed_failover_from_feature_level_5() {
 }
 
 #[test]
-fn automatic_failover_is_rejected_while_paused_or_from_non_coordinator() {
+fn only_coordinator_can_start_automatic_failover_and_only_when_not_paused() {
     let mut fixture = with_automatic_failover();
     assert_eq!(code(&trigger_as(&mut fixture, operator("anna"))), "BTN-0180");
     assert_eq!(code(&trigger_as(&mut fixture, ChangeActor::Agent(name("h1")))), "BTN-0180");

@@ -310,7 +310,8 @@ impl EngineFixture {
                 for step in waiting {
                     self.propose_as(operator("zoe"), "yes", None, LogCommand::ConfirmStep { run: run.clone(), step });
                 }
-                // Override the maintenance window, because it may never open again within the plan.
+                // Override the maintenance window check, because the plan may list no future time at which the window
+                // opens.
                 self.propose(LogCommand::OverrideGuard { run, guard: "window".to_owned() });
             }
         }

@@ -7,8 +7,8 @@ use std::{fs, path::PathBuf};
 use baton_engine::{
     codec::{self, StateCodecError},
     command::{
-        AutomaticFailoverAction, AutomaticFailoverRule, GroupLeaseSettings, HostsWithUnchangedLeaseTerms, LogCommand,
-        Proposal, ProposalResult,
+        AutomaticFailoverAction, AutomaticFailoverRule, GroupLeaseSettings, HostsWithUnchangedLeaseRequirements,
+        LogCommand, Proposal, ProposalResult,
     },
     level::FeatureLevel,
 };
@@ -232,7 +232,7 @@ fn lease_holder_commands_match_golden_files() {
     let mut fixture = leased_at(FeatureLevel(3));
     let (run, step): (RunId, _) = (name("pom-1"), StepId("1".to_owned()));
     let definition = definition(&["db1", "db2"]);
-    let as_before = Some(HostsWithUnchangedLeaseTerms { defined: 7, hosts: [name("h1")].into() });
+    let as_before = Some(HostsWithUnchangedLeaseRequirements { defined: 7, hosts: [name("h1")].into() });
     let why = "it ran still".to_owned();
     let commands = vec![
         ("define_group_as_before", LogCommand::DefineGroup { group: group(), definition, as_before }),

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use baton_engine::{
     assign::{host_role, lease_holders, max_lease_validity},
-    command::{GroupLeaseSettings, HostsWithUnchangedLeaseTerms, LogCommand, ProposalResult},
+    command::{GroupLeaseSettings, HostsWithUnchangedLeaseRequirements, LogCommand, ProposalResult},
     level::FeatureLevel,
     state::{self, RunPhase, run::StepVerdict},
 };
@@ -181,7 +181,7 @@ fn group_redefinition_cannot_remove_lease_holder_or_move_primary() {
 }
 
 #[test]
-fn confirmed_lease_holders_are_reset_when_epoch_or_lease_changes() {
+fn lease_confirmations_are_cleared_when_epoch_or_lease_changes() {
     let mut fixture = leased();
     let hold = |fixture: &mut EngineFixture, host: &str, epoch| {
         fixture.propose(LogCommand::RecordHolding {
@@ -212,10 +212,11 @@ fn lease_override_skips_lease_wait_at_feature_level_1() {
     assert_eq!(fixture.state.groups[&group()].epoch, Epoch(2));
 }
 
-/// A host stays a confirmed lease holder after a group file update, unless its lease requirements became stricter.
-/// Otherwise automatic failover could not fence a primary that was unreachable during the update.
+/// A group file update must not stop a host from being trusted to fence itself, unless the host's lease requirements
+/// became stricter. Otherwise, if the primary was unreachable during the update, automatic failover could not treat it
+/// as fenced.
 #[test]
-fn group_update_keeps_lease_holders_whose_requirements_are_unchanged() {
+fn group_update_keeps_lease_confirmation_if_host_requirements_are_unchanged() {
     let mut fixture = leased_at(FeatureLevel(3));
     let first = group_of(&fixture).defined;
     for host in ["h1", "h2"] {
@@ -225,7 +226,7 @@ fn group_update_keeps_lease_holders_whose_requirements_are_unchanged() {
         let mut definition = (*group_of(fixture).definition).clone();
         definition.source.text.push('!');
         let as_before =
-            Some(HostsWithUnchangedLeaseTerms { defined, hosts: hosts.iter().map(|host| name(host)).collect() });
+            Some(HostsWithUnchangedLeaseRequirements { defined, hosts: hosts.iter().map(|host| name(host)).collect() });
         fixture.propose(LogCommand::DefineGroup { group: group(), definition, as_before });
         holder_status(fixture)
     };
@@ -248,7 +249,7 @@ fn group_update_keeps_lease_holders_whose_requirements_are_unchanged() {
 }
 
 #[test]
-fn host_must_confirm_lease_again_after_losing_confirmed_status() {
+fn host_must_confirm_lease_again_after_its_confirmation_is_withdrawn() {
     let mut fixture = leased_at(FeatureLevel(3));
     let index = group_of(&fixture).defined;
     confirm_holder(&mut fixture, "h1", index);

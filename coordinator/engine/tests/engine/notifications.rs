@@ -297,8 +297,9 @@ fn run_events_are_delivered_once_to_subscribed_channels_only() {
     );
 }
 
-/// Regression test: nightly failover drills in a hundred groups queued so many minor notifications for a chat channel
-/// in quiet hours that the limit on open alerts was reached. Critical alerts were then dropped.
+/// Regression test. Nightly failover drills in a hundred groups raised many minor alerts. The alerts stayed queued,
+/// because their chat channel was in its quiet hours. They reached the limit on open alerts, and critical alerts were
+/// then dropped.
 #[test]
 fn low_severity_alerts_leave_capacity_for_critical_alerts() {
     let (mut fixture, mut tracker, pager) =

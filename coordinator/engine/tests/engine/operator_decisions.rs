@@ -48,7 +48,7 @@ fn skip_requires_step_name_when_several_steps_block_run() {
 }
 
 #[test]
-fn skip_command_ignores_task_with_automatic_retries_left() {
+fn skip_command_does_not_skip_task_that_will_retry_automatically() {
     let mut fixture = EngineFixture::at_level(4);
     let mut retrying = action_step("1", &["h1"]);
     retrying.retry = RetryPolicy { attempts: 3, delay: TimeSpan::from_secs(5) };
@@ -113,7 +113,7 @@ fn late_success_report_unblocks_halted_run() {
 /// A skip command that names no step must still be recognized as skipping an approval. Otherwise an operator without
 /// permission to approve could use it to bypass the approval.
 #[test]
-fn skip_command_without_step_name_is_recognized_as_skipping_approval() {
+fn skipping_approval_step_is_detected_even_without_step_name() {
     let mut fixture = EngineFixture::at_level(4);
     let mut approval = step_with("1", StepOperation::Approval { text: "The database may be erased".to_owned() });
     approval.condition = StepCondition::Deferred("found.size > 5".to_owned());

@@ -268,7 +268,7 @@ fn apply_operation(fixture: &mut EngineFixture, operation_kind: &RandomEngineOpe
             for task in fixture.due().expired {
                 fixture.propose(LogCommand::ExpireTask { task });
             }
-            // Also try to expire an arbitrary task, whose deadline may not have passed or which may not be waiting for
+            // Also try to expire an arbitrary task. Its deadline may not have passed, or it may not even be waiting for
             // a report.
             if let Some(task) = some_task(fixture, 0, 0) {
                 fixture.propose(LogCommand::ExpireTask { task });

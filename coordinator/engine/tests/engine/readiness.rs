@@ -32,7 +32,7 @@ fn stored_readiness(fixture: &EngineFixture) -> Vec<(String, Moment, RunbookRead
 }
 
 #[test]
-fn unready_runbook_keeps_original_timestamp_when_only_reason_changes() {
+fn not_ready_since_time_is_kept_when_only_the_reason_changes() {
     let mut fixture = EngineFixture::at_level(5);
     let (revision, begun) = (fixture.state.groups[&group()].revision, fixture.now);
     assert_eq!(record_readiness(&mut fixture, "move", &not_ready("no login.")), ProposalResult::Done);

@@ -35,8 +35,8 @@ fn resume(fixture: &mut EngineFixture, run: &RunId) -> String {
     code(&fixture.propose(LogCommand::ResumeRun { run: run.clone() })).to_owned()
 }
 
-/// Starts a run and performs a disaster recovery in the middle of the step before the role transfer. One of the step's
-/// two hosts has reported by then.
+/// Starts a run, and performs a disaster recovery just before the run would move the primary role. At that time, the
+/// preceding step has a report from only one of its two hosts.
 fn recovered_mid_run(members: &[&str]) -> (EngineFixture, RunId) {
     let mut fixture = EngineFixture::at_level(5);
     fixture.propose(LogCommand::DefineGroup { group: group(), definition: definition(members), as_before: None });
@@ -126,8 +126,8 @@ fn run_resumes_after_recovery_when_primary_is_unchanged() {
     assert_eq!((fixture.primary(), fixture.orders()), (("db2".to_owned(), Epoch(1001)), "3@h3#1".to_owned()));
 }
 
-/// The Raft log entries lost in the disaster may have sent further tasks of the run. Recovery must cancel those tasks,
-/// or an agent that was down could still start them later.
+/// The run may have sent more tasks than the recovered Raft log shows. Recovery must cancel those tasks, or an agent
+/// that was down could still start them later.
 #[test]
 fn disaster_recovery_cancels_tasks_missing_from_recovered_log() {
     let (fixture, run) = recovered_mid_run(&["db1", "db2"]);
@@ -140,7 +140,7 @@ fn disaster_recovery_cancels_tasks_missing_from_recovered_log() {
 }
 
 #[test]
-fn run_continues_after_recovery_if_its_target_is_confirmed_primary() {
+fn run_continues_after_recovery_if_operator_confirms_its_target_as_primary() {
     let (mut fixture, run) = recovered_mid_run(&["db1", "db2"]);
     fixture.report(&run, "1@h2#1", Changed);
     assert_eq!(confirm(&mut fixture, "db2"), "done");
@@ -152,7 +152,7 @@ fn run_continues_after_recovery_if_its_target_is_confirmed_primary() {
 }
 
 #[test]
-fn run_can_only_be_aborted_after_unexpected_primary_is_confirmed() {
+fn run_cannot_resume_after_operator_confirms_unexpected_primary() {
     let (mut fixture, run) = recovered_mid_run(&["db1", "db2", "db3"]);
     assert_eq!(confirm(&mut fixture, "db3"), "done");
     assert_eq!(resume(&mut fixture, &run), "BTN-0293");
@@ -164,10 +164,11 @@ fn run_can_only_be_aborted_after_unexpected_primary_is_confirmed() {
     assert_eq!(fixture.primary(), ("db3".to_owned(), Epoch(1001)));
 }
 
-/// Two groups share hosts, and one has an unconfirmed primary. The shared hosts then receive no role updates for either
-/// group, so their agents would stop any service that a failover starts on the new primary.
+/// Two groups share hosts, and the primary of one group is not yet confirmed after disaster recovery. The shared hosts
+/// then get no role updates for either group. A failover of the other group must be refused, because the agents would
+/// stop the services that it starts.
 #[test]
-fn group_with_unconfirmed_primary_blocks_failovers_sharing_its_hosts() {
+fn failover_is_blocked_while_group_sharing_hosts_has_unconfirmed_primary() {
     let mut fixture = EngineFixture::at_level(5);
     let shop: GroupName = name("shop");
     let definition = definition(&["db1", "db2"]);
@@ -259,10 +260,10 @@ fn group_applied_after_disaster_recovery_starts_with_unconfirmed_primary() {
     assert_eq!(fixture.state.groups[&new].unsettled, None);
 }
 
-/// A group that the backup shows as removed may have been recreated later. If its hosts were notified of the removal,
-/// they would stop fencing it, and the old primary could run alongside the new one.
+/// A group that the backup shows as removed may have been recreated after the backup. If its hosts were told that it
+/// was removed, they would stop fencing its services. An old primary could then run alongside the new one.
 #[test]
-fn disaster_recovery_does_not_notify_hosts_of_removed_groups() {
+fn disaster_recovery_forgets_hosts_of_removed_groups() {
     let mut fixture = EngineFixture::at_level(5);
     assert_eq!(fixture.propose(LogCommand::RemoveGroup { group: group() }), ProposalResult::Done);
     let hosts = |fixture: &EngineFixture| fixture.state.removed[&group()].hosts.len();
@@ -298,7 +299,7 @@ fn group_with_unconfirmed_primary_accepts_new_member_during_run() {
 /// Disaster recovery advances the group's epoch past that of an aborted run. The changes that the run left on the hosts
 /// still exist, so the run must stay unresolved.
 #[test]
-fn aborted_run_stays_unresolved_after_recovery() {
+fn aborted_run_still_needs_cleanup_after_disaster_recovery() {
     let mut fixture = EngineFixture::at_level(5);
     let run = fixture.start(vec![vec![action_step("1", &["h1"])], vec![action_step("2", &["h2"])]]);
     fixture.report(&run, "1@h1#1", Changed);

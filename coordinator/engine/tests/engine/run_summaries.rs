@@ -76,7 +76,7 @@ fn client_outage_record_keeps_first_reported_start_and_end_times() {
 }
 
 #[test]
-fn promoting_run_lookup_returns_last_transfer_but_not_adopt_run() {
+fn run_that_promoted_primary_is_found_unless_primary_was_adopted() {
     let mut fixture = EngineFixture::at_level(5);
     let mover = |fixture: &EngineFixture| fixture.state.promoting_run(&group()).map(|run| run.id.number);
     assert_eq!(mover(&fixture), None);

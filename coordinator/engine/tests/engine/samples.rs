@@ -33,7 +33,7 @@ fn data_loss_estimate(fixture: &EngineFixture) -> DataLossEstimate {
 }
 
 #[test]
-fn group_stores_hosts_latest_sample_and_last_sample_as_primary() {
+fn last_status_reported_as_primary_is_kept_alongside_latest_status() {
     let mut fixture = EngineFixture::new();
     let revision = fixture.state.groups[&group()].revision;
     assert_eq!(sample(&mut fixture, "ag", "h1", "PRIMARY"), ProposalResult::Done);
@@ -167,8 +167,8 @@ fn replication_sample_and_loss_acceptance_encodings_match_golden_files() {
     assert_golden("record_sample.json", &fixture.log.last().expect("an entry").1);
     fixture.advance_clock(10);
     sample(&mut fixture, "ag", "h1", "RESOLVING");
-    // The leader writes the estimate's warnings before it proposes the log entry. Their wording is therefore not part
-    // of the format, and is fixed here to keep the golden file stable.
+    // Hard-code the warnings in the data-loss estimate, to keep the golden file stable. Their wording is not part of
+    // the format, because the leader writes them before it proposes the log entry.
     let mut bill = data_loss_estimate(&fixture);
     bill.cautions = vec![
         "sample ag asks no host that would take over".to_owned(),

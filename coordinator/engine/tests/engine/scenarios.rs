@@ -45,8 +45,8 @@ fn switchover_runs_stages_in_order_and_transfers_role_once() {
     assert_eq!(fixture.state.run_number_floor(&group()), 2);
 }
 
-/// Tests that reports which cannot change the state are classified as redundant. The converse is checked on every
-/// command by [`EngineFixture::propose`].
+/// Task reports that cannot change the state must be classified as redundant. [`EngineFixture::propose`] checks the
+/// opposite direction for every command: one that is classified as redundant changes nothing.
 #[test]
 fn report_for_unknown_or_finished_task_is_classified_as_redundant() {
     let mut fixture = EngineFixture::new();
@@ -86,7 +86,7 @@ fn failed_task_halts_run_until_retry() {
 }
 
 #[test]
-fn single_host_retry_waits_until_other_failures_are_resolved() {
+fn retrying_one_host_waits_until_other_failed_hosts_are_resolved() {
     let mut fixture = EngineFixture::new();
     let run = fixture.start(vec![vec![action_step("1", &["h1", "h2"])]]);
     fixture.report(&run, "1@h1#1", Failed);
@@ -136,8 +136,9 @@ fn halted_run_resends_delivered_tasks_but_starts_no_new_ones() {
     assert_eq!(due.orders.into_iter().map(|order| order.task).collect::<Vec<_>>(), [on_h2]);
 }
 
-/// Since feature level 3, a step with `on_failure: continue` also continues after a harmless unknown outcome. At lower
-/// feature levels the run halts, because old Raft logs must replay unchanged.
+/// A step with `on_failure: continue` also continues if its outcome is unknown but harmless, as for a read-only action.
+/// This applies from feature level 3 (the cluster-wide compatibility version). At lower levels the run halts, because
+/// old Raft logs must replay unchanged.
 #[test]
 fn continue_on_failure_step_tolerates_only_harmless_unknown_outcomes() {
     // `reported` is the error code that the agent reports, or `None` if no report arrives.
@@ -164,8 +165,8 @@ fn continue_on_failure_step_tolerates_only_harmless_unknown_outcomes() {
     let killed = Some("BTN-0442");
     assert_eq!(ends(3, "exec.run", &repeatable, killed), "running");
     assert_eq!(ends(3, "exec.run", &repeatable, None), "halted", "it may still be running");
-    // None of these error codes proves that the command was killed, so the run halts. They cover a task timeout, a
-    // child process that could not be killed, agent failures and a code from a later version.
+    // With these error codes the command may still be running, so the run halts. The list has a task timeout, a child
+    // process that could not be killed, several agent failures, and a code that only a later version would know.
     for code in ["BTN-0461", "BTN-0462", "BTN-0469", "BTN-0491", "BTN-0492", "BTN-0494", "BTN-9999"] {
         assert_eq!(ends(3, "exec.run", &repeatable, Some(code)), "halted", "{code}");
     }

@@ -124,7 +124,7 @@ fn failed_drill_schedules_no_failback() {
 }
 
 #[test]
-fn no_run_can_be_scheduled_until_drill_schedules_its_failback() {
+fn running_drill_blocks_other_scheduled_runs() {
     let mut fixture = EngineFixture::at_level(5);
     schedule_drill(&mut fixture);
     let shown = plan(&fixture);
@@ -167,8 +167,8 @@ fn role_transfer_cancels_scheduled_drill_failback() {
         if is_missed {
             fixture.propose(LogCommand::MissBooking { group: group(), booking: back, why: "db1 is lost".to_owned() });
         }
-        // Move the primary role again before the failback is due, as a failover would if the drill's new primary
-        // failed.
+        // Move the primary role again before the scheduled failback starts. This simulates a failover after the primary
+        // that the drill promoted has failed.
         fixture.start(vec![vec![transfer("1", false)]]);
         assert_eq!(fixture.state.groups[&group()].booking, None);
     }

@@ -46,7 +46,7 @@ fn skipped_step_does_not_overwrite_result_of_earlier_step() {
 /// When a runbook is run again and a host finds the work already done, later steps must still see the result from the
 /// first run.
 #[test]
-fn unchanged_task_reuses_result_from_earlier_run() {
+fn task_whose_work_was_already_done_reuses_earlier_result() {
     let mut fixture = EngineFixture::at_level(4);
     let steps = |file: &str| {
         let params = json!({ "argv": ["/opt/make"], "creates": file });
@@ -63,8 +63,8 @@ fn unchanged_task_reuses_result_from_earlier_run() {
         let run = fixture.start(steps("/made"));
         let (outcome, data) = match time {
             0 => (Changed, json!({ "exit_code": 3 })),
-            // When it skips the command, an agent reports exit code 0 instead of the original exit code. Older agents
-            // report no data.
+            // In the second run, the agent skips the command and reports exit code 0, not the original exit code. The
+            // third run simulates an older agent, which reports no data.
             1 => (Unchanged, json!({ "exit_code": 0 })),
             _ => (Unchanged, Value::Null),
         };
@@ -121,10 +121,10 @@ fn stored_step_result_keeps_value_of_skipped_host() {
     assert_eq!(fixture.state.groups[&group()].facts["place"], json!({ "h1": "h1/2", "h2": "h2/1" }));
 }
 
-/// The recorded reason for detaching the old primary refers to its last LSN. That LSN is unknown if the old primary is
-/// unreachable, but the failover must still proceed.
+/// The failover records why it removes the old primary from replication, and that text quotes the old primary's last
+/// LSN. If the old primary is unreachable, the LSN is unknown. The failover must still proceed.
 #[test]
-fn role_transfer_succeeds_when_detach_reason_references_missing_result() {
+fn primary_moves_even_if_recorded_reason_uses_missing_step_result() {
     let moved = |level| {
         let mut fixture = EngineFixture::at_level(level);
         let mut last = registers(action_step("1", &["h1"]), "last");
@@ -163,7 +163,7 @@ fn confirmation_prompt_is_rendered_at_step_start_and_recorded() {
 }
 
 #[test]
-fn registered_step_result_is_available_to_later_steps() {
+fn saved_step_result_is_available_to_later_steps() {
     let mut fixture = EngineFixture::new();
     let mut register_step = action_step("1", &["h1"]);
     (register_step.register, register_step.keep) = (Some("found".to_owned()), Some("found".to_owned()));
@@ -233,8 +233,8 @@ fn skipping_one_host_skips_whole_step_below_feature_level_2() {
     finds.register = Some("found".to_owned());
     let run = fixture.start(vec![vec![finds], vec![without_a_value_on_h1("2")], vec![action_step("3", &["h3"])]]);
     fixture.report_data(&run, "1@h3#1", Changed, json!({ "ports": { "h2": 5432 } }));
-    // `skips_all_hosts` must detect that skipping h1 would skip every host, so that the coordinator can reject the
-    // request before proposing it.
+    // In an older cluster (below feature level 2), skipping h1 would skip the step on every host. `skips_all_hosts`
+    // must detect this, so that the coordinator can reject the request before it reaches the Raft log.
     let all = |host| skips_all_hosts(&fixture.state, &run, &EngineFixture::target(Some("2"), host));
     assert!(all(Some("h1")) && !all(None));
     assert_eq!(fixture.skip(&run, Some("2"), Some("h1")), ProposalResult::Done);

@@ -1,6 +1,6 @@
 //! Tests the complete table of task status transitions.
 
-use baton_engine::state::{TaskStatus, run::ActionAfterFenceAck};
+use baton_engine::state::{TaskStatus, run::ActionAfterTaskCancellation};
 use baton_model::{outcome::TaskOutcome, time::Moment};
 
 fn all() -> Vec<(&'static str, TaskStatus)> {
@@ -8,7 +8,7 @@ fn all() -> Vec<(&'static str, TaskStatus)> {
     vec![
         ("pending", TaskStatus::Pending),
         ("due", TaskStatus::Due { index: 1, since: Moment(0), not_before: Moment(0) }),
-        ("fencing", TaskStatus::Fencing { index: 1, since: Moment(0), intent: ActionAfterFenceAck::Retry }),
+        ("fencing", TaskStatus::Fencing { index: 1, since: Moment(0), intent: ActionAfterTaskCancellation::Retry }),
         ("unchanged", ended(TaskOutcome::Unchanged)),
         ("changed", ended(TaskOutcome::Changed)),
         ("failed", ended(TaskOutcome::Failed)),

@@ -53,10 +53,11 @@ fn expired_task_has_unknown_outcome_until_late_report() {
     assert_eq!(fixture.phase(&run), "succeeded");
 }
 
-/// Since feature level 3, the coordinator waits longer before expiring a sent task of a step with `unreachable: skip`.
-/// The host measures the task's timeout on its own clock, which may run slow.
+/// If a step has `unreachable: skip`, the coordinator waits extra time before it declares a sent task timed out. The
+/// reason is that the host measures the timeout on its own clock, which may run slow. This applies from feature level 3
+/// (the cluster-wide compatibility version).
 #[test]
-fn sent_task_with_unreachable_skip_policy_expires_later() {
+fn sent_task_gets_longer_timeout_if_unreachable_host_may_be_skipped() {
     let mut fixture = EngineFixture::new();
     fixture.state.level = FeatureLevel(3);
     let mut step = action_step("1", &["h1"]);
@@ -74,7 +75,7 @@ fn sent_task_with_unreachable_skip_policy_expires_later() {
 }
 
 #[test]
-fn attempt_with_unknown_outcome_is_fenced_before_retry() {
+fn attempt_with_unknown_outcome_is_canceled_before_retry() {
     let mut fixture = EngineFixture::new();
     let run = fixture.start(vec![vec![action_step("1", &["h1"])]]);
     fixture.report(&run, "1@h1#1", Unknown);
@@ -101,7 +102,7 @@ fn unreachable_host_is_skipped_only_if_step_allows() {
 }
 
 #[test]
-fn task_sent_to_unreachable_host_is_skipped_only_once_stopped() {
+fn unreachable_host_is_skipped_only_after_its_task_has_stopped() {
     let mut fixture = EngineFixture::new();
     let mut step = action_step("1", &["h1"]);
     step.unreachable = UnreachableHostPolicy::Skip;

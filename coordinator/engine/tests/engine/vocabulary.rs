@@ -1,5 +1,6 @@
-//! Checks that every serialized field of a log entry or of the replicated state has a feature level. The fields are
-//! collected from the types' JSON schemas. A new field without a feature level would stop older coordinators.
+//! Checks that every serialized field of a log entry or of the replicated state is assigned a feature level (the
+//! cluster-wide compatibility version). Older coordinators would stop at a new field that has none. The test collects
+//! the fields from the types' JSON schemas.
 //!
 //! `tests/golden/vocabulary/1.txt` lists the fields of the first release. At release time, run with
 //! `BATON_CLOSE_LEVEL=1` to write the file for [`FeatureLevel::SUPPORTED`]. Fields added after that belong to the next
@@ -200,6 +201,6 @@ fn feature_level_table_lists_only_existing_fields_and_levels() {
         assert!(current.iter().any(|entry| covers(path, entry)), "nothing is at {path}");
         assert!(*level > FeatureLevel::FIRST && *level <= FeatureLevel::SUPPORTED, "{path} is of level {level}");
     }
-    // Do not require every feature level to appear in the table. A feature level may change only the group file syntax
-    // or the behaviour of `apply`, without adding a field.
+    // The test does not require an entry in `FEATURES_BY_LEVEL` for every level. Some levels add no field, and only
+    // change the group file syntax or the behaviour of `apply`.
 }

@@ -269,8 +269,8 @@ fn retried_step_that_never_started_waits_for_maintenance_window_again() {
     assert_eq!((fixture.phase(&run), fixture.orders().as_str()), ("halted", ""));
     fixture.advance_clock(100);
     assert_eq!(fixture.retry(&run, None, None), ProposalResult::Done);
-    // Step 1's condition still cannot be evaluated. The error is reported only when the step starts, so the step first
-    // waits for its maintenance window.
+    // The retry does not halt the run at once, although step 1's condition is still invalid. The step first waits for
+    // its maintenance window, and the error is reported only when the step starts.
     assert_eq!((fixture.phase(&run), verdict(&fixture, &run, "1")), ("running", StepVerdict::AwaitsWindow));
     assert_eq!(fixture.orders(), "2@h2#1");
     fixture.report(&run, "2@h2#1", Changed);

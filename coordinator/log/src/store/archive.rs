@@ -1,8 +1,8 @@
 //! Offline log access for disaster recovery: reads a stopped node's log, and writes a new single-node log from one
 //! node's state.
 //!
-//! No quorum has agreed to such a log. It therefore gets a new lineage, and refuses every coordinator with a different
-//! lineage or none.
+//! No quorum has agreed to the new log, so it gets a new cluster history id (lineage). A node that runs on this log
+//! rejects every coordinator that has a different history id or none.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -82,8 +82,8 @@ pub struct RecoveredClusterSeed {
     pub index: u64,
     /// The application's snapshot.
     pub state: Vec<u8>,
-    /// The disk ids and history ids (lineages) of the clusters that this recovery replaces. They come from
-    /// [`crate::RaftLog::ids`] of the old cluster.
+    /// The ids by which the new cluster recognises coordinators of the clusters that it replaces. They are disk ids and
+    /// cluster history ids (lineages), taken from [`crate::RaftLog::ids`] of the old cluster.
     pub replaced_ids: Vec<String>,
 }
 

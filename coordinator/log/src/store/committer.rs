@@ -49,7 +49,8 @@ pub(super) type WriteCallback = Box<dyn FnOnce(io::Result<()>) + Send>;
 
 pub(super) struct LogWriteJob {
     pub(super) change: LogStoreChange,
-    /// The committed log id when this job was queued, if it has changed. All entries up to it were queued earlier.
+    /// The committed log id at the time this job was queued, or `None` if it has not changed. It is safe to save with
+    /// this job, because all entries up to that id were queued earlier.
     pub(super) committed: Option<Option<LogId>>,
     pub(super) done: Option<WriteCallback>,
 }
@@ -167,8 +168,8 @@ fn apply(
         }
         LogStoreChange::Truncate(end) => {
             transaction.open_table(ENTRIES)?.retain_in(*end.., |_, _| false)?;
-            // No entry is appended until the truncation is durable, so the truncation cannot make an unwritten entry
-            // look durable.
+            // `durable_end` need not be lowered here. No entry is appended until the truncation is durable, so the old
+            // value cannot make an unwritten entry look durable.
         }
         LogStoreChange::Purge(log_id) => {
             transaction.open_table(ENTRIES)?.retain_in(..=log_id.index, |_, _| false)?;
@@ -188,8 +189,8 @@ fn apply(
             // this one.
             let newer = current.as_ref().is_some_and(|c| c.meta.last_log_id > record.meta.last_log_id);
             let retained = if newer { current.map(|c| c.generation) } else { Some(record.generation) };
-            // Keep the parts with a higher generation number too. They belong to a snapshot that is still being
-            // written.
+            // Delete the parts of the other snapshots, except those with a higher generation number. Those belong to a
+            // snapshot that is still being written.
             parts.retain(|(generation, _), _| Some(generation) == retained || generation > record.generation)?;
             if !newer {
                 metadata.insert(SNAPSHOT, encode(record).as_slice())?;

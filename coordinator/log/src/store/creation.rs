@@ -1,7 +1,8 @@
-//! Creates the log file atomically: under a temporary name, linked into place when complete.
+//! Creates the log file atomically. The file is written under a temporary name, and hard-linked to its final name when
+//! it is complete.
 //!
-//! redb writes its magic number last, and refuses a file without it. Under the final name, a creation interrupted by a
-//! power cut would look like a corrupt log at every later start.
+//! redb writes its magic number last, and refuses a file without it. If the file were created under its final name, a
+//! power cut could leave it incomplete. It would then look like a corrupt log at every later start.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};

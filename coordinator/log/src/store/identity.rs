@@ -1,4 +1,5 @@
-//! The ids of this disk, of the cluster's history on it (its lineage), and of the clusters that it has replaced.
+//! The ids stored in a Raft log file: the disk id, the cluster history id (lineage), and the ids of the clusters that
+//! disaster recovery replaced.
 
 use std::fmt;
 use std::io;
@@ -13,7 +14,8 @@ use serde::{Deserialize, Serialize};
 use super::LogStore;
 use super::committer::LogStoreChange;
 
-/// The prefix of a lineage (cluster history id) created by disaster recovery. The remaining twelve bytes are random.
+/// The first four bytes of a cluster history id (lineage) that disaster recovery created. The other twelve bytes are
+/// random.
 const RECOVERY_PREFIX: &[u8] = b"anew";
 
 /// A unique 16-byte random id for a disk or for a cluster's history (its lineage).

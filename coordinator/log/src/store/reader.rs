@@ -62,14 +62,16 @@ impl LogStore {
             return Ok(in_memory);
         }
         let mut entries = self.read_disk(on_disk.clone(), bytes_max)?;
-        // If the disk has none of the requested entries, the log begins later, in the in-memory cache.
+        // If none of the requested entries are on disk, the log's first entry is in the cache. Treat the disk range as
+        // fully read.
         let reached = entries.last().map_or(on_disk.end, |last| last.index() + 1);
         if reached == on_disk.end {
             // Append the cached entries only if they directly follow those read from disk. Exceeding `bytes_max` is
             // harmless, but a gap is not.
             entries.extend(in_memory);
         } else if bytes_max == usize::MAX {
-            // The entries were purged during the read. openraft does not purge what it is about to read.
+            // The entries were purged during the read. This should not happen, because openraft does not purge entries
+            // that it is about to read.
             return Err(io::Error::new(
                 io::ErrorKind::NotFound,
                 format!("log entries {on_disk:?} were purged during the read"),

@@ -33,8 +33,8 @@ enum UnsyncedWrite {
 }
 
 impl SimulatedDisk {
-    /// Opens the simulated file as a new process would. Earlier handles are treated as belonging to a killed process:
-    /// they can no longer write, even if their threads still run. The data they wrote remains, whether synced or not.
+    /// Opens the simulated file as a new process would. Handles opened earlier can no longer write, as if their process
+    /// had been killed. Data that was written through them remains, even if it was not synced.
     pub fn open(&self) -> SimulatedDiskFile {
         let mut state = self.lock();
         state.openings += 1;

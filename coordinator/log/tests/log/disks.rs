@@ -92,7 +92,7 @@ fn removed_voter_learns_that_it_was_removed() {
 
 /// Simulates restoring a coordinator's VM from a snapshot.
 #[test]
-fn node_with_rolled_back_disk_stays_excluded_after_leader_change() {
+fn node_whose_disk_reverted_to_old_copy_stays_quarantined_after_leader_change() {
     let mut cluster = TestCluster::on_disks(3, long_election_timeouts);
     let (leader, rolled_back) = (cluster.leader().id, cluster.followers()[0].id);
     let index = cluster.propose(b"before").index;
@@ -124,7 +124,7 @@ fn node_with_rolled_back_disk_stays_excluded_after_leader_change() {
 }
 
 #[test]
-fn learner_offline_during_node_replacement_accepts_replacement_as_leader() {
+fn learner_that_missed_node_replacement_accepts_new_node_as_leader() {
     let mut cluster = TestCluster::on_disks(3, long_election_timeouts);
     let old = cluster.followers()[0].id;
     let spare = cluster.add(4).node.clone();
@@ -217,7 +217,7 @@ fn force_quorum_recovery_notifies_the_excluded_node() {
 /// Disaster recovery excludes a node, and a new node takes over its member number. The excluded node then comes back
 /// with its old disk.
 #[test]
-fn node_excluded_by_recovery_learns_of_exclusion_after_being_replaced() {
+fn node_excluded_by_force_quorum_is_quarantined_even_after_its_replacement() {
     let mut cluster = cluster_after_force_quorum();
     let member = cluster.member_mut(1);
     let old = member.lose_disk();

@@ -11,8 +11,8 @@ use crate::disk::SimulatedDisk;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A test state machine that panics on the payload `panic`. Unless `is_newer_version` is set, it also rejects a payload
-/// that stands for an entry from a newer version.
+/// A test state machine that panics on the payload `panic`. Another special payload simulates an entry written by a
+/// newer version. The state machine rejects that payload unless `is_newer_version` is set.
 #[derive(Default)]
 struct FailingRaftApplication {
     is_newer_version: bool,

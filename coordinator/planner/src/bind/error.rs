@@ -7,7 +7,7 @@ use baton_model::{
 };
 
 #[derive(Debug)]
-pub(crate) enum StepBindingError {
+pub(crate) enum StepResolutionError {
     Step {
         line: u32,
         name: String,
@@ -20,7 +20,7 @@ pub(crate) enum StepBindingError {
     Runbook(Fault),
 }
 
-impl StepBindingError {
+impl StepResolutionError {
     pub(super) fn in_step(step: &StepDefinition, message: String, subject: &str) -> Self {
         Self::Step { line: step.line, name: step.name.clone(), message, subject: subject.to_owned(), remedy: None }
     }

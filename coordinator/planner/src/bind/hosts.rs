@@ -8,17 +8,17 @@ use baton_model::{
 };
 use serde_json::Value;
 
-use super::{RunbookStepBinder, StepBindingError, value::value_to_string};
+use super::{RunbookStepResolver, StepResolutionError, value::value_to_string};
 
 /// If a step has at most this many hosts, validation checks all of them. Above that, it checks only representative
 /// hosts.
 pub(crate) const VALIDATE_ALL_HOSTS_MAX: usize = 8;
 
-impl RunbookStepBinder<'_> {
-    pub(super) fn resolve_hosts(&mut self, step: &StepDefinition) -> Result<Vec<HostName>, StepBindingError> {
+impl RunbookStepResolver<'_> {
+    pub(super) fn resolve_hosts(&mut self, step: &StepDefinition) -> Result<Vec<HostName>, StepResolutionError> {
         let mut hosts: Vec<HostName> = Vec::new();
         for selector in &step.on {
-            let bind_error = |message: String| StepBindingError::in_step(step, message, &selector.to_string());
+            let bind_error = |message: String| StepResolutionError::in_step(step, message, &selector.to_string());
             let found: Vec<HostName> = match selector {
                 HostSelector::Role(role) => self.group.hosts_with_role(role).into_iter().cloned().collect(),
                 HostSelector::Old(role) => self.group.hosts_of(&self.group_state.primary, role).to_vec(),
@@ -85,15 +85,15 @@ impl RunbookStepBinder<'_> {
         hosts
     }
 
-    pub(super) fn resolve_member(&self, step: &StepDefinition, text: &str) -> Result<MemberName, StepBindingError> {
+    pub(super) fn resolve_member(&self, step: &StepDefinition, text: &str) -> Result<MemberName, StepResolutionError> {
         let named = match self.evaluate_now(step, &Value::String(text.to_owned()), "member")? {
             None => return Ok(self.group_state.primary.clone()),
             Some(named) => value_to_string(named),
         };
         let member =
-            MemberName::new(named).map_err(|error| StepBindingError::in_step(step, error.to_string(), text))?;
+            MemberName::new(named).map_err(|error| StepResolutionError::in_step(step, error.to_string(), text))?;
         if !self.group.members.contains_key(&member) {
-            return Err(StepBindingError::in_step(
+            return Err(StepResolutionError::in_step(
                 step,
                 format!("group {} has no member {member}", self.group.name),
                 text,

@@ -1,4 +1,5 @@
-//! Binds a step's task for each host, or the endpoints of a `coordinators.unreachable` step.
+//! Builds a step's task for each of its hosts. For a `coordinators.unreachable` step, evaluates the endpoints to test
+//! instead.
 
 use baton_model::{
     action::Action,
@@ -10,27 +11,27 @@ use baton_model::{
 };
 use serde_json::Value;
 
-use super::{ENDPOINTS_MAX, RunbookStepBinder, StepBindingError, value::render_expectations};
+use super::{ENDPOINTS_MAX, RunbookStepResolver, StepResolutionError, value::render_expectations};
 
-impl RunbookStepBinder<'_> {
+impl RunbookStepResolver<'_> {
     pub(super) fn bind_tasks(
         &mut self,
         step: &StepDefinition,
         action: &ActionDefinition,
         hosts: &[HostName],
-    ) -> Result<Vec<PlannedTask>, StepBindingError> {
+    ) -> Result<Vec<PlannedTask>, StepResolutionError> {
         self.evaluated_tasks += hosts.len();
         let mut tasks = Vec::with_capacity(hosts.len());
         for host in hosts {
             self.set_host(host);
             let params = render_expectations(&action.params, &self.scope, &self.deferred)
-                .map_err(|error| StepBindingError::unresolved(step, &error))?;
+                .map_err(|error| StepResolutionError::unresolved(step, &error))?;
             let mut rendered = self.render(step, &params)?;
             self.resolve_connections(step, &mut rendered)?;
             let mut params = rendered.value;
             if !rendered.deferred {
                 params = Action::normalize_params(&action.name, params)
-                    .map_err(|error| StepBindingError::in_step(step, format!("on {host}: {error}"), &action.name))?;
+                    .map_err(|error| StepResolutionError::in_step(step, format!("on {host}: {error}"), &action.name))?;
                 self.validate_params(step, action, &params)?;
             }
             let deferred = rendered.deferred;
@@ -52,34 +53,34 @@ impl RunbookStepBinder<'_> {
         step: &StepDefinition,
         action: &ActionDefinition,
         params: &Value,
-    ) -> Result<(), StepBindingError> {
+    ) -> Result<(), StepResolutionError> {
         let read = || Action::parse(&action.name, params).ok()?.find_invalid_params();
         match self.host_classes.and_then(|_| read()) {
             None => Ok(()),
             Some((message, remedy)) => {
                 let (line, name, subject) = (step.line, step.name.clone(), action.name.clone());
-                Err(StepBindingError::Step { line, name, message, subject, remedy: Some(remedy) })
+                Err(StepResolutionError::Step { line, name, message, subject, remedy: Some(remedy) })
             }
         }
     }
 
-    /// Replaces the connection names in `connection` and `replicas` with the group's connection definitions, evaluated
-    /// for the task's host.
+    /// Replaces the connection names in the `connection` and `replicas` parameters with the group's connection
+    /// definitions, evaluated for the task's host.
     ///
-    /// If some parameters are only evaluated at run time, the values that are already evaluated are escaped so that
-    /// they are not evaluated twice.
+    /// If any parameter needs a value that is known only at run time, all parameters are evaluated again then. The
+    /// values that are already evaluated are therefore escaped.
     fn resolve_connections(
         &self,
         step: &StepDefinition,
         params: &mut RenderedTemplateValue,
-    ) -> Result<(), StepBindingError> {
+    ) -> Result<(), StepResolutionError> {
         let find = |slot: &Value| match slot.as_str().filter(|name| !name.contains("${")) {
             Some(name) => self.render(step, self.connection(step, name)?).map(Some),
             None => Ok(None),
         };
         let connection = params.value.get("connection").map(find).transpose()?.flatten();
         let replicas = params.value.get("replicas").and_then(Value::as_array).map_or(&[][..], Vec::as_slice);
-        let replicas = replicas.iter().map(find).collect::<Result<Vec<_>, StepBindingError>>()?;
+        let replicas = replicas.iter().map(find).collect::<Result<Vec<_>, StepResolutionError>>()?;
         let is_deferred = connection.iter().chain(replicas.iter().flatten()).any(|found| found.deferred);
         if is_deferred && !params.deferred {
             *params = RenderedTemplateValue { value: escape(&params.value), deferred: true };
@@ -99,7 +100,7 @@ impl RunbookStepBinder<'_> {
         Ok(())
     }
 
-    fn connection(&self, step: &StepDefinition, name: &str) -> Result<&Value, StepBindingError> {
+    fn connection(&self, step: &StepDefinition, name: &str) -> Result<&Value, StepResolutionError> {
         self.group.connections.get(name).ok_or_else(|| {
             let known: Vec<&str> = self.group.connections.keys().map(String::as_str).collect();
             let message = format!(
@@ -107,7 +108,7 @@ impl RunbookStepBinder<'_> {
                 self.group.name,
                 format_names(&known)
             );
-            StepBindingError::in_step(step, message, name)
+            StepResolutionError::in_step(step, message, name)
         })
     }
 
@@ -117,7 +118,7 @@ impl RunbookStepBinder<'_> {
         step: &StepDefinition,
         params: &Value,
         hosts: &[HostName],
-    ) -> Result<StepOperation, StepBindingError> {
+    ) -> Result<StepOperation, StepResolutionError> {
         const ABOUT: &str = "coordinators.unreachable";
         let guard = step.guard.clone();
         let mut endpoints: Vec<String> = Vec::new();
@@ -130,11 +131,11 @@ impl RunbookStepBinder<'_> {
                 return Ok(StepOperation::ProveUnreachable { endpoints, from, guard });
             };
             let read: UnreachableCheckParams = serde_json::from_value(value)
-                .map_err(|error| StepBindingError::in_step(step, error.to_string(), ABOUT))?;
+                .map_err(|error| StepResolutionError::in_step(step, error.to_string(), ABOUT))?;
             from = read.from;
             for endpoint in read.tcp {
                 if !is_endpoint(&endpoint) {
-                    return Err(StepBindingError::in_step(
+                    return Err(StepResolutionError::in_step(
                         step,
                         format!("invalid endpoint {endpoint:?}: expected HOST:PORT"),
                         ABOUT,
@@ -151,7 +152,7 @@ impl RunbookStepBinder<'_> {
                  endpoints and 1 to 32 coordinators",
                 endpoints.len()
             );
-            return Err(StepBindingError::in_step(step, message, ABOUT));
+            return Err(StepResolutionError::in_step(step, message, ABOUT));
         }
         Ok(StepOperation::ProveUnreachable { endpoints, from, guard })
     }

@@ -10,15 +10,15 @@ use baton_model::{
 };
 use serde_json::Value;
 
-use super::{RunbookStepBinder, StepBindingError};
+use super::{RunbookStepResolver, StepResolutionError};
 
-impl RunbookStepBinder<'_> {
+impl RunbookStepResolver<'_> {
     pub(super) fn render(
         &self,
         step: &StepDefinition,
         value: &Value,
-    ) -> Result<RenderedTemplateValue, StepBindingError> {
-        render(value, &self.scope, &self.deferred).map_err(|error| StepBindingError::unresolved(step, &error))
+    ) -> Result<RenderedTemplateValue, StepResolutionError> {
+        render(value, &self.scope, &self.deferred).map_err(|error| StepResolutionError::unresolved(step, &error))
     }
 
     /// Evaluates a value that is required at planning time. Returns `None` only during validation, if the value depends
@@ -28,7 +28,7 @@ impl RunbookStepBinder<'_> {
         step: &StepDefinition,
         value: &Value,
         field: &str,
-    ) -> Result<Option<Value>, StepBindingError> {
+    ) -> Result<Option<Value>, StepResolutionError> {
         let rendered = self.render(step, value)?;
         if !rendered.deferred {
             return Ok(Some(rendered.value));
@@ -37,12 +37,12 @@ impl RunbookStepBinder<'_> {
             None => Ok(None),
             Some(name) => {
                 let field = format!("{field} uses {name}, which is only known at run time");
-                Err(StepBindingError::in_step(step, field, name))
+                Err(StepResolutionError::in_step(step, field, name))
             }
         }
     }
 
-    /// Returns the name of a registered variable that the value references, if any.
+    /// If the value uses a `register` variable (a step's saved result), returns the name of that variable.
     pub(super) fn registered_reference(&self, value: &Value) -> Option<&str> {
         let mut texts = Vec::new();
         collect_strings(value, &mut texts);
@@ -51,9 +51,9 @@ impl RunbookStepBinder<'_> {
         self.registered.keys().find(|name| roots.contains(*name)).map(String::as_str)
     }
 
-    /// Reports an expression that reads a nonexistent field of a `register` variable. When a step on several hosts sets
-    /// the variable, its value is a map whose only keys are the host names.
-    pub(crate) fn check_registered_fields(&self, step: &StepDefinition) -> Option<StepBindingError> {
+    /// Reports an expression that reads a nonexistent field of a `register` variable (a step's saved result). This can
+    /// be detected if the step runs on several hosts, because the result is then a map keyed by host name.
+    pub(crate) fn check_registered_fields(&self, step: &StepDefinition) -> Option<StepResolutionError> {
         if self.registered.values().all(|hosts| hosts.len() < 2) {
             return None;
         }
@@ -70,17 +70,21 @@ impl RunbookStepBinder<'_> {
             );
             let (line, subject) = (step.line, path.join("."));
             let remedy = Some("use NAME[host.name], or register the value on a single host");
-            Some(StepBindingError::Step { line, name: step.name.clone(), message, subject, remedy })
+            Some(StepResolutionError::Step { line, name: step.name.clone(), message, subject, remedy })
         })
     }
 
     /// Substitutes the values known at planning time into `text`. The remaining expressions in the returned template
     /// are evaluated when the step starts.
-    pub(super) fn template(&self, step: &StepDefinition, text: &str) -> Result<String, StepBindingError> {
+    pub(super) fn template(&self, step: &StepDefinition, text: &str) -> Result<String, StepResolutionError> {
         self.render_text(step, text).map(PlanDisplayText::into_template)
     }
 
-    pub(super) fn render_text(&self, step: &StepDefinition, text: &str) -> Result<PlanDisplayText, StepBindingError> {
+    pub(super) fn render_text(
+        &self,
+        step: &StepDefinition,
+        text: &str,
+    ) -> Result<PlanDisplayText, StepResolutionError> {
         let rendered = self.render(step, &Value::String(text.to_owned()))?;
         Ok(PlanDisplayText { text: value_to_string(rendered.value), deferred: rendered.deferred })
     }
@@ -93,8 +97,9 @@ pub(super) fn value_to_string(value: Value) -> String {
     }
 }
 
-/// Substitutes values into the `expect` and `stopped` parameters of an action or probe. These parameters are
-/// expressions, so a value inserted into a string literal is escaped to stay inside that literal.
+/// Escapes the values that are substituted into the `expect` and `stopped` parameters of an action or probe. These
+/// parameters are themselves expressions, so an unescaped value could break out of the string literal that it is
+/// inserted into.
 pub(crate) fn render_expectations(
     params: &Value,
     scope: &ExpressionScope,

@@ -13,7 +13,7 @@ use baton_model::{
 use serde_json::Value;
 
 use super::{ConfigSourceFile, ConfigValidationFinding};
-use crate::{GroupPlanningState, assign, bind::VALIDATE_ALL_HOSTS_MAX, sample, sample::HostValueResolveError, scope};
+use crate::{GroupPlanningState, assign, bind::VALIDATE_ALL_HOSTS_MAX, sample, sample::HostTemplateError, scope};
 
 pub(super) fn findings(
     group: &Group,
@@ -69,8 +69,8 @@ struct AgentConfigValidationError {
     remedy: &'static str,
 }
 
-impl From<HostValueResolveError> for AgentConfigValidationError {
-    fn from(error: HostValueResolveError) -> Self {
+impl From<HostTemplateError> for AgentConfigValidationError {
+    fn from(error: HostTemplateError) -> Self {
         let remedy = "fix it here, or define it under vars of the group or the host";
         Self { message: error.to_string(), subject: error.subject, remedy }
     }

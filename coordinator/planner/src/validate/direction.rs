@@ -1,5 +1,5 @@
-//! Lists the directions (old and new primary) in which a runbook can run. Hosts and members with the same structure
-//! form a class, and one per class is validated.
+//! Lists the directions (pairs of old and new primary) in which a runbook can run. To limit the work, hosts and members
+//! with the same structure are grouped into classes, and only one of each class is validated.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +7,7 @@ use baton_model::{
     expression::Expression,
     group::Group,
     ids::{HostName, MemberName},
-    runbook::{HostSelector, Runbook, RunbookRule},
+    runbook::{HostSelector, Runbook, RunbookPrecondition},
 };
 use serde_json::Value;
 
@@ -46,10 +46,12 @@ pub fn has_target(runbook: &Runbook) -> bool {
     runbook.has_transfer() || names_target(runbook)
 }
 
-/// Whether the runbook references a target member without promoting it. The operator passes it with `--to`.
+/// Whether the runbook's rules or steps refer to a target member, even if the runbook does not promote it. The operator
+/// names that member with `--to`.
 fn names_target(runbook: &Runbook) -> bool {
-    let reads_new =
-        |rule: &RunbookRule| Expression::parse(&rule.expect).is_ok_and(|expect| expect.references().contains("new"));
+    let reads_new = |rule: &RunbookPrecondition| {
+        Expression::parse(&rule.expect).is_ok_and(|expect| expect.references().contains("new"))
+    };
     !runbook.target.is_empty()
         || runbook.require.iter().any(reads_new)
         || runbook.all_steps().any(|step| {

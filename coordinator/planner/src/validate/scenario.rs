@@ -1,4 +1,5 @@
-//! A validation scenario: one direction of a runbook, with or without facts and inputs.
+//! A validation scenario: one runbook with one pair of old and new primary. It also fixes whether inputs are supplied,
+//! and whether values saved by earlier runs (facts) are available.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +8,7 @@ use baton_model::{
     expression::{Expression, ExpressionScope},
     ids::{Epoch, MemberName},
     plan::PlanStep,
-    runbook::{HostSelector, RunbookInput, RunbookInputType, RunbookRule, RunbookStepGroup, StepDefinition},
+    runbook::{HostSelector, RunbookInput, RunbookInputType, RunbookPrecondition, RunbookStepGroup, StepDefinition},
     time::Moment,
 };
 use serde_json::Value;
@@ -15,7 +16,7 @@ use serde_json::Value;
 use super::RunbookValidator;
 use crate::{
     GroupPlanningState, PlanRequest,
-    bind::{self, RunbookStepBinder, StepBindingError},
+    bind::{self, RunbookStepResolver, StepResolutionError},
     scope,
     window_overlap::{DISJOINT_WINDOWS_CODE, check_window_overlap},
 };
@@ -40,7 +41,7 @@ pub(super) struct ValidationScenario<'a> {
     pub(super) old: &'a MemberName,
     pub(super) new: Option<&'a MemberName>,
     pub(super) facts: StoredFactsAssumption<'a>,
-    /// Whether all inputs are supplied. Otherwise none are, as in an automatic run.
+    /// True if the scenario supplies all of the runbook's inputs. False if it supplies none, as in an automatic run.
     pub(super) are_inputs_given: bool,
 }
 
@@ -57,13 +58,13 @@ pub(super) struct ValidationScenarioError {
 }
 
 impl ValidationScenarioError {
-    fn new(error: StepBindingError, is_certain: bool) -> Self {
+    fn new(error: StepResolutionError, is_certain: bool) -> Self {
         match error {
-            StepBindingError::Step { line, message, subject, remedy, .. } => {
+            StepResolutionError::Step { line, message, subject, remedy, .. } => {
                 let remedy = remedy.unwrap_or_else(|| remedy_for(&subject)).to_owned();
                 Self { line: Some(line), subject, message, remedy, is_certain, code: UNPLANNABLE }
             }
-            StepBindingError::Runbook(fault) => {
+            StepResolutionError::Runbook(fault) => {
                 let message = fault.message.trim_end_matches('.').to_owned();
                 Self {
                     line: None,
@@ -145,7 +146,7 @@ impl<'a> ValidationScenario<'a> {
         let mut scope = scope::runbook_scope(group, runbook, &situation, self.new, &inputs);
         scope.insert("accepted_data_loss".to_owned(), false.into());
         let mut faults = self.check_rules(&scope, &unknown, &guessed)?;
-        let mut binding = RunbookStepBinder::new(group, runbook, &situation, self.new, &scope, &request)
+        let mut binding = RunbookStepResolver::new(group, runbook, &situation, self.new, &scope, &request)
             .for_validation(unknown.clone(), self.validator.host_classes);
         for (id, _, block) in bind::blocks(runbook) {
             let mut bound = Vec::new();
@@ -236,7 +237,7 @@ impl<'a> ValidationScenario<'a> {
         scope.extend(self.new.map(|new| ("candidate".to_owned(), scope::member(self.validator.group, new))));
         let of_target = self.validator.runbook.target.iter().filter(|_| self.new.is_some());
         let mut faults = Vec::new();
-        for RunbookRule { expect, guard, line, .. } in of_target.chain(&self.validator.runbook.require) {
+        for RunbookPrecondition { expect, guard, line, .. } in of_target.chain(&self.validator.runbook.require) {
             let Ok(expression) = Expression::parse(expect) else { continue };
             if expression.reads(unknown) {
                 continue;

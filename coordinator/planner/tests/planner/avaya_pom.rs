@@ -68,8 +68,9 @@ fn switchover_checks_all_services_before_stopping_any() {
     assert!(!preflight_actions(&stopped).contains(&"service.running"), "POM is stopped on purpose");
 }
 
-/// The service precheck can report a false failure, so the operator must be able to override it. For example, a systemd
-/// unit may be "active (exited)" while its services run, or the ten status scripts may exceed the timeout.
+/// The precheck of the POM services can fail although they are healthy, so the operator must be able to override it.
+/// For example, a systemd unit may be "active (exited)" while its services run, or the ten status scripts may exceed
+/// the timeout.
 #[test]
 fn pom_service_precheck_can_be_overridden() {
     let plan = plan_shipped("switchover", &[]);
@@ -83,8 +84,8 @@ fn preflight_actions(plan: &ExecutionPlan) -> Vec<&str> {
     preflight_tasks(plan).into_iter().map(|task| task.action.as_str()).collect()
 }
 
-/// POM connects to its database through the availability group listener. SQL Server does not replicate POM's login, so
-/// the listener and the login are both checked.
+/// Avaya POM connects to its database through the availability group listener, so the switchover checks the listener.
+/// It also checks POM's login, because SQL Server does not replicate logins.
 #[test]
 fn switchover_checks_database_access_before_stopping_pom() {
     let plan = plan_shipped("switchover", &[]);
@@ -210,7 +211,7 @@ fn rollback_actions(plan: &ExecutionPlan) -> Vec<String> {
 /// A rollback must fail the database back before it starts Avaya POM, and start the primary POM server before the
 /// others.
 #[test]
-fn switchover_rollback_fails_database_back_before_starting_pom() {
+fn switchover_rollback_restores_old_primary_before_starting_pom() {
     let home = ["mssql.ag.resume POMDB1", "mssql.ag.synchronized POMDB1", "mssql.ag.failover POMDB1"];
     let up = ["service.start pom1", "service.start pom2", "service.start pom3"];
     assert_eq!(rollback_actions(&plan_shipped("switchover", &[])), [home, up].concat());
@@ -226,7 +227,7 @@ fn switchover_rollback_fails_database_back_before_starting_pom() {
 
 /// A rollback must not suspend a replica whose data movement was never suspended.
 #[test]
-fn rollback_suspends_only_previously_suspended_databases() {
+fn undoing_resume_suspends_only_databases_that_were_suspended_before() {
     let plan = plan_shipped("resume-data-movement", &[("member", "db2")]);
     let undo = plan.steps().flat_map(|step| &step.undo).next().expect("the step has an undo action");
     let paused = |before: Value| {
@@ -256,7 +257,8 @@ fn new_primary_is_verified_by_role_not_instance_name() {
     }
 }
 
-/// The old primary's replicas are checked while POM starts, and a failure does not halt the run.
+/// The switchover checks the old primary's replicas in parallel with starting Avaya POM. If that check fails, the run
+/// continues.
 #[test]
 fn pom_startup_does_not_wait_for_old_primary() {
     let plan = plan_shipped("switchover", &[]);
@@ -341,7 +343,7 @@ fn data_movement_resumes_before_pom_starts() {
     assert_eq!(rollback_actions(&halting), ["mssql.ag.suspend POMDB2"]);
 }
 
-/// POM Manager can start individual Avaya POM services. The system service that stops POM does not know about those
+/// Individual Avaya POM services can be started from POM Manager. Stopping POM's system service does not stop those
 /// processes, so the runbooks must check that none is left running.
 #[test]
 fn leftover_pom_processes_are_detected_with_configured_pattern() {
@@ -362,10 +364,10 @@ fn leftover_pom_processes_are_detected_with_configured_pattern() {
     assert_eq!(checks("resume-data-movement", &[("member", "db2")]), [false; 3]);
 }
 
-/// With `resumed=true`, an operator has already resumed data movement by hand and Avaya POM is running. The runbook
-/// must not stop POM just to update the group's recorded status.
+/// The input `resumed=true` says that an operator has already resumed data movement by hand, and that Avaya POM is
+/// running. The runbook then only has to update Baton's record, so it must not stop POM.
 #[test]
-fn runbook_only_checks_replica_if_operator_already_resumed_replication() {
+fn runbook_makes_no_changes_if_operator_already_resumed_replication() {
     let plan = plan_shipped("resume-data-movement", &[("member", "db2"), ("resumed", "true"), ("start_pom", "false")]);
     let done: Vec<&str> = plan.steps().flat_map(tasks).map(|task| task.action.as_str()).collect();
     assert_eq!(done, ["mssql.ag.role", "mssql.ag.synchronized"]);

@@ -171,7 +171,7 @@ fn subscription_is_disabled_after_writes_stop_and_before_role_transfer() {
     assert!(order.is_sorted_by(|one, next| one < next), "{order:?}");
 }
 
-/// An automatic failover has no prompts, so the group's status must list the remaining manual work.
+/// An automatic failover cannot prompt an operator, so it must list the remaining manual work in the group's status.
 #[test]
 fn failover_records_remaining_manual_steps_in_group_status() {
     let because = |dsa: bool| {

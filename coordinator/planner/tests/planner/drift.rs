@@ -33,7 +33,7 @@ fn detect(last_change: u64, first: &str, second: &str) -> Option<PrimaryRoleDrif
 }
 
 #[test]
-fn outside_role_change_is_detected_after_two_consecutive_reports() {
+fn external_primary_change_is_detected_after_two_consecutive_reports() {
     for (last_change, first, second, expected) in [
         (0, "PPPP", "ssss", None),
         (0, "PPPs", "sssP", None),
@@ -60,7 +60,7 @@ fn outside_role_change_is_detected_after_two_consecutive_reports() {
 }
 
 #[test]
-fn primary_is_ambiguous_after_split_brain_or_detached_member_returns() {
+fn primary_is_ambiguous_if_both_members_may_have_accepted_writes() {
     for (first, second, is_ambiguous, if_detached) in [
         ("PPss", "ssPP", false, false),
         ("PP--", "ssPP", false, true),
@@ -74,7 +74,7 @@ fn primary_is_ambiguous_after_split_brain_or_detached_member_returns() {
 }
 
 #[test]
-fn detached_member_counts_as_rejoined_after_two_standby_reports() {
+fn member_counts_as_rejoined_after_twice_reporting_that_it_replicates() {
     let found = |since: u64, sequence: &str| {
         let host = ("pomdb2".parse().expect("a name"), reports_from(sequence));
         let member = "db2".parse().expect("a name");

@@ -104,8 +104,8 @@ fn start_runbook_can_start_one_site_while_other_is_down() {
     assert_eq!(databases(&[]).len(), 2);
 }
 
-/// A missing login or cluster witness would break a later failover, so the start runbook checks for them. Neither
-/// problem should prevent the services from starting.
+/// A missing login or cluster witness would break a later failover, so the start runbook checks for both. It only
+/// reports these problems, and starts the services anyway.
 #[test]
 fn start_runbook_reports_failover_problems_without_halting() {
     let plan = plan_of("start.yaml", "site1", &shipped("group.yaml"), &[]);
@@ -137,8 +137,8 @@ fn failed_dns_precheck_does_not_halt_failover() {
     }
 }
 
-/// Node 2 may go down right after the database fails over, when no Master Configuration Server runs at either site.
-/// Site 1 must still start.
+/// Node 2 may go down right after the database has failed over to Site 1. At that moment, neither site runs a Master
+/// Configuration Server. The runbook must still start Site 1.
 #[test]
 fn switchback_starts_site_1_even_if_node_2_is_unreachable() {
     let plan = plan_of("switchback.yaml", "site2", &shipped("group.yaml"), &[]);
@@ -202,8 +202,8 @@ fn switchback_rollback_needs_no_agent_at_site_1() {
         let StepOperation::Act { tasks } = &step.work else { panic!("{} has no tasks", step.name) };
         let hosts: Vec<&str> = tasks.iter().map(|task| task.host.as_str()).collect();
         assert!(["node2", "conf2", "conf2b"].contains(&hosts[0]), "{}: {hosts:?}", step.name);
-        // A step on several hosts must run on one at a time, so that the second host finds the work done and has
-        // nothing to undo.
+        // If a step runs on several hosts, it must run on one host at a time. The second host then finds the work
+        // already done, and has nothing to undo in a rollback.
         assert!(hosts.len() == 1 || step.parallel == Some(1), "{}: {hosts:?}", step.name);
     }
 }

@@ -48,8 +48,8 @@ fn step_position(plan: &ExecutionPlan, name: &str) -> usize {
     plan.steps().position(is_match).unwrap_or_else(|| panic!("no step does {name}"))
 }
 
-/// The topology store may have been in the lost site, and the management shell may use different names than the group
-/// file. Both are checked before anything is changed.
+/// The runbook checks two things before it changes anything. The topology store must be available, although it may have
+/// been in the lost site. The management shell must also use the same names as the group file.
 #[test]
 fn topology_check_and_confirmations_run_before_first_change() {
     for (runbook, first_change) in [("failover.yaml", "mssql.log_shipping.remove"), ("failback.yaml", "mssql.backup")] {
@@ -151,11 +151,11 @@ fn failover_without_mirrors_skips_mirror_steps() {
     assert!(matches!(mirror.condition, StepCondition::Never(_)), "{:?}", mirror.condition);
 }
 
-/// The failback must detect leftover state at the lost site before it starts. For example, SQL Server cannot restore a
-/// database that is still mirrored (error 3104). A wrong log shipping directory would otherwise only be rejected after
-/// the primary role has moved.
+/// Before it starts, the failback must detect state that was left over at the site that had failed. For example, SQL
+/// Server cannot restore a database that is still mirrored (error 3104). And without a precheck, a wrong log shipping
+/// directory would be noticed only after the primary role has moved.
 #[test]
-fn failback_prechecks_detect_leftover_state_at_lost_site() {
+fn failback_prechecks_detect_leftover_state_at_previously_failed_site() {
     let plan = plan_shipped("failback.yaml", |text| text);
     let prechecks = plan.steps().filter(|step| step.id.is_precheck());
     let remedies: Vec<&str> = prechecks.filter_map(|step| Some(step.refusal.as_ref()?.remedy.as_str())).collect();
@@ -221,8 +221,8 @@ fn configured_pool_prefix_is_added_to_powershell_identity_parameter() {
     }
 }
 
-/// The target site may be lost again during the failback. If the rollback needed that site's management shell to set
-/// the active servers, Persistent Chat would stay down.
+/// The target site may be lost again during the failback. The rollback must therefore set the active servers without
+/// that site's management shell, or Persistent Chat would stay down.
 #[test]
 fn failback_rollback_needs_no_agent_at_target_site() {
     let plan = plan_shipped("failback.yaml", |text| text);

@@ -67,11 +67,11 @@ fn active_steps(plan: &ExecutionPlan) -> Vec<&PlanStep> {
     plan.steps().filter(|step| !matches!(step.condition, StepCondition::Never(_))).collect()
 }
 
-/// The `waited` fact records that replication is synchronous, which lets a failover prove that it loses no data. The
-/// fact must be cleared before synchronous replication is disabled. Otherwise, if the primary failed in between, a
-/// standby would be promoted based on the outdated fact.
+/// The runbook saves a value named `waited` to record that replication is synchronous. A failover uses it as proof that
+/// no data is lost. The runbook must clear this value before it disables synchronous replication. Otherwise, if the
+/// primary failed between the two steps, a standby would be promoted on outdated proof.
 #[test]
-fn synchronous_replication_record_is_cleared_before_disabling_it() {
+fn proof_of_synchronous_replication_is_cleared_before_switching_to_async() {
     let stored_facts = |inputs: &[(&str, &str)]| {
         let plan = plan_shipped("synchronous.yaml", inputs);
         let steps = active_steps(&plan).into_iter();
@@ -80,16 +80,16 @@ fn synchronous_replication_record_is_cleared_before_disabling_it() {
             .collect::<Vec<_>>()
     };
     assert_eq!(stored_facts(&[("on", "false")]), ["pg.state pg1: waited", "pg.synchronous pg1: synchronous"]);
-    // The `synchronous` fact is stored first, because it is needed to re-enable synchronous replication after a
-    // promotion.
+    // When synchronous replication is enabled, the value named `synchronous` is saved before `waited`. It is needed to
+    // re-enable synchronous replication after a promotion.
     assert_eq!(
         stored_facts(&[]),
         ["pg.state pg1 pg2: ", "pg.synchronous pg1: synchronous", "pg.synchronous pg1: waited"]
     );
 }
 
-/// Regression test: promotion turns synchronous replication off, and it stayed off after the rejoin. The next failover
-/// then could not prove that no data was lost.
+/// Regression test: a promotion turns synchronous replication off, and it stayed off after the old primary had rejoined
+/// as a standby. The next failover then could not prove that no data was lost.
 #[test]
 fn rejoin_reenables_synchronous_replication_after_failover() {
     let waits = |standbys: Value| {
@@ -122,7 +122,7 @@ fn failover_allows_crashed_primary_time_for_wal_replay() {
     assert!(longest >= Some(TimeSpan::from_secs(600)), "{longest:?}");
 }
 
-/// Returns the steps that would run if earlier steps had produced the `registered` variables, together with the
+/// Returns the steps that would run if earlier steps had produced the results in `registered`. Also returns the
 /// resulting expression scope.
 fn steps_where<'a>(plan: &'a ExecutionPlan, registered: &Value) -> (Vec<&'a PlanStep>, ExpressionScope) {
     let mut scope = plan.scope.clone();
@@ -144,7 +144,7 @@ fn proof_of(task: &PlannedTask, scope: &ExpressionScope) -> Value {
     params.unwrap_or_else(|error| panic!("{error}"))["proof"].clone()
 }
 
-/// Returns the actions that would run if earlier steps had produced the `registered` variables. Also returns the
+/// Returns the actions that would run if earlier steps had produced the results in `registered`. Also returns the
 /// `proof` parameter of `pg.promote`, which is the evidence that no data is lost.
 fn actions_and_proof(plan: &ExecutionPlan, registered: &Value) -> (Vec<String>, Value) {
     let (steps, scope) = steps_where(plan, registered);
@@ -193,10 +193,10 @@ fn failover_with(facts: &Value) -> ExecutionPlan {
 
 /// Regression test: both hosts lost power. The old primary came back alone, was promoted and accepted writes.
 ///
-/// When it failed again, the standby took over without those writes, because a stored fact still said that replication
-/// was synchronous.
+/// When it failed again, the standby took over without those writes. The cause was a value saved by an earlier run,
+/// which still said that replication was synchronous.
 #[test]
-fn failover_ignores_synchronous_replication_record_from_before_promotion() {
+fn failover_ignores_proof_of_synchronous_replication_from_before_last_promotion() {
     let waited = |timeline: u32, standby: &str| json!({ "system": "7", "timeline": timeline, "standbys": [standby] });
     let (before, now) = (waited(1, "pg2"), waited(2, "pg2"));
     let promoted = json!({ "role": "primary", "system": "7", "timeline": 2, "wal": null });
@@ -209,13 +209,13 @@ fn failover_ignores_synchronous_replication_record_from_before_promotion() {
         (json!({ "synchronous": before, "waited": to_be_promoted }), &Value::Null),
         (json!({ "synchronous": before, "waited": null }), &Value::Null),
         (json!({ "waited": promoted }), &Value::Null),
-        // The primary changed after these facts were stored, and that run ended before it could update them.
+        // These saved values are outdated: a later run changed the primary, but ended before it could update them.
         (json!({ "synchronous": before, "waited": waited(1, "pg1") }), &Value::Null),
         (json!({ "synchronous": own, "waited": own }), &own),
-        // The stored facts describe a different primary, pg3. The current primary was added after synchronous
-        // replication was enabled, so the facts prove nothing about it.
+        // The saved values describe a different primary, pg3. The current primary was added after synchronous
+        // replication was enabled, so they prove nothing about it.
         (json!({ "synchronous": of_another, "waited": of_another }), &Value::Null),
-        // Groups created by the previous version have stored only the `synchronous` fact, and not `waited`.
+        // The previous Baton version saved only the value named `synchronous`, and not the one named `waited`.
         (json!({ "synchronous": before }), &before),
         (json!({ "synchronous": waited(1, "pg1") }), &Value::Null),
     ] {
@@ -225,14 +225,14 @@ fn failover_ignores_synchronous_replication_record_from_before_promotion() {
 }
 
 #[test]
-fn every_promotion_invalidates_stored_synchronous_replication_record() {
+fn every_promotion_invalidates_stored_proof_of_synchronous_replication() {
     for file in ["switchover.yaml", "switch-site.yaml", "patch.yaml", "failover.yaml", "force.yaml", "start.yaml"] {
         let plan = plan_shipped(file, &[]);
         let steps: Vec<&PlanStep> = plan.steps().collect();
         let promotes = steps.iter().position(|step| describe_step(step).contains("promote")).expect("a promotion");
-        // A step must overwrite the stored `waited` fact, which proves that replication was synchronous. After a role
-        // transfer the promotion step itself can do so, because the change of primary already invalidates the fact.
-        // Without a transfer, an earlier step must do so before the server accepts writes.
+        // Every promotion must overwrite the saved value `waited`, which proves that replication was synchronous. If
+        // the primary role has moved before the promotion, that move already invalidates the value, so the promotion
+        // step itself may overwrite it. Otherwise an earlier step must overwrite it, before the server accepts writes.
         let moves = steps[..promotes].iter().any(|step| describe_step(step) == "transfer");
         let ends = if moves { &steps[promotes..=promotes] } else { &steps[..promotes] };
         assert!(ends.iter().any(|step| step.keep.as_deref() == Some("waited")), "{file}");

@@ -1,5 +1,5 @@
-//! Tests `refuse`: the plan contains the preflight checks with their values resolved. A check that depends on run-time
-//! values is an error.
+//! Tests the `refuse` key, which turns a step into a check that can prevent the run from starting. The plan must
+//! contain these checks with their values resolved. A check that depends on run-time values is an error.
 
 use std::collections::BTreeMap;
 

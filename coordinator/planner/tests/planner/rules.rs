@@ -57,7 +57,7 @@ fn same_site_runbook() -> String {
 }
 
 #[test]
-fn target_member_in_other_site_is_rejected_and_candidates_are_listed() {
+fn rejection_of_failover_target_in_other_site_lists_the_candidates() {
     let message = plan_outcome(&same_site_runbook(), |request, _| request.to = "db3".parse().ok());
     let ineligible = "db3 (ineligible: the database moves inside one data centre; db3 is in west, db1 in east)";
     // A member without a site is also ineligible, and the error shows the missing value.
@@ -107,7 +107,7 @@ fn overriding_runbook_rule_requires_its_name_and_a_reason() {
         plan_outcome(&guarded, to(&[("other-site", " ")])),
         "BTN-0138 overriding other-site requires a reason. Override a safety check with --override GUARD=REASON."
     );
-    // An override name is defined per runbook, so another runbook rejects it.
+    // Each runbook defines its own `--override` names, so a runbook that does not define `other-site` rejects it.
     assert_eq!(
         plan_outcome(&same_site_runbook(), to(&[("other-site", "hurry")])),
         "BTN-0138 cannot override unknown safety check \"other-site\" (valid checks: window, detached, \
@@ -192,7 +192,7 @@ steps:
 }
 
 #[test]
-fn detached_member_can_become_primary_only_if_runbook_rejoins_it() {
+fn invalid_standby_can_become_primary_only_if_runbook_rejoins_it() {
     let returning = |status: &'static str, steps: &str| {
         let text = same_site_runbook().replace("  - role.transfer", &format!("{steps}  - role.transfer"));
         plan_outcome(&text, move |_, situation| {

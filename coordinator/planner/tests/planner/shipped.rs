@@ -23,8 +23,8 @@ fn shipped(file: &str) -> String {
     fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// Returns a shipped appliance group as it is after a failover to member `b`. If `third` is true, the group has a third
-/// appliance.
+/// Returns a shipped group of Horizon DaaS appliances (servers), as it is after a failover to member `b`. If `third` is
+/// true, the group has a third appliance.
 fn appliances(file: &str, third: bool) -> Group {
     let mut text = shipped(file);
     if third {
@@ -43,7 +43,7 @@ fn plan_shipped(runbook: &str, group: &Group, inputs: RunbookInputPairs<'_>) -> 
     let runbook = parse_runbook(runbook, &shipped(runbook)).unwrap_or_else(|faults| panic!("{runbook}: {faults:#?}"));
     let inputs = inputs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
     let request = PlanRequest { runbook: runbook.name.clone(), inputs, ..request() };
-    // The `evidence` fact stands for the value that an earlier failover stored.
+    // Simulate an earlier failover by supplying the value that it would have saved under the name `evidence`.
     let facts = BTreeMap::from([("evidence".to_owned(), json!({}))]);
     let situation = GroupPlanningState {
         primary: "b".parse().expect("a name"),
@@ -54,10 +54,10 @@ fn plan_shipped(runbook: &str, group: &Group, inputs: RunbookInputPairs<'_>) -> 
     plan(group, &runbook, &situation, &request)
 }
 
-/// These runbooks assume two appliances, one of which has failed. With three, a healthy appliance could lose its
-/// replication.
+/// These runbooks assume a pair of Horizon DaaS appliances (servers), one of which has failed. In a group of three,
+/// they could break replication to a healthy appliance.
 #[test]
-fn two_appliance_runbooks_reject_group_with_three_appliances() {
+fn runbooks_written_for_two_members_reject_group_with_three() {
     let cases: [(&str, &str, RunbookInputPairs<'_>); 3] = [
         ("promote-provider.yaml", "group-provider.yaml", &[]),
         ("promote-tenant.yaml", "group-tenant.yaml", &[("provider", "sp-a")]),
@@ -73,9 +73,9 @@ fn two_appliance_runbooks_reject_group_with_three_appliances() {
     }
 }
 
-/// Overwriting a healthy appliance would destroy its replication schema or its data.
+/// Overwriting a healthy Horizon DaaS appliance (server) would destroy its replication schema or its data.
 #[test]
-fn promote_and_rejoin_runbooks_refuse_to_overwrite_healthy_appliance() {
+fn promote_and_rejoin_runbooks_refuse_to_overwrite_healthy_member() {
     let provider = appliances("group-provider.yaml", false);
     let message = describe_result(plan_shipped("rejoin.yaml", &provider, &[("member", "b")]));
     assert!(
@@ -96,7 +96,8 @@ fn promote_and_rejoin_runbooks_refuse_to_overwrite_healthy_appliance() {
     }
 }
 
-/// A Horizon DaaS service provider appliance has the av-manager service only if its group file lists it.
+/// The av-setup step needs the av-manager service. A Horizon DaaS service provider appliance has that service only if
+/// its group file lists it.
 #[test]
 fn av_setup_step_is_skipped_without_av_manager_service() {
     let of_services = |services: &str| {
@@ -129,8 +130,8 @@ fn appliance_switchover_checks_services_before_and_after_outage() {
     }
 }
 
-/// On timeout the agent kills the start command and the half-started service. The timeout must be long, because a retry
-/// would time out too.
+/// When a service start times out, the agent kills the start command and the half-started service. A retry would start
+/// from scratch and time out too, so the timeout must be long.
 #[test]
 fn appliance_service_start_has_ten_minute_timeout() {
     let cases: [(&str, RunbookInputPairs<'_>); 5] = [
@@ -186,8 +187,8 @@ fn appliance_switchover_edits_files_before_moving_slony_origin() {
     }
 }
 
-/// The target may be lost after the databases were locked. If the rollback needed the target's agent, writes would stay
-/// blocked until an operator unlocked the databases.
+/// The switchover target may be lost after the databases were locked against writes. The rollback must therefore not
+/// need the target's agent. Otherwise writes would stay blocked until an operator unlocked the databases.
 #[test]
 fn switchover_rollback_runs_slony_move_on_old_primary_host() {
     for group in ["group-provider.yaml", "group-tenant.yaml"] {
@@ -198,7 +199,8 @@ fn switchover_rollback_runs_slony_move_on_old_primary_host() {
     }
 }
 
-/// The failed appliance may be back with writable databases. A rollback must not let clients connect to it.
+/// The failed Horizon DaaS appliance (server) may have come back with writable databases. A rollback must not let
+/// clients connect to it.
 #[test]
 fn promotion_rollback_starts_application_service_only_on_primary() {
     let cases: [(&str, &str, RunbookInputPairs<'_>); 2] = [
@@ -237,8 +239,8 @@ fn failover_verifies_old_appliance_is_unreachable_before_transfer() {
     assert!(proof.is_some() && proof < transfer, "{proof:?} {transfer:?}");
 }
 
-/// The lost appliance may be reachable while its databases are down. Its slon daemons then cannot start, which halts
-/// the rollback. The rollback must therefore start the secondary appliance first.
+/// The failed Horizon DaaS appliance (server) may be reachable while its databases are down. Its slon daemons then
+/// cannot start, which halts the rollback. The rollback must therefore start the secondary appliance first.
 #[test]
 fn failover_rollback_starts_secondary_before_lost_appliance() {
     let plan = plan_shipped("enable-writes.yaml", &appliances("group-provider.yaml", false), &[]).expect("a plan");
@@ -251,7 +253,7 @@ fn failover_rollback_starts_secondary_before_lost_appliance() {
 }
 
 #[test]
-fn permanent_failover_runs_its_sql_update_on_provider_appliance() {
+fn permanent_failover_runs_its_sql_update_on_service_provider_host() {
     let (provider, tenant) = (appliances("group-provider.yaml", false), appliances("group-tenant.yaml", false));
     let message = describe_result(plan_shipped("enable-writes.yaml", &tenant, &[("permanent", "true")]));
     assert!(message.starts_with("BTN-0139 ") && message.contains("-i provider=HOST"), "{message}");
@@ -268,10 +270,10 @@ fn permanent_failover_runs_its_sql_update_on_provider_appliance() {
     }
 }
 
-/// The tenant promotion and the permanent failover change the same database rows, so they must accept the same service
-/// provider appliance.
+/// Promoting a tenant and failing it over permanently both change the same database rows on the service provider
+/// appliance. The two runbooks must therefore check the `provider` input in the same way.
 #[test]
-fn promotion_and_permanent_failover_use_same_provider_checks() {
+fn promotion_and_permanent_failover_run_same_checks_on_service_provider() {
     let tenant = appliances("group-tenant.yaml", false);
     let checks = |runbook: &str, inputs: RunbookInputPairs<'_>| -> Vec<String> {
         let plan = plan_shipped(runbook, &tenant, inputs).expect("a plan");
@@ -300,8 +302,8 @@ fn av_setup_marker_file_is_checked_only_when_configured() {
     assert_eq!(marker_path("  av_setup_done: /var/av-setup.done\n"), Some(json!("/var/av-setup.done")));
 }
 
-/// Baton writes no password into Slony's connection paths. A slon daemon that relies on a password in those paths would
-/// stop replicating.
+/// Baton omits passwords when it writes Slony's paths (the connection strings between nodes). A slon daemon that relies
+/// on a password in a path would then stop replicating.
 #[test]
 fn failover_precheck_warns_about_passwords_in_slony_paths() {
     let plan = plan_shipped("enable-writes.yaml", &appliances("group-tenant.yaml", false), &[]).expect("a plan");

@@ -59,8 +59,8 @@ fn validation_reports_planning_errors_at_source_position() {
     let stop = "service.stop: { name: x }";
     let after = |step: &str| format!("{REGISTER_STEP}{step}");
     let rows: Vec<(&str, String, &str, bool, &str)> = vec![
-        // The next cases use a step result, which is known only at run time, where the planner needs a value in
-        // advance.
+        // In the next cases, the planner needs a value before the run starts. They use a step result instead, which is
+        // known only at run time.
         (
             "",
             after(&on_app("for: \"${found.rows}\", service.stop: { name: \"${item.h}\" }")),
@@ -111,8 +111,8 @@ fn validation_reports_planning_errors_at_source_position() {
             WARNING,
             "and cannot be inserted into a string",
         ),
-        // No runbook of the group stores `facts.mode`. This is only a warning, because a runbook that was since removed
-        // may have stored it.
+        // The step reads `facts.mode`, a saved value that none of the group's runbooks saves. This is only a warning,
+        // because a runbook that has since been removed may have saved it.
         (
             "",
             on_app(&format!("when: \"facts.mode == 'sync'\", {stop}")),
@@ -151,7 +151,8 @@ fn validation_reports_planning_errors_at_source_position() {
         ),
         ("", format!("  - {{ on: old.extra, {stop} }}\n"), "old.extra", WARNING, "when db2 is primary"),
         ("", "  - confirm: \"Move ${old.name} away from ${old.site}\"\n".to_owned(), "\"Move", FATAL, "old.site"),
-        // The group's variables replace those of the runbook, and a map is replaced as a whole.
+        // A group variable overrides the runbook's default of the same name. Maps are not merged: the group's map
+        // replaces the whole default.
         (
             "vars: { dbs: [a, b] }\n",
             on_app(&format!("for: \"${{vars.dbs}}\", {stop}")),
@@ -225,7 +226,7 @@ fn validation_accepts_unusual_but_plannable_runbooks() {
 }
 
 #[test]
-fn warning_about_non_overlapping_maintenance_windows_points_at_first_one() {
+fn warning_about_disjoint_maintenance_windows_points_at_first_window_key() {
     let windows = "windows:
   saturday: { days: [sat], from: '20:00', to: '22:00', time_zone: UTC }
   sunday: { days: [sun], from: '20:00', to: '22:00', time_zone: UTC }
@@ -255,7 +256,7 @@ fn validation_accepts_variable_that_another_runbook_stores() {
 /// An offline check cannot know which facts (saved values) earlier runs have stored, so a missing fact is only a
 /// warning.
 #[test]
-fn unknown_stored_value_only_warns_but_misspelled_field_is_fatal() {
+fn validation_fails_on_misspelled_field_but_not_on_missing_stored_value() {
     let group = parse_group("pom.yaml", GROUP).unwrap_or_else(|faults| panic!("{faults:#?}"));
     let text = "runbook: move\nsteps:\n  - { on: app, exec.run: { argv: [/bin/x, \"${facts.mode}\", \"${new.databse.address}\"] } }\n";
     let name: RunbookName = "move".parse().expect("a name");
@@ -275,7 +276,7 @@ fn unknown_stored_value_only_warns_but_misspelled_field_is_fatal() {
 }
 
 #[test]
-fn validation_reports_field_access_on_result_from_several_hosts() {
+fn validation_rejects_reading_multi_host_result_as_single_result() {
     let text = |on: &str| {
         let other_runbook = REGISTER_STEP.replace("on: lone", &format!("on: {on}"));
         format!(

@@ -32,7 +32,7 @@ fn outcome(decision: &RunAdmissionDecision) -> &str {
 }
 
 #[test]
-fn trigger_and_runbook_kind_decide_whether_unready_standby_blocks_run() {
+fn unready_standby_blocks_run_depending_on_trigger_and_runbook_kind() {
     use RunTrigger::{Automatic, Operator};
     for (steps, trigger, primary, target, problem, expected) in [
         (PLANNED, Operator, "primary", "standby", Value::Null, "starts"),

@@ -86,7 +86,7 @@ fn readiness_check_detects_renamed_service() {
 }
 
 #[test]
-fn readiness_check_skips_incident_only_and_manual_prechecks() {
+fn readiness_check_skips_prechecks_that_need_an_outage_or_operator() {
     let prechecks = "kind: forced\nprechecks:
   - { name: Nobody answers, coordinators.unreachable: { tcp: [\"10.0.0.1:1\"], from: 2 } }
   - confirm: Is it gone

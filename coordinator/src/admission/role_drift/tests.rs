@@ -1,4 +1,4 @@
-//! Tests of how an adoption is planned or refused.
+//! Tests how `baton adopt`, which records a change of primary made outside Baton, is planned or refused.
 
 use baton_engine::command::{LogCommand, ProposalResult};
 use baton_model::{outcome::TaskOutcome, runbook::StepOperationDefinition, time::Moment};
@@ -104,7 +104,7 @@ fn adopt_command_accepts_uncertain_primary_when_named_explicitly() {
 }
 
 #[test]
-fn run_may_complete_primary_change_that_happened_outside_baton() {
+fn run_may_finish_a_switchover_that_began_outside_baton() {
     let step = "  - { on: old.database, service.stop: { name: db } }\n";
     let mut fixture =
         RunFixture::start(&group_file(), &format!("steps:\n{step}  - confirm: Is it so\n  - role.transfer: {{}}\n"));
@@ -137,7 +137,7 @@ fn run_may_complete_primary_change_that_happened_outside_baton() {
 }
 
 #[test]
-fn adopt_command_targets_actual_primary_despite_detached_members() {
+fn adopt_command_targets_actual_primary_even_if_a_standby_is_invalid() {
     let file =
         format!("{UNFENCED}{PRIMARY_SAMPLE}").replace("members:\n", "members:\n  c: { hosts: { database: db3 } }\n");
     let file = file.replace("db2: {", "db3: { address: 10.0.0.3 }, db2: {");

@@ -63,7 +63,7 @@ windows:";
 }
 
 #[test]
-fn newer_runbook_syntax_requires_higher_feature_level() {
+fn newer_runbook_syntax_requires_upgraded_coordinators() {
     let level = |head: &str, step: &str| {
         let runbook = format!("runbook: failover\n{head}steps:\n{step}  - role.transfer: {{}}\n");
         required_level(&stored(UNFENCED, &runbook).1.definition)
@@ -107,7 +107,7 @@ fn newer_runbook_syntax_requires_higher_feature_level() {
 }
 
 #[test]
-fn runbook_readiness_keys_require_feature_level_5() {
+fn runbook_readiness_settings_require_upgraded_coordinators() {
     let requires_level_5 = |group: &str, head: &str| {
         let runbook = format!("runbook: failover\n{head}steps:\n  - role.transfer: {{}}\n");
         required_level(&stored(&format!("{UNFENCED}{group}"), &runbook).1.definition) == Some(FeatureLevel(5))

@@ -1,16 +1,16 @@
-//! Tracks the incarnations (process starts) of a host's agent, to distinguish two agents under one name from one agent
-//! that restarts.
+//! Tracks the process starts (incarnations) of a host's agent. The purpose is to distinguish an agent that restarts
+//! from two agents that run under the same host name.
 //!
-//! A cloned machine has the same certificate and journal. The two agents take over each other's session, and a lease
-//! renewed for either would let both serve, so neither gets a lease. A single agent must never be mistaken for two,
-//! because that would stop its service.
+//! Duplicates come from cloned machines, which have the same certificate and journal. The two agents keep taking over
+//! each other's session. Renewing the lease for either of them would let both act as primary, so neither gets a lease.
+//! A single agent must never be mistaken for two, because it would then stop its service.
 
 use std::{collections::VecDeque, time::Duration};
 
 use baton_model::{ids::HostName, outcome::Fault, time::Moment};
 use tokio::time::Instant;
 
-/// Limit on the incarnations that are remembered.
+/// The maximum number of agent process starts that are remembered per host.
 const MAX_INCARNATIONS: usize = 8;
 /// How many times an earlier agent process must reappear after a newer one before the two count as duplicates. A single
 /// reappearance could be a machine restored from a snapshot.
@@ -30,8 +30,8 @@ pub(super) struct AgentBootHistory {
 }
 
 impl AgentBootHistory {
-    /// Records that a session has opened. Duplicate detection restarts if the previous session was opened at least
-    /// `settled` ago, because a duplicate agent would have replaced that session sooner.
+    /// Records that a session has opened. If the previous session was opened at least `settled` ago, the evidence for a
+    /// duplicate agent is reset. A duplicate would have taken over that session sooner.
     pub fn open(&mut self, settled: Duration, now: Instant) {
         if self.opened.is_some_and(|opened| now.duration_since(opened) >= settled) {
             self.reappearances = 0;

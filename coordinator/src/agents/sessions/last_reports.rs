@@ -20,8 +20,8 @@ pub struct LastGroupReport {
     pub lease_report: LeaseReport,
     /// When the report arrived. Both timestamps use this process's monotonic clock.
     pub received_at: Instant,
-    /// The time since which the host has been running a component that it must not run. The agent is trying to stop
-    /// that component.
+    /// When the host was first seen running a component that it must not run, if it still runs one. The agent is trying
+    /// to stop that component.
     pub misplaced_since: Option<Instant>,
 }
 

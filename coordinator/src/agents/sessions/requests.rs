@@ -1,4 +1,4 @@
-//! Sends agents the requests that are not task orders: dry runs, status samples and reads of task files.
+//! Sends requests to agents outside of runs: dry runs, status queries, and reads of files that tasks produced.
 //!
 //! The replicated state does not depend on these requests. Every caller gets a timely response or an error.
 
@@ -49,7 +49,7 @@ impl AgentSessionRegistry {
         let (action, params, timeout_ms) = (action.to_owned(), params.to_string().into(), timeout.as_millis() as u64);
         let timeout_error = Fault::new(
             "BTN-0141",
-            format!("host {host} did not respond to the sample query {action} within {timeout:?}."),
+            format!("host {host} did not respond to the periodic query {action} within {timeout:?}."),
             "Check the agent on the host; it may be running an older version.",
         );
         let message = |request| Message::Sample(Sample { request, action, params, timeout_ms });

@@ -107,7 +107,7 @@ fn sole_voter_transfers_leadership_to_its_replacement() {
 }
 
 #[test]
-fn reducing_fault_tolerance_requires_down_to_flag() {
+fn reducing_fault_tolerance_requires_explicit_confirmation_flag() {
     let mut cluster = membership(3, &[]);
     assert!(preview_text(&cluster, &remove(&["c3"], 0)).contains(
         "BTN-0196 this change reduces the number of tolerated coordinator failures from 1 to 0. To \

@@ -13,8 +13,8 @@ use crate::{
     agents::sessions::AgentSessionRegistry, peers::discovery::PeerAnnouncements, state::replica::StateReplica,
 };
 
-/// Maximum age of an announcement from a coordinator without a Raft log. Such a coordinator announces itself several
-/// times within this interval.
+/// A coordinator without a Raft log announces itself to its peers several times within this interval. Older
+/// announcements are ignored.
 const MAX_ANNOUNCEMENT_AGE: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Clone, Default)]
@@ -22,8 +22,8 @@ pub struct AgentConnectionSurvey {
     /// Every host that is in a group or connected, with the coordinators that it has sessions with. `None` if the
     /// host is disconnected, or its agent is too old to report them.
     pub hosts: BTreeMap<HostName, Option<Vec<String>>>,
-    /// The coordinators that cannot belong to another cluster: this one, members that respond to it, and those without
-    /// a log.
+    /// The coordinators that cannot belong to another cluster: this coordinator, the members that respond to it, and
+    /// coordinators that have no Raft log.
     pub known_safe: BTreeSet<String>,
 }
 
@@ -67,8 +67,8 @@ impl AgentConnectionSurvey {
         self.hosts.iter().filter(|(_, names)| names.is_none()).map(|(host, _)| host.as_str()).collect()
     }
 
-    /// Fails if the agents' sessions suggest that another cluster may be running. `unheard` is the number of
-    /// disconnected or outdated agents that the operator accepts.
+    /// Fails if the agents' sessions suggest that another cluster may be running. Agents that are disconnected or too
+    /// old cannot report their sessions. `unheard` is how many such agents the operator is willing to ignore.
     pub fn check(&self, unheard: u32) -> Result<(), Fault> {
         if let Some((host, name)) = self.other_coordinator() {
             return Err(Fault::new(
@@ -78,7 +78,8 @@ impl AgentConnectionSurvey {
                  to a working cluster."
                 ),
                 format!(
-                    "If {name} has its disk, repair the network and keep using that cluster. Otherwise stop {name}."
+                    "If {name} still has its data, repair the network and keep using that cluster. \
+                     Otherwise stop {name}."
                 ),
             ));
         }
@@ -91,7 +92,7 @@ impl AgentConnectionSurvey {
                     unreporting.join(", ")
                 ),
                 format!(
-                    "Check that they reach no other coordinator, then pass --unreachable-agents {}.",
+                    "Check by hand that these hosts reach no other coordinator, then pass --unreachable-agents {}.",
                     unreporting.len()
                 ),
             ));
@@ -111,13 +112,13 @@ mod tests {
     }
 
     #[test]
-    fn session_with_another_coordinator_blocks_recovery() {
+    fn recovery_is_refused_while_agent_is_connected_to_unexpected_coordinator() {
         assert_eq!(check(Some(&["c3"]), 0), Ok(()));
         assert_eq!(check(Some(&["c3", "c4"]), 9), Err("BTN-0296".to_owned()));
     }
 
     #[test]
-    fn host_without_agent_report_blocks_recovery_unless_operator_accepts() {
+    fn recovery_with_unreported_host_requires_operator_consent() {
         assert_eq!([check(None, 0), check(None, 1)], [Err("BTN-0297".to_owned()), Ok(())]);
     }
 }

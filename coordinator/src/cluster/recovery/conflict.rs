@@ -75,7 +75,8 @@ pub(super) mod tests {
     use super::*;
     use crate::state::definitions::tests::{UNFENCED, stored};
 
-    /// Returns a state with the group `shop` at epoch 1 after 4 runs, and an agent's high-water marks that match it.
+    /// Returns a state with the group `shop` at epoch 1 after 4 runs. Also returns an agent's report of the highest
+    /// counters that it has seen, which matches that state.
     pub fn in_agreement() -> (ReplicatedState, HighWaterMarks) {
         let (group, mut shop) = stored(UNFENCED, "runbook: failover\nsteps:\n  - role.transfer: {}\n");
         shop.last_run = 4;
@@ -92,7 +93,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn only_newer_high_water_marks_conflict_with_leader_state() {
+    fn agent_conflicts_with_leader_only_if_it_saw_newer_state() {
         type Case = (fn(&mut HighWaterMarks), Option<&'static str>);
         let cases: [Case; 12] = [
             (|_| {}, None),

@@ -1,5 +1,5 @@
-//! Chooses the generation, epochs and run numbers with which a recovered cluster continues. They must exceed everything
-//! that the hosts have seen.
+//! Chooses the counters with which a cluster continues after disaster recovery: its generation (which every recovery
+//! increases), and the groups' epochs and run numbers. They must exceed every value that the hosts have seen.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -11,8 +11,8 @@ use super::conflict::recorded_numbers;
 
 /// How many extra run numbers to skip in a recovery, to cover runs that had started but had not yet reached any host.
 const RUN_MARGIN: u64 = 100;
-/// A new generation number equals the recovering coordinator's member id modulo this value. Two coordinators whose
-/// member ids differ by less than this value therefore never choose the same generation.
+/// Keeps two coordinators from choosing the same generation. Each chooses one for which `generation % GENERATION_SPREAD
+/// == member_id % GENERATION_SPREAD`. This works as long as their member ids differ by less than this value.
 const GENERATION_SPREAD: u64 = 8;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,7 +69,7 @@ mod tests {
     const NOW: Moment = Moment(1_795_309_259_000);
 
     #[test]
-    fn recovered_counters_come_from_agent_reports_instead_of_clock() {
+    fn recovery_derives_new_generation_from_agent_reports_instead_of_clock() {
         let (state, mut marks) = in_agreement();
         (marks.generation, marks.groups[0].last_run) = (40, 5_004);
         let hosts = state.groups.values().flat_map(|group| group.definition.hosts.clone());

@@ -31,8 +31,8 @@ use crate::{
 
 /// Name of the request file in the data directory.
 const REQUEST_FILE: &str = "force-quorum.json";
-/// A force-quorum request older than this checks the peers again before it is executed. A newer request relies on the
-/// check made when it was created.
+/// If a force-quorum request is older than this, the peers are checked again before it is executed. For a newer
+/// request, the check made at its creation is enough.
 const RECHECK_PEERS_AFTER: TimeSpan = TimeSpan::from_secs(60);
 
 /// An operator's request that one coordinator continues without the others.
@@ -45,7 +45,8 @@ pub struct ForceQuorumRequest {
     /// outdated.
     #[serde(default)]
     pub places: Vec<RaftNode>,
-    /// The generation of the new cluster. If the Raft log already has this generation, the request was executed.
+    /// The generation of the new cluster (every recovery increases it). If the Raft log already has this generation,
+    /// the request has been executed.
     pub generation: u64,
     /// The minimum increase of all epochs and run numbers. Older versions do not write this field.
     #[serde(default)]
@@ -104,7 +105,7 @@ pub async fn returned_peers(
     now: Moment,
 ) -> Vec<String> {
     let request = fs::read(config.data.join(REQUEST_FILE)).ok();
-    // `execute_pending` reports a request that cannot be read.
+    // Ignore a request that cannot be read, because `execute_pending` reports that error.
     let request = request.and_then(|request| serde_json::from_slice::<ForceQuorumRequest>(&request).ok());
     let Some(request) = request.filter(|request| now.since(request.author.when) >= RECHECK_PEERS_AFTER) else {
         return Vec::new();
@@ -149,8 +150,8 @@ async fn execute_request(
     let audit = AuditTrail::in_directory(Some(data.join("audit")));
     let mut replica = replay(&archive, audit).map_err(|reason| log_creation_error(data, &reason))?;
     if replica.state.generation < request.generation {
-        // Refuse if the returned coordinators form a quorum with this one. The old cluster can then still work, and
-        // forcing a quorum would make hosts abandon it.
+        // Refuse if this coordinator and the excluded ones that are running again form a quorum. The old cluster can
+        // then still work, and forcing a quorum would make hosts abandon it.
         let all = request.gone.len() + 1;
         if !returned.is_empty() && returned.len() + 1 > all / 2 {
             let message = format!(
@@ -183,11 +184,17 @@ async fn execute_request(
     fs::remove_file(path).map_err(|error| log_creation_error(data, &error))
 }
 
-/// The audit trail lines after the given entry, from the log in a stopped coordinator's data directory.
+/// Reads the Raft log in a stopped coordinator's data directory, and returns the audit trail lines for the entries
+/// after index `after`.
 pub fn lost_entries(data: &Path, after: u64) -> Result<Vec<String>, Fault> {
     let unreadable = |reason: String| {
         let message = format!("cannot read the Raft log in {}: {}.", data.display(), reason.trim_end_matches('.'));
-        Fault::new("BTN-0169", message, "Stop the coordinator, then run this as its user, with its data directory.")
+        Fault::new(
+            "BTN-0169",
+            message,
+            "Stop the coordinator. Then run this command as the coordinator's user, and pass the coordinator's \
+         data directory.",
+        )
     };
     let log = data.join(LOG_FILE);
     // Fail if the Raft log is missing, because opening it would create an empty one.

@@ -78,7 +78,8 @@ async fn query_peer(connector: &MtlsConnector, address: &str, announcement: Gree
     if let Some((_, reply)) = identify_peer(connector, address, announcement).await {
         return if reply.empty { PeerLogStatus::Empty } else { PeerLogStatus::HasLog };
     }
-    // An older version does not support peer announcements, but is still a coordinator.
+    // The peer did not answer the announcement, but it may run an older version that does not support announcements. If
+    // it accepts a connection, assume that it has a Raft log.
     let Ok(address) = address.parse::<HostPort>() else { return PeerLogStatus::Unreachable };
     if connector.fetch_peer_name(&address).await.is_ok() { PeerLogStatus::HasLog } else { PeerLogStatus::Unreachable }
 }

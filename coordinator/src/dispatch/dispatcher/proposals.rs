@@ -1,5 +1,5 @@
-//! Submits the dispatcher's own Raft proposals outside the dispatch loop. Once a proposal is committed or has failed,
-//! the dispatcher reconsiders the task or fence that it was about.
+//! Submits the dispatcher's own Raft proposals outside the dispatch loop. Each proposal is about a task or a fence
+//! request. Once it is committed or has failed, the dispatcher looks at that task or request again.
 
 use std::{sync::Arc, time::Duration};
 
@@ -16,7 +16,7 @@ const PROPOSAL_RETRY_DELAY: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum CompletedDispatcherProposal {
     Task(TaskId),
-    /// A proposal for a fence acknowledgement, identified by the request id of the fence message.
+    /// A proposal to record that a host has acknowledged a fence request. Holds the id of that request.
     Fence(u64),
 }
 

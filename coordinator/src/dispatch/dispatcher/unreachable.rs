@@ -72,8 +72,8 @@ impl AgentTaskDispatcher {
         next
     }
 
-    /// Retries skipping tasks whose earlier skip proposal was not committed. This is safe even though their hosts have
-    /// reconnected, because the tasks are not sent again and so cannot be running.
+    /// Proposes again to skip tasks whose earlier proposal was not committed. This is safe even though their hosts have
+    /// reconnected. The tasks are never sent again, so they cannot be running.
     pub(super) fn retry_skips(&mut self, skipped: Vec<(TaskId, String)>) {
         for (task, evidence) in skipped {
             let Some(state) = &mut self.term_state else { return };

@@ -1,8 +1,8 @@
-//! The final check before the primary role is transferred. It detects that the run would halt right after the transfer
-//! because a required host has disconnected since the run started.
+//! The last check before the primary role moves. It looks for a host that has disconnected since the run started, and
+//! that the run needs after the move.
 //!
-//! The transfer cannot be rolled back, so it is better to halt before it. A host that was already unreachable at the
-//! start is ignored, because the operator was warned and started the run anyway.
+//! The run would halt at that host. It is better to halt now, because the move cannot be rolled back. A host that was
+//! already unreachable at the start is ignored, because the operator was warned and started the run anyway.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ const RECONNECT_GRACE: Duration = Duration::from_secs(10);
 
 /// Whether a role transfer may proceed, once all of the old primary's leases have ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum PreRoleTransferDecision {
+pub(super) enum RoleTransferClearance {
     Clear,
     /// A host that a later step needs may reconnect shortly.
     Wait,
@@ -32,32 +32,32 @@ impl FencingTracker {
         &mut self,
         context: &FencingContext<'_>,
         due: &PendingLeaseExpiryWait,
-    ) -> PreRoleTransferDecision {
+    ) -> RoleTransferClearance {
         // Do not halt the run a second time: it already halted for a lost host, and an operator has retried it.
         if self.halted.get(&due.run).is_some_and(|index| *index != due.index) {
-            return PreRoleTransferDecision::Clear;
+            return RoleTransferClearance::Clear;
         }
         // Do not halt if a host of the old primary is disconnected, because the run could not be rolled back anyway.
         if due.hosts.iter().chain(&due.ended).any(|host| context.sessions.session_of(host).is_none()) {
-            return PreRoleTransferDecision::Clear;
+            return RoleTransferClearance::Clear;
         }
         let lost_for =
             |host: &HostName| context.sessions.disconnected_for(host).filter(|gone| *gone <= due.run_for.to_std());
         let check =
             context.log.with(|replica| replica.state.runs.get(&due.run).map(|run| check_required_hosts(run, lost_for)));
-        if let Some(PreRoleTransferDecision::Halt(_)) = &check {
+        if let Some(RoleTransferClearance::Halt(_)) = &check {
             self.halted.insert(due.run.clone(), due.index);
         }
-        check.unwrap_or(PreRoleTransferDecision::Clear)
+        check.unwrap_or(RoleTransferClearance::Clear)
     }
 }
 
 /// Checks whether a host that the run needs after the role transfer has been lost. `lost_for` returns how long ago a
 /// host was lost, if that happened after the run started.
-fn check_required_hosts(run: &Run, lost_for: impl Fn(&HostName) -> Option<Duration>) -> PreRoleTransferDecision {
+fn check_required_hosts(run: &Run, lost_for: impl Fn(&HostName) -> Option<Duration>) -> RoleTransferClearance {
     // In a forced run, a partial failover is better than none.
     if run.plan.kind == RunbookKind::Forced {
-        return PreRoleTransferDecision::Clear;
+        return RoleTransferClearance::Clear;
     }
     let steps = run.plan.halting_after_transfer().filter(|step| step.unreachable == UnreachableHostPolicy::Fail);
     let mut needed = steps.flat_map(|step| {
@@ -69,9 +69,9 @@ fn check_required_hosts(run: &Run, lost_for: impl Fn(&HostName) -> Option<Durati
     });
     let lost = needed.find_map(|(step, host)| Some((step, host, lost_for(host)?)));
     match lost {
-        None => PreRoleTransferDecision::Clear,
-        Some((_, _, lost_for)) if lost_for < RECONNECT_GRACE => PreRoleTransferDecision::Wait,
-        Some((step, host, _)) => PreRoleTransferDecision::Halt(format!(
+        None => RoleTransferClearance::Clear,
+        Some((_, _, lost_for)) if lost_for < RECONNECT_GRACE => RoleTransferClearance::Wait,
+        Some((step, host, _)) => RoleTransferClearance::Halt(format!(
             "the role was not transferred: the later step {} \"{}\" needs {host}, whose agent disconnected \
              after the run started. Retry when it has reconnected; a retry transfers the role even without \
              it",
@@ -101,12 +101,12 @@ mod tests {
                 (queried.as_str() == host).then_some(Duration::from_secs(seconds))
             })
         };
-        assert_eq!(lost("", "db2", 1), PreRoleTransferDecision::Wait);
-        let PreRoleTransferDecision::Halt(reason) = lost("", "db2", 11) else {
+        assert_eq!(lost("", "db2", 1), RoleTransferClearance::Wait);
+        let RoleTransferClearance::Halt(reason) = lost("", "db2", 11) else {
             panic!("the run should halt before the transfer")
         };
         assert!(reason.contains("step 3 \"Start\"") && reason.contains("db2"), "{reason}");
-        assert_eq!(lost("", "db1", 11), PreRoleTransferDecision::Clear, "that step continues on failure");
-        assert_eq!(lost("kind: forced\n", "db2", 11), PreRoleTransferDecision::Clear);
+        assert_eq!(lost("", "db1", 11), RoleTransferClearance::Clear, "that step continues on failure");
+        assert_eq!(lost("kind: forced\n", "db2", 11), RoleTransferClearance::Clear);
     }
 }

@@ -219,7 +219,7 @@ fn describe_command(command: &LogCommand) -> String {
 }
 
 #[tokio::test]
-async fn unfenced_host_stays_unfenced_across_retry_and_leader_change() {
+async fn fencing_is_not_assumed_after_transfer_retry_or_leader_change() {
     let fixture = FencingFixture::new().await;
     let mut leader = fixture.leader();
     leader.receive_report("h1", fixture.index(), 5, false);
@@ -244,7 +244,7 @@ async fn unfenced_host_stays_unfenced_across_retry_and_leader_change() {
 }
 
 #[tokio::test]
-async fn confirmed_lease_holder_is_fenced_after_lease_expiry() {
+async fn disconnected_host_counts_as_fenced_once_its_lease_expires() {
     let fixture = FencingFixture::new().await;
     let mut leader = fixture.leader();
     leader.receive_report("h1", fixture.index(), 5, false);
@@ -276,7 +276,7 @@ async fn lengthening_the_lease_invalidates_earlier_agent_reports() {
 }
 
 #[tokio::test]
-async fn host_without_exclusive_components_blocks_transfer_only_until_lease_expiry() {
+async fn host_with_nothing_to_stop_blocks_transfer_until_lease_expires() {
     let fixture = FencingFixture::new().await;
     let mut leader = fixture.leader();
     fixture.define_on(Some(LEASE), &["h1"]).await;
@@ -324,7 +324,7 @@ async fn restarted_agent_can_still_be_fenced_by_lease_expiry() {
 }
 
 #[tokio::test]
-async fn lease_holder_record_waits_for_previous_record_to_commit() {
+async fn lease_status_update_is_not_proposed_while_previous_one_is_uncommitted() {
     let fixture = FencingFixture::new().await;
     let mut leader = fixture.leader();
     leader.receive_report("h1", fixture.index(), 5, false);
@@ -361,7 +361,7 @@ fn order_on(host: &str) -> PendingTaskOrder {
 
 /// Regression test: no event signals a lease expiry, so failovers used to continue up to a second late.
 #[tokio::test]
-async fn unreachable_lease_holder_is_skipped_exactly_at_lease_expiry() {
+async fn task_on_unreachable_host_is_skipped_exactly_at_lease_expiry() {
     let fixture = FencingFixture::new().await;
     let mut leader = fixture.leader();
     leader.receive_report("h1", fixture.index(), 5, false);
@@ -410,7 +410,7 @@ async fn dispatched_task_timeout_allows_for_slow_host_clock() {
 /// Uses the lease settings of the bundled Teradata Data Mover group. The host loses its network connection some time
 /// after it receives the task.
 #[test]
-fn task_on_unreachable_host_is_skipped_before_outcome_becomes_unknown() {
+fn unreachable_hosts_task_can_be_skipped_before_its_result_deadline() {
     let lease = Lease { lasts: TimeSpan::from_secs(15), stop_within: TimeSpan::from_secs(15) };
     let task = TaskState {
         host: name("dm1"),
@@ -432,7 +432,7 @@ fn task_on_unreachable_host_is_skipped_before_outcome_becomes_unknown() {
 }
 
 #[tokio::test]
-async fn lease_override_applies_only_to_unreachable_hosts() {
+async fn operator_override_of_lease_wait_applies_only_to_unreachable_hosts() {
     let fixture = FencingFixture::new().await;
     let mut leader = fixture.leader();
     let overridden = Some("db1 has no power".to_owned());
@@ -463,7 +463,7 @@ async fn restarted_component_on_old_primary_blocks_role_transfer() {
 }
 
 #[tokio::test]
-async fn planned_transfer_waits_for_required_host_lost_during_run() {
+async fn switchover_waits_if_required_host_disconnects_during_run() {
     let fixture = FencingFixture::new().await;
     let leased = group_file().replace("name: db } } }", "name: db } }, exclusive: true }\nlease: 10s");
     let steps = "steps:\n  - role.transfer: {}\n  - { name: Start, on: new.database, service.start: { name: db } }\n";
@@ -501,7 +501,7 @@ async fn planned_transfer_waits_for_required_host_lost_during_run() {
 }
 
 #[tokio::test]
-async fn lease_removed_from_group_file_is_forgotten_after_expiry() {
+async fn disabled_lease_is_tracked_until_already_granted_leases_expire() {
     let fixture = FencingFixture::new().await;
     let mut leader = fixture.leader();
     fixture.define(None).await;

@@ -81,7 +81,8 @@ impl FencingTracker {
     ) -> Result<TimeSpan, String> {
         let doubt = context.log.with(|replica| {
             let group = replica.state.groups.get(name)?;
-            // If the group file no longer has a lease, only previously granted leases count.
+            // If the lease was removed from the group file, skip these checks and only wait for the leases that were
+            // granted earlier to expire.
             group.definition.lease.as_ref()?;
             let report =
                 context.sessions.last_report(host, name).filter(|report| report.lease_report.epoch == group.epoch);
@@ -137,17 +138,18 @@ pub fn has_task_stopped(context: &FencingContext<'_>, order: &PendingTaskOrder) 
     ago >= remaining
 }
 
-/// Returns how long a task may keep running after its host's lease counts as expired.
+/// Returns how long a task may still be running after its host's lease counts as expired.
 ///
-/// The task may have started at the very end of the lease. The lease's stop timeout is subtracted from the task's
-/// timeout, because the expiry time already includes it.
+/// In the worst case, the task started at the very end of the lease and runs for its whole timeout. A lease counts as
+/// expired only after an additional stop timeout, so that time has already passed and is subtracted.
 pub(super) fn task_time_after_expiry(timeout: TimeSpan, granted: Option<Lease>, level: FeatureLevel) -> TimeSpan {
     let (needed, elapsed) = if level.has(GatedClusterFeature::ClockDriftAllowance) {
         // Add a clock drift margin to the task timeout and the stop timeout, because the host measures both on its own
         // clock, which may run slow.
         (with_clock_drift(timeout), granted.map_or(TimeSpan(0), |lease| with_clock_drift(lease.stop_within)))
     } else {
-        // Coordinators below feature level 3 allow no margin for slow clocks, and declare the outcome unknown sooner.
+        // An older cluster (below feature level 3) allows no margin for slow clocks. It declares the task's outcome
+        // unknown sooner.
         (timeout, granted.map_or(TimeSpan(0), |lease| TimeSpan(lease.guaranteed_expiry().0 - lease.lasts.0)))
     };
     TimeSpan(needed.0.saturating_sub(elapsed.0))

@@ -17,7 +17,7 @@ use baton_planner::sample::HostStatusQuery;
 /// The times of a group's last primary change and last runs. They determine which replication status samples are still
 /// valid.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct SampleCutoffTimes {
+pub(super) struct ReplicationSampleCutoffs {
     pub primary_since: Moment,
     /// When the last run ended. Earlier samples may be outdated.
     pub last_run_end: Moment,
@@ -31,7 +31,7 @@ pub(super) fn progress(
     response: &TimestampedHostSample,
     queries: &[HostStatusQuery],
     samples: &GroupSamples,
-    times: SampleCutoffTimes,
+    times: ReplicationSampleCutoffs,
     now: Moment,
 ) -> Option<ReplicationProgress> {
     let source = &query.replication.as_ref()?.source;
@@ -58,7 +58,7 @@ pub(super) fn assess_group<'a>(
     samples: &'a GroupSamples,
     failure: impl Fn(&HostStatusQuery) -> Option<&'a Fault>,
     primary: &MemberName,
-    times: SampleCutoffTimes,
+    times: ReplicationSampleCutoffs,
     now: Moment,
 ) -> BTreeMap<MemberName, MemberReplicationStatus> {
     let mut evidence: BTreeMap<&SampleName, GroupReplicationSamples<'a>> = BTreeMap::new();

@@ -36,7 +36,8 @@ pub async fn send(
     is_test: bool,
 ) -> Result<(), Fault> {
     let send_error = |reason: String| {
-        let remedy = "Check the channel's via, sender, user and password against the mail server's requirements.";
+        let remedy = "Check the channel's \"via\" (the SMTP server), \"sender\", \"user\" and \"password\" settings \
+         against the mail server's requirements.";
         Fault::new("BTN-0251", format!("cannot send the mail: {reason}."), remedy)
     };
     let all_recipients = channel.mail.as_deref().unwrap_or_default();

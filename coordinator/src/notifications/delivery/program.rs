@@ -22,7 +22,7 @@ pub async fn run(argv: &[String], allowed: &[String], notification: &Value) -> R
         return Err(Fault::new(
             "BTN-0244",
             format!("this coordinator is not allowed to run the notification program {program:?}."),
-            "Add it to programs under [notices] in coordinator.toml on every coordinator, and restart them.",
+            "Add it to \"programs\" under [notices] in coordinator.toml on every coordinator, and restart them.",
         ));
     };
     let failure = |reason: String| {

@@ -8,8 +8,8 @@ use sha2::Sha256;
 /// The prefix of a base64-encoded key.
 const BASE64_KEY_PREFIX: &str = "whsec_";
 
-/// Returns the id header and one signature per key. Receivers reject a webhook whose timestamp, `now_unix_s`, is more
-/// than a few minutes old.
+/// Returns the webhook id header and, if there are `keys`, the timestamp and one signature per key. `now_unix_s` must
+/// be the current time, because receivers reject timestamps that are more than a few minutes old.
 pub fn headers(id: &str, body: &str, now_unix_s: u64, keys: &[Secret]) -> Vec<(&'static str, String)> {
     let mut headers = vec![("webhook-id", id.to_owned())];
     if !keys.is_empty() {

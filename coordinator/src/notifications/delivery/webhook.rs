@@ -112,7 +112,7 @@ impl WebhookClient {
             Fault::new("BTN-0246", message, "Use a URL that starts with https:// or http:// and has a host.")
         })?;
         let connection_error = |reason: String| {
-            let remedy = "Check for a firewall or proxy in between. Set proxy and ca_file under [notices] in \
+            let remedy = "Check for a firewall or proxy in between. Set \"proxy\" and \"ca_file\" under [notices] in \
              coordinator.toml if needed.";
             Fault::new("BTN-0242", format!("cannot reach {}: {reason}.", target.address), remedy)
         };
@@ -130,7 +130,8 @@ impl WebhookClient {
         Err(Fault::new(
             "BTN-0243",
             message,
-            "Check the channel's URL, form and secret against the receiver's requirements.",
+            "Check the channel's URL, \"form\" (the payload format) and \"secret\" against the receiver's \
+             requirements.",
         ))
     }
 

@@ -35,7 +35,7 @@ async fn apply_config(notifier: &AlertNotifier, text: &str) -> Arc<NotificationC
 }
 
 #[tokio::test]
-async fn new_notifications_file_clears_failing_channel_state() {
+async fn applying_new_notification_config_resets_channel_failures() {
     let directory = tempfile::tempdir().expect("a directory");
     let notifier = notifier(directory.path()).await;
     // The channel's secret does not exist, so no connection is made.
@@ -59,7 +59,7 @@ async fn new_notifications_file_clears_failing_channel_state() {
 
 /// Regression test: a leader that had lost quorum used to resend the same mail every second until quorum returned.
 #[tokio::test]
-async fn delivered_notification_is_not_resent_without_quorum() {
+async fn leader_without_quorum_does_not_resend_delivered_notification() {
     let directory = tempfile::tempdir().expect("a directory");
     let programs = test_sender("[notices]\nprograms = [\"/bin/sh\"]\n");
     let notifier = AlertNotifier { sender: programs, ..notifier(directory.path()).await };
@@ -100,7 +100,7 @@ async fn delivered_notification_is_not_resent_without_quorum() {
 /// Regression test: alert scans could be 20 seconds apart, so a notification that was due after 5 seconds arrived after
 /// 40.
 #[test]
-fn alert_scan_interval_is_capped_after_slow_scan() {
+fn slow_alert_scan_delays_next_scan_at_most_five_seconds() {
     let paused = [10, 300, 2_100].map(|took| scan_delay(Duration::from_millis(took)).as_millis());
     assert_eq!(paused, [2_000, 3_000, 5_000]);
 }

@@ -63,7 +63,7 @@ fn codes(text: &str, before: Option<&str>) -> Result<Vec<&'static str>, Vec<&'st
 }
 
 #[test]
-fn unfenced_automatic_failover_is_rejected_unless_already_stored() {
+fn automatic_failover_without_fencing_cannot_be_newly_enabled() {
     let watches = UNFENCED.replace("mode: on", "mode: observe");
     let accepts = UNFENCED.replace("mode: on", "mode: on, two_primaries: accepted");
     assert_eq!(codes(UNFENCED, None), Err(vec!["BTN-0012"]));

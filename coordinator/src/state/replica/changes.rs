@@ -8,13 +8,13 @@ use baton_engine::command::LogCommand;
 use baton_model::ids::GroupName;
 
 #[derive(Debug, Default)]
-pub struct LastChangeIndexByGroup {
+pub struct LastChangeLogIndexes {
     groups: BTreeMap<GroupName, u64>,
     /// The index of the last entry that may affect all groups.
     all: u64,
 }
 
-impl LastChangeIndexByGroup {
+impl LastChangeLogIndexes {
     /// Treats every group as changed at `index`.
     pub fn at(index: u64) -> Self {
         Self { groups: BTreeMap::new(), all: index }
@@ -71,7 +71,7 @@ mod tests {
     fn change_to_one_group_leaves_other_groups_unchanged() {
         let [shop, bank]: [GroupName; 2] = ["shop", "bank"].map(|name| name.parse().expect("a name"));
         let judged = |group: &GroupName| LogCommand::RecordJudgement { group: group.clone(), what: String::new() };
-        let mut changes = LastChangeIndexByGroup::at(4);
+        let mut changes = LastChangeLogIndexes::at(4);
         changes.record(5, &judged(&shop));
         assert_eq!([changes.last_change(&shop), changes.last_change(&bank)], [5, 4]);
         changes.record(6, &LogCommand::RaiseLevel { level: FeatureLevel(2) });

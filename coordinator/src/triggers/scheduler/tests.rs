@@ -93,7 +93,7 @@ fn critical_alert_blocks_scheduled_role_transfer() {
 }
 
 #[test]
-fn drill_is_blocked_if_failback_maintenance_window_is_closed() {
+fn drill_is_blocked_if_failback_would_miss_maintenance_window() {
     let failover = "runbook: failover\nwindow: noon\nsteps:\n  - role.transfer: {}\n";
     let (group, stored) = stored(UNFENCED, failover);
     let failback_blocked = |runbook: &str, minutes: u64| {
@@ -126,7 +126,7 @@ fn next_drill_is_scheduled_in_first_maintenance_window_after_interval() {
 
 /// Regression test: a missed run used to block all later drills until an operator cancelled it.
 #[test]
-fn missed_run_is_replaced_by_drill_after_one_week() {
+fn missed_scheduled_run_stops_blocking_drills_after_one_week() {
     const DAY: u64 = 86_400_000;
     let drills = "drills: { there: failover, back: failover, every: 90d, window: noon }\n";
     let (definition, mut group) =

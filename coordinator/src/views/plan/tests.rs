@@ -27,7 +27,7 @@ steps:
 ";
 
 #[test]
-fn plan_predicts_only_failures_that_are_certain_after_role_transfer() {
+fn plan_warns_about_steps_certain_to_fail_after_role_transfer() {
     let (_, plan) = planned(&group_file(), STEPS);
     let messages = |step: &str, code: &str| {
         failures_after_transfer(&plan, &[observed_task(step, "db2", None, Some(code))]).join("; ")

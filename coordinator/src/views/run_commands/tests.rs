@@ -20,13 +20,13 @@ fn offered_commands(fixture: &RunFixture) -> Vec<String> {
     for offered in &commands {
         assert_eq!(fixture.clone().apply_command("bo", command(fixture, offered)), ProposalResult::Done, "{offered:?}");
     }
-    let short = |offered: RunCommandView| {
+    let short = |offered: AvailableRunCommandView| {
         offered.command.replace("baton ", "").replace(" shop-1", "").replace(" --reason …", "")
     };
     commands.into_iter().map(short).collect()
 }
 
-fn command(fixture: &RunFixture, offered: &RunCommandView) -> LogCommand {
+fn command(fixture: &RunFixture, offered: &AvailableRunCommandView) -> LogCommand {
     let run = fixture.run.clone();
     let target = TaskSelector { step: offered.step.clone(), host: offered.host.clone() };
     match offered.verb.as_str() {
@@ -46,7 +46,7 @@ fn command(fixture: &RunFixture, offered: &RunCommandView) -> LogCommand {
 const STOP: &str = "  - { on: database, service.stop: { name: db }, undo: { service.start: { name: db } } }\n";
 
 #[test]
-fn halted_run_offers_skip_only_for_hosts_that_finished() {
+fn halted_run_does_not_offer_to_skip_tasks_still_running() {
     let mut fixture = start(STOP);
     assert_eq!(offered_commands(&fixture), ["abort"]);
     fixture.finish_task("1", "db1", TaskOutcome::Unknown);
@@ -85,7 +85,7 @@ fn each_kind_of_waiting_step_offers_its_command() {
 }
 
 #[test]
-fn tolerated_step_failure_offers_no_skip_command() {
+fn skip_is_not_offered_for_step_that_continues_on_failure() {
     let begin = "on: new.database, service.start: { name: db }";
     let flaky = format!("  - {{ {begin}, on_failure: continue }}\n");
     let mut fixture = start(&format!("{flaky}  - role.transfer: {{}}\n  - {{ {begin} }}\n"));
@@ -97,7 +97,7 @@ fn tolerated_step_failure_offers_no_skip_command() {
 }
 
 #[test]
-fn skip_description_does_not_present_failed_check_as_passed() {
+fn skip_command_description_says_that_the_check_failed() {
     let description = |step: &str, fail: &dyn Fn(&mut RunFixture)| {
         let mut fixture = RunFixture::start(&group_file(), step);
         fail(&mut fixture);

@@ -1,7 +1,8 @@
 //! Converts numbers and booleans to strings where an action expects a string: `argv: [/bin/x, "${vars.port}"]`.
 //!
-//! This is needed because a string that consists of a single `${…}` expression takes the type of the expression's
-//! value, which surprises runbook authors. Values without `${…}` have already been validated against the schema.
+//! This is needed because `"${vars.port}"` evaluates to a number despite its quotes, which surprises runbook authors. A
+//! string that is a single `${…}` expression takes the type of its value. Values without `${…}` have already been
+//! validated against the schema.
 
 use serde_json::Value;
 

@@ -43,7 +43,8 @@ pub struct ExecRunParams {
     /// Exit codes that mean success. Default: 0, or any code if `expect` uses `exit_code`.
     #[serde(default)]
     pub exit_codes: Vec<i32>,
-    /// A CEL expression over `output` (text), `lines` (a list), `stderr` (text) and `exit_code` that must be true as well.
+    /// An extra condition for success: a CEL expression over `output` (text), `lines` (a list), `stderr` (text) and
+    /// `exit_code`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expect: Option<String>,
     /// Skip the command if this path exists.
@@ -121,7 +122,8 @@ pub struct ExecPowershellParams {
     #[serde(default)]
     pub modules: Vec<String>,
     pub run: PowershellCmdlet,
-    /// Reads the state that `run` changes. Without it, Baton cannot check whether the task took effect.
+    /// A cmdlet that reads the state which the `run` cmdlet changes. Without it, Baton cannot check whether the task
+    /// took effect.
     #[serde(default)]
     pub get: Option<PowershellCmdlet>,
     /// A CEL expression over `result` (the output of `get`: an object, a list or null) that is true in the desired

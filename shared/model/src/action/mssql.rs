@@ -82,7 +82,7 @@ AgSynchronizedParams {
     pub state: AgSynchronizationState,
 });
 of_group!(
-/// The role, health and databases that every replica reports. If two report PRIMARY, the action fails.
+/// Reports the role, health and databases of every replica. Fails if two replicas report the PRIMARY role.
 AgRoleParams {
     /// The role that the instance must have.
     #[serde(default)]
@@ -142,7 +142,7 @@ pub enum AgReplicaRole {
 }
 
 of_database!(
-/// Backs up a database to a file that the server can read back.
+/// Backs up a database to a file. The server must also be able to read that file.
 MssqlBackupParams {
     /// The path on the server. An existing file must be a valid backup of the same database, no older than the run.
     pub path: String,
@@ -165,9 +165,9 @@ MssqlRestoreParams {
     /// Overwrite a database that comes from a different backup set.
     #[serde(default)]
     pub replace: bool,
-    /// Skip a log backup that cannot be verified to follow the previous one, because it neither begins nor ends in the
-    /// same recovery fork. By default such a backup stops the restore. Only allowed if the database is left restoring
-    /// to join an availability group, where the server checks that it is complete.
+    /// Skip a log backup that cannot be proven to continue the log chain, instead of stopping the restore. This applies
+    /// if the backup neither begins nor ends in the recovery fork of the previous backup. Use it only for a database
+    /// that stays in the restoring state to join an availability group. The server then checks that no log is missing.
     #[serde(default)]
     pub leave_out_unproven: bool,
 });
@@ -178,8 +178,8 @@ of_database!(
     /// Reads the secondary's log shipping state: directories, last files and last applied LSN.
     LogShippingStateParams {});
 of_database!(
-    /// Removes the secondary's log shipping configuration, after saving its state on the host and passing it to
-    /// `register`.
+    /// Removes the secondary's log shipping configuration. The log shipping state is first saved on the host. It is
+    /// also the step's result, which later steps can read through `register`.
     LogShippingRemoveParams {});
 of_database!(
 /// Copies missing backup files from the share to the secondary's directory. Files are compared by header and LSN.

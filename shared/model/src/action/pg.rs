@@ -1,7 +1,8 @@
 //! PostgreSQL streaming replication actions. See docs/actions for details.
 //!
-//! A standby server is always running, so the only thing restricted to the primary is accepting writes. Promotion
-//! requires proof that no acknowledged commit is missing; promotion without proof is a separate action.
+//! PostgreSQL also runs on standbys, so the primary role is about accepting writes, not about running the server. A
+//! normal promotion requires proof that the standby has every acknowledged commit. Promotion without that proof is a
+//! separate action.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -21,7 +22,7 @@ pub enum PgServer {
 }
 
 impl PgServer {
-    /// The server's name in the host's policy.
+    /// The name by which the host's policy file refers to this server: its Debian cluster name or its data directory.
     pub fn name(&self) -> &str {
         match self {
             PgServer::Cluster(name) => name,
@@ -90,8 +91,8 @@ params!(PgReadyParams {
     /// Maximum amount of WAL left to receive or replay.
     #[serde(default = "lag")]
     pub lag: ByteSize,
-    /// The proof of no data loss registered by an earlier step. The action waits until this server has all WAL that it
-    /// covers.
+    /// The result of an earlier step that proves that no commit will be lost. The action waits until this server has
+    /// all the WAL that the proof requires.
     #[serde(default, deserialize_with = "deserialize_present", skip_serializing_if = "Option::is_none")]
     pub proof: Option<Value>,
 });
@@ -99,13 +100,15 @@ params!(PgStopParams {
     /// Run a checkpoint first, while clients are still connected, to shorten the shutdown.
     #[serde(default = "default_true")]
     pub checkpoint: bool,
-    /// If the server has crashed, find the end of its WAL. It will then start as a standby.
+    /// If the server has crashed, read its WAL to find where it ends. The server will be a standby when it is next
+    /// started.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub read_log: bool,
 });
 params!(PgStartParams { pub role: PgRole, });
 params!(PgPromoteParams {
-    /// Proof that this server has all acknowledged commits, as registered by `pg.stop`, `pg.start` or `pg.synchronous`.
+    /// Proof that this server has all acknowledged commits: the result of an earlier `pg.stop`, `pg.start` or
+    /// `pg.synchronous` step.
     pub proof: Value,
 });
 params!(PgForcePromoteParams {
@@ -116,7 +119,8 @@ params!(PgFollowParams {
     pub upstream: PgUpstream,
     /// The standby's name on its upstream, e.g. `${host.name}`. Synchronous replication refers to it by this name.
     pub name: String,
-    /// The most destructive method allowed if the server cannot follow the upstream as it is.
+    /// The most destructive method allowed for making this server a standby, if it cannot simply start streaming from
+    /// the upstream.
     #[serde(default)]
     pub at_worst: PgRejoinMethod,
 });
@@ -148,8 +152,8 @@ pub enum PgRejoinMethod {
     Copy,
 }
 
-/// Deserializes a present key as `Some`, even if its value is null. A skipped step registers null as its proof, which
-/// must not be confused with an absent `proof` key.
+/// Deserializes a present key as `Some`, even if its value is null. `proof` is null if the step that should have
+/// produced it was skipped. That must not be confused with omitting `proof`.
 fn deserialize_present<'de, D: Deserializer<'de>>(value: D) -> Result<Option<Value>, D::Error> {
     Value::deserialize(value).map(Some)
 }
@@ -168,7 +172,7 @@ fn default_true() -> bool {
 pub struct PgLogicalStateParams {
     pub connection: Connection,
     pub publication: String,
-    /// A database that has this subscription is a standby.
+    /// The subscription's name. A database in which this subscription exists counts as a standby.
     pub subscription: String,
     /// The subscription's replication slot on the publisher.
     pub slot: String,
@@ -202,7 +206,7 @@ mod tests {
     /// Regression test: `pg.ready` treated `proof: null` as if no proof were required. The primary role then moved to a
     /// standby that was still streaming from an unreachable primary, and only the later promotion was refused.
     #[test]
-    fn null_promotion_proof_differs_from_omitted_proof() {
+    fn pg_ready_distinguishes_null_proof_parameter_from_omitted_one() {
         let proof = |params: Value| serde_json::from_value::<PgReadyParams>(params).expect("parameters").proof;
         assert_eq!(proof(json!({ "server": "15/main" })), None);
         assert_eq!(proof(json!({ "server": "15/main", "proof": null })), Some(Value::Null));

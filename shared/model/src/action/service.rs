@@ -36,7 +36,8 @@ pub struct ServiceReadiness {
     /// Other services of the same manager that must be running, such as those that this service starts.
     #[serde(default)]
     pub services: Vec<String>,
-    /// How long to wait for readiness. Default: 5m. A check waits only if this is set.
+    /// How long to wait for the service to become ready. Default: 5m after starting it. An action that only checks the
+    /// service does not wait unless this is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub within: Option<TimeSpan>,
 }

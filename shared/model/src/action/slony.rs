@@ -80,7 +80,7 @@ macro_rules! params {
         #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
         #[serde(deny_unknown_fields)]
         pub struct $name {
-            /// The Slony cluster; its schema is `_` and this name.
+            /// The Slony cluster name. The cluster's schema is this name prefixed with `_`.
             #[serde(default = "cluster")]
             pub cluster: String,
             pub databases: Vec<String>,
@@ -113,7 +113,8 @@ params!(SlonyDropParams {
     /// Terminate sessions that hold blocking locks. Off by default.
     #[serde(default)]
     pub end_blockers: bool,
-    /// The result of the `slony.evidence` step. The drop is refused if it omits a database that still has the schema.
+    /// The result of an earlier `slony.evidence` step. The Slony schema is not dropped unless this result covers every
+    /// database that still has the schema.
     #[serde(default, skip_serializing_if = "NullableActionParam::is_absent")]
     pub evidence: NullableActionParam,
 });
@@ -124,10 +125,12 @@ params!(SlonyStartParams {
     pub scripts: BTreeMap<String, String>,
     #[serde(default)]
     pub user: Option<String>,
-    /// Watchdogs that restart slon, as program name → start script. They are started last.
+    /// The watchdogs that restart slon. Maps each watchdog's program name to the script that starts it. Watchdogs are
+    /// started last.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub watchdogs: BTreeMap<String, String>,
-    /// Only watchdogs whose arguments or directory mention this text count as running here.
+    /// When checking whether a watchdog is already running, consider only processes whose arguments or directory
+    /// contain this text.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub arguments_contain: Option<String>,
 });
@@ -144,7 +147,7 @@ params!(SlonyStopParams {
     pub grace: TimeSpan,
 });
 params!(SlonyInitParams {
-    /// The new origin; it becomes node 1, so that a stale slon of the old origin is refused.
+    /// The new Slony origin. It gets node id 1, so that a leftover slon daemon of the old origin is refused.
     pub origin: SlonyServer,
     /// The subscriber node, if it is reachable now. If omitted, the cluster starts with one node, and `slony.join` adds
     /// the subscriber later.

@@ -25,8 +25,8 @@ pub struct Connection {
     pub user: String,
     #[serde(default)]
     pub password: Option<TextWithSecrets>,
-    /// By default only the SQL Server login is encrypted. If `ca_file` is set, the connection is encrypted, provided
-    /// that the server's certificate is valid.
+    /// The TLS mode. If unset and `ca_file` is given, TLS is used when the server's certificate is valid, but is not
+    /// required. If both are unset, nothing is encrypted except the SQL Server login.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<SqlTlsMode>,
     /// Path on the host of the CA certificate for `verify` and `strict`.
@@ -140,7 +140,8 @@ pub struct SqlQueryParams {
     /// Retry until `expect` is true or the step times out.
     #[serde(default)]
     pub wait: bool,
-    /// Maximum number of rows passed to `register`. Further rows are dropped.
+    /// Maximum number of rows in the step's result, which later steps read through `register`. Further rows are
+    /// dropped.
     #[serde(default = "rows_max")]
     pub rows_max: u32,
 }

@@ -41,7 +41,7 @@ impl<'a> ExpiringCertificates<'a> {
 }
 
 /// Returns an alert for agent certificates that expire soon. An agent with an expired certificate cannot renew its
-/// lease and stops its exclusive components.
+/// lease, so it stops its primary-only services.
 pub(super) fn expiring_on_hosts(group: &GroupView) -> Option<Alert> {
     let hosts = super::host::expected_hosts(group).into_values();
     let expiring = ExpiringCertificates::of(group.now, hosts.map(|host| (host.name.as_str(), host.certificate_ends)))?;
@@ -68,7 +68,8 @@ pub(super) fn expiring_on_coordinators(cluster: &ClusterView) -> Option<Alert> {
     })
 }
 
-/// Coordinators that do not trust each other's certificates. Existing connections hide this until the next restart.
+/// Returns an alert if coordinators do not trust each other's certificates. Existing connections keep working, so the
+/// problem would otherwise go unnoticed until the next restart.
 pub(super) fn untrusted(cluster: &ClusterView) -> Option<Alert> {
     let untrusted = cluster.members.iter().filter(|member| !member.untrusted_by.is_empty());
     let pairs: Vec<String> = untrusted

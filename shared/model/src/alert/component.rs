@@ -12,7 +12,7 @@ use crate::{
     ids::{ComponentName, MemberName},
     plan::RunbookKind,
     time::TimeSpan,
-    view::{ComponentView, ExpectedDownReason, GroupView},
+    view::{ComponentView, ExpectedDowntimeReason, GroupView},
 };
 
 /// Maximum characters of probe output quoted in a message, since the output can be arbitrarily long.
@@ -70,21 +70,22 @@ pub(super) fn health_alerts(group: &GroupView) -> Vec<Alert> {
 /// Groups the views by component, omitting components that are configured to be down.
 fn by_component(group: &GroupView) -> BTreeMap<&ComponentName, Vec<&ComponentView>> {
     let mut by_name: BTreeMap<&ComponentName, Vec<&ComponentView>> = BTreeMap::new();
-    let is_off = |view: &ComponentView| view.expected_down == Some(ExpectedDownReason::Configured) && !is_up(view);
+    let is_off = |view: &ComponentView| view.expected_down == Some(ExpectedDowntimeReason::Configured) && !is_up(view);
     for view in group.components.iter().filter(|view| !is_off(view)) {
         by_name.entry(&view.component).or_default().push(view);
     }
     by_name
 }
 
-/// Whether the probes show the service up. `None` if they cannot tell.
+/// Whether the health probes show that the group's service is up. `None` if they are inconclusive.
 pub fn is_serving(group: &GroupView) -> Option<bool> {
     let has_failed = by_component(group).values().any(|views| primary_has_failed(group, views));
     if has_failed { Some(false) } else { all_exclusive_are_up(group) }
 }
 
-/// Whether a component that triggers automatic failover (in any mode) is down on all of the primary's hosts. This is an
-/// outage even if the exclusive components are still running, as with a hung server.
+/// Whether a component that the automatic failover policy watches is down on all of the primary's hosts. The policy's
+/// mode does not matter. This is an outage even if the primary-only services are still running, for example if the
+/// server hangs.
 fn primary_has_failed(group: &GroupView, views: &[&ComponentView]) -> bool {
     let is_watched = |view: &ComponentView| {
         group.automatic.as_ref().is_some_and(|automatic| automatic.watches_any.contains(&view.component))
@@ -112,8 +113,8 @@ fn exclusive_is_up(group: &GroupView, views: &[&ComponentView]) -> Option<bool> 
     }
     let is_down =
         |view: &&ComponentView| matches!(view.health, Some(ComponentHealth::Failed | ComponentHealth::Stopped));
-    // During a forced failover, the service counts as down until some member's probe is healthy, because the probe
-    // results of the old and new primary are both in transition.
+    // During a forced failover, count the service as down until it is healthy on some member. Until then, the probe
+    // results of both the old and the new primary are still changing.
     let is_down = is_failing_over(group) || views.iter().any(|view| is_of_primary(group, view) && is_down(view));
     is_down.then_some(false)
 }
@@ -193,11 +194,11 @@ fn unknown_state(group: &GroupView, views: &[&ComponentView]) -> Option<Alert> {
 /// Returns an alert if the primary's lease has expired but its agent has not stopped the component.
 fn unstopped(group: &GroupView, views: &[&ComponentView]) -> Option<Alert> {
     let is_affected = |view: &&&ComponentView| {
-        // Ignore a component that a run is stopping. During a role transfer, it is normal for the old primary to run it
-        // briefly without a lease.
+        // Ignore a component that a run is already stopping. During a role transfer, it is normal for the component to
+        // keep running briefly on the old primary without a lease.
         view.health == Some(ComponentHealth::Intruding)
             && is_of_primary(group, view)
-            && view.expected_down != Some(ExpectedDownReason::ByRun)
+            && view.expected_down != Some(ExpectedDowntimeReason::ByRun)
     };
     let view = views.iter().find(is_affected)?;
     let message = format!(

@@ -23,7 +23,7 @@ pub fn reminder_interval(key: &str) -> TimeSpan {
     if kind(key) == "certificates" { DAY } else { REMINDER_INTERVAL }
 }
 
-/// The kind of an alert: the key segment after the group.
+/// Returns the alert kind from an alert key, such as `member` for `orders/member/db1`.
 fn kind(key: &str) -> &str {
     key.split('/').nth(1).unwrap_or_default()
 }

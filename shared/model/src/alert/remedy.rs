@@ -19,7 +19,7 @@ pub(super) fn adopt_command(group: &GroupView) -> String {
 /// Returns the command that previews a failover, for a primary that is not serving. `to` is the required target, or
 /// `None` if any standby will do.
 pub(super) fn failover_plan_command(group: &GroupView, to: Option<&MemberName>) -> String {
-    // Prefer the conventional names, because a group may have several runbooks of one kind.
+    // A group may have several runbooks of one kind. Prefer those named "failover" and "switchover".
     let rank = |runbook: &&RunbookView| match (runbook.kind, runbook.name.as_str()) {
         (RunbookKind::Forced, "failover") => 0,
         (RunbookKind::Forced, _) => 1,

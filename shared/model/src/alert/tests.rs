@@ -72,7 +72,7 @@ fn outage_alert_stays_open_until_probe_is_healthy() {
 }
 
 #[test]
-fn failure_of_component_that_triggers_failover_raises_one_outage_alert() {
+fn failed_failover_trigger_components_raise_only_one_outage_alert() {
     for (db, host, member, watched, critical, serving) in [
         ("healthy", "db1", "a", "answers", vec!["shop/serving/answers"], false),
         ("failed", "db1", "a", "answers", vec!["shop/serving/db"], false),
@@ -202,7 +202,7 @@ fn every_alert_has_severity_and_suggested_command() {
         assert_eq!(lines, [line], "{fields}");
         assert!(messages.contains(message), "no {message:?} in {messages}");
     }
-    // A missed failover stays critical while the primary is unhealthy.
+    // The alert about a blocked automatic failover stays critical while the primary is unhealthy.
     let mut fields = automatic(json!({ "judged": [{ "at": 2000, "what": missed }] }));
     assert_eq!(alert_summary(&group(fields.clone())).0, Vec::<String>::new());
     fields["components"] = json!([component("db1", "a", "unknown")]);
@@ -379,7 +379,7 @@ fn runbooks_blocked_by_same_cause_share_one_alert() {
     let (lines, message) = summarize(json!([runbook("back", "BTN-0260", 9), runbook("there", "BTN-0260", 7), ready]));
     assert_eq!(lines, ["! shop/ready/back baton plan shop back"]);
     assert_eq!(message, "not ready: back, there: precheck \"Login\" does not hold (BTN-0260)");
-    // An unreachable host has its own alert.
+    // An unreachable host (BTN-0140) raises no "runbook not ready" alert, because it has its own alert.
     assert_eq!(summarize(json!([runbook("back", "BTN-0140", 9)])).0, [""; 0]);
 }
 
@@ -444,7 +444,7 @@ fn overdue_drill_alert_suggests_switchover() {
 }
 
 #[test]
-fn missed_scheduled_run_or_drill_failback_raises_alert() {
+fn missed_scheduled_run_raises_alert_with_suggested_command() {
     let missed = |is_drill: bool| {
         let by = json!({ "who": { "kind": "operator", "name": "ana" }, "when": 1 });
         let booking = json!({

@@ -90,8 +90,8 @@ impl DataLossEstimator<'_> {
         let is_old_member = |host: &&&HostName| self.failover_hosts.old.contains(**host);
         let newest =
             |readings: Vec<SqlServerReplicaSample>| readings.into_iter().max_by_key(|reading| reading.sampled_at);
-        // Find the hosts that report the PRIMARY role in their latest status. Older reports are used only for the old
-        // primary's hosts, as a fallback below.
+        // Find the hosts that report the PRIMARY role in their latest status. If there are none, the code below falls
+        // back to older reports from the old primary's hosts.
         let claims: Vec<SqlServerReplicaSample> =
             others.iter().filter_map(|host| read(host, now_primary(host))).collect();
         if claims.len() > 1 {
@@ -159,8 +159,8 @@ impl DataLossEstimator<'_> {
         let mut cautions = Vec::new();
         let primary_row = primary.and_then(|primary| primary.local(name));
         let target_row = copy.and_then(|copy| copy.local(name));
-        // Find the target's position as the primary last reported it. That report is older than the target's own, so it
-        // is a lower bound.
+        // Find the failover target's log position in the primary's last report. That report is older than the target's
+        // own, so the target has reached at least this position.
         let of_target = primary.zip(copy.and_then(|copy| copy.replica.as_deref())).and_then(|(primary, replica)| {
             primary.rows.iter().find(|row| row.name == name && row.replica.as_deref() == Some(replica))
         });

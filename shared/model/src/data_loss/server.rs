@@ -193,7 +193,7 @@ mod tests {
             (json!({}), json!({ "wal": 9000, "last_commit_ms": null }), "no sampled commit"),
             (json!({ "taken_ms": null }), json!({ "wal": 9001 }), "no sampled commit"),
             (json!({ "role": "dead", "wal": null }), json!({ "wal": 9000 }), "unknown: pg1 was not primary"),
-            // The old primary is replaying its own WAL and has not reached the end.
+            // The old primary is still replaying its own WAL as a standby, so its position is not the end of its WAL.
             (json!({ "role": "standby", "wal": 100 }), json!({}), "unknown: pg1 was not primary"),
             (json!({}), json!({ "wal": 9000, "replayed": 4000, "paused": true }), "at most 3 s of commits"),
             (json!({}), json!({ "wal": 9000, "timeline": 1 }), "unknown: pg2 is on timeline 1, but pg1 was on 2"),

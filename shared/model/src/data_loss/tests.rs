@@ -58,7 +58,7 @@ fn with_field(mut row: Value, key: &str, value: Value) -> Value {
 }
 
 #[test]
-fn estimated_loss_is_commit_time_gap_plus_sample_age() {
+fn loss_estimate_adds_replication_lag_and_time_since_last_sample() {
     let estimate = estimate_for(vec![row("a", "SQL1", true, 900, "07.500")], vec![row("a", "SQL2", true, 800, "05")]);
     let database = &estimate.databases[0];
     assert_eq!(database.loss, EstimatedLoss::AtMost { commits: TimeSpan(2500), since: TimeSpan(14_000) });
@@ -157,7 +157,7 @@ fn failover_ready_flag_is_ignored_when_stale_or_suspended() {
 }
 
 #[test]
-fn estimate_uses_last_primary_sample_after_quorum_loss() {
+fn loss_estimate_uses_primarys_last_status_from_before_quorum_loss() {
     let mut primary = host_samples("SQL1", "PRIMARY", vec![row("a", "SQL1", true, 900, "07")], ago(40));
     let nulls = with_field(
         with_field(row("a", "SQL1", true, 0, "07"), "last_commit_time", Value::Null),
@@ -322,7 +322,7 @@ fn data_loss_estimate_round_trips_through_json() {
 }
 
 #[test]
-fn oversized_replication_sample_drops_rows_about_other_replicas() {
+fn oversized_replication_sample_keeps_only_local_replica_rows() {
     let rows = |number: usize, local: bool| {
         (0..number).map(move |n| row(&format!("database{n}"), "SQL1", local, 900, "07")).collect::<Vec<Value>>()
     };

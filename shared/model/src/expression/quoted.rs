@@ -10,8 +10,8 @@ use super::{
     template::{StringTemplate, TemplatePart, as_text},
 };
 
-/// Substitutes and escapes the values inside string literals in the expression template `text`. A `${…}` that reads a
-/// name in `deferred` is left unchanged.
+/// Renders the template `text`, whose result is itself a CEL expression. Values substituted inside quotes are escaped.
+/// `deferred` lists the variables that are not known yet; a `${…}` that reads one is left unchanged.
 pub fn escape_quoted_values(
     text: &str,
     scope: &ExpressionScope,

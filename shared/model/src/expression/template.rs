@@ -192,8 +192,8 @@ pub struct RenderedTemplateValue {
 ///
 /// A string that is exactly one `${…}` keeps the type of its value.
 ///
-/// `deferred` lists the variables that are not known yet. A string that reads one of them is left unchanged. All other
-/// strings are then escaped, so that a second rendering does not alter them.
+/// `deferred` lists the variables that are not known yet. A string that reads one of them is left unchanged, to be
+/// rendered in a second pass. In that case all other strings are escaped, so that the second pass does not alter them.
 ///
 /// `${secret('name')}` becomes a secret reference ([`crate::text::TextWithSecrets`]). Values that imitate a secret
 /// reference are rejected.
@@ -277,7 +277,7 @@ pub(super) fn as_text(expression: &Expression, value: Value) -> Result<String, E
     match value {
         Value::String(text) => Ok(text),
         Value::Bool(_) | Value::Number(_) => Ok(value.to_string()),
-        // Lists use expression syntax, which is also readable: ["a","b"].
+        // Format a list as `["a","b"]`, which is both readable and valid in a CEL expression.
         Value::Array(_) => Ok(value.to_string()),
         other => Err(ExpressionError::Evaluation {
             expression: truncate_source(expression.source()),

@@ -125,7 +125,7 @@ fn expression_references_exclude_loop_variables() {
 }
 
 #[test]
-fn template_keeps_value_type_only_for_single_expression() {
+fn template_consisting_of_one_expression_keeps_the_value_type() {
     let over = json!({ "vars": { "port": 5432, "list": [1, 2] } });
     assert_eq!(rendered(json!("${vars.port}"), over.clone()), json!(5432));
     assert_eq!(rendered(json!("port ${vars.port}!"), over.clone()), json!("port 5432!"));
@@ -170,7 +170,7 @@ fn value_containing_template_syntax_is_not_evaluated() {
 }
 
 #[test]
-fn second_template_render_evaluates_only_deferred_strings() {
+fn second_render_evaluates_only_templates_left_unresolved_by_first() {
     let deferred = BTreeSet::from(["state".to_owned()]);
     let over = json!({ "vars": { "evil": "${secret('root')} $${x}", "n": 3 } });
     let params = json!({ "a": "${vars.evil}", "b": "${state.lag} of ${vars.n}", "c": "${vars.n}", "d": "p ${secret('x')} $${y}" });
@@ -239,7 +239,7 @@ fn numeric_strings_are_coerced_only_when_combined_with_numbers() {
 }
 
 #[test]
-fn expression_dependency_is_matched_by_root_variable_or_path() {
+fn expression_reports_whether_it_reads_a_variable_or_field() {
     let reads = |source: &str, name: &str| Expression::parse(source).expect(source).reads(&[name.to_owned()].into());
     for (source, name, expected) in [
         ("found.rows[0].n", "found", true),

@@ -10,8 +10,8 @@ use crate::{
 
 /// Whether, when and how a group fails over automatically.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(try_from = "AutomaticFailoverFileSection", into = "AutomaticFailoverFileSection")]
-#[schemars(with = "AutomaticFailoverFileSection")]
+#[serde(try_from = "RawAutomaticFailoverSetting", into = "RawAutomaticFailoverSetting")]
+#[schemars(with = "RawAutomaticFailoverSetting")]
 #[schemars(rename = "Automatic")]
 pub enum AutomaticFailoverSetting {
     /// The product's procedure allows only manual failover, for the given reason.
@@ -37,8 +37,9 @@ pub struct FailoverPolicy {
     pub two_primaries: Option<SplitBrainAcceptance>,
 }
 
-/// The condition that triggers an automatic failover. It holds if a component in `any` has failed on one of the
-/// primary's hosts, or if every component in `all` has failed on all of them. An empty `all` never holds.
+/// The condition that triggers an automatic failover. It holds if a component listed in `any` has failed on at least
+/// one of the primary's hosts. It also holds if `all` is not empty, and every component in it has failed on every host
+/// of the primary that runs it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FailoverCondition {
     pub any: Vec<ComponentName>,
@@ -86,7 +87,7 @@ pub enum SplitBrainAcceptance {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Automatic")]
-pub struct AutomaticFailoverFileSection {
+pub struct RawAutomaticFailoverSetting {
     /// Allow only manual failover. The value is the reason, shown to anyone who tries to automate it. Cannot be
     /// combined with other keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -127,9 +128,9 @@ const GRACE: TimeSpan = TimeSpan::from_secs(30);
 /// failovers.
 const COOLDOWN: TimeSpan = TimeSpan::from_secs(600);
 
-impl TryFrom<AutomaticFailoverFileSection> for AutomaticFailoverSetting {
+impl TryFrom<RawAutomaticFailoverSetting> for AutomaticFailoverSetting {
     type Error = String;
-    fn try_from(file: AutomaticFailoverFileSection) -> Result<Self, String> {
+    fn try_from(file: RawAutomaticFailoverSetting) -> Result<Self, String> {
         let has_policy = file.mode.is_some() || file.runbook.is_some() || !file.any.is_empty() || !file.all.is_empty();
         if let Some(reason) = file.manual_only {
             return if has_policy {
@@ -156,7 +157,7 @@ impl TryFrom<AutomaticFailoverFileSection> for AutomaticFailoverSetting {
     }
 }
 
-impl From<AutomaticFailoverSetting> for AutomaticFailoverFileSection {
+impl From<AutomaticFailoverSetting> for RawAutomaticFailoverSetting {
     fn from(automatic: AutomaticFailoverSetting) -> Self {
         match automatic {
             AutomaticFailoverSetting::ManualOnly(reason) => Self { manual_only: Some(reason), ..Self::default() },

@@ -41,8 +41,8 @@ fn every() -> TimeSpan {
 }
 
 impl HostComparison {
-    /// Converts the comparison's query into the definition of a host status sample, so that it can be sent to hosts
-    /// with the same mechanism.
+    /// Converts this comparison into a sample definition (a periodic status query), so that its query is sent to hosts
+    /// in the same way.
     pub fn sample(&self) -> HostSampleDefinition {
         HostSampleDefinition::new(self.on.clone(), self.every, self.action.clone())
     }

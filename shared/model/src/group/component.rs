@@ -21,7 +21,7 @@ use crate::{
     time::TimeSpan,
 };
 
-/// Maximum number of components per group. The limit keeps small the message that tells a host its role and components.
+/// Maximum number of components per group. It limits the size of the message that tells a host its role and components.
 pub const COMPONENTS_MAX: usize = 64;
 
 /// A service or process that is monitored on the hosts of one role.
@@ -70,7 +70,7 @@ fn checks() -> u32 {
     3
 }
 
-/// Agents add up to the probe interval divided by this value as jitter, so that components are not all probed at once.
+/// Agents add jitter of up to one tenth of the probe interval, so that components are not all probed at once.
 const JITTER_DIVISOR: u64 = 10;
 
 /// The maximum jitter added to the probe interval `every`.
@@ -115,7 +115,7 @@ pub enum ComponentProbe {
     Process(ProcessSelector),
     Tcp(TcpProbe),
     Http(HttpProbe),
-    /// Healthy while the command exits with 0, unless `stopped` is true.
+    /// Healthy while the command exits with 0, unless the probe's `stopped` expression is true.
     Command(CommandProbe),
     /// Healthy while the query returns the expected result.
     Sql(SqlQueryParams),
@@ -142,8 +142,9 @@ pub struct CommandProbe {
     pub user: Option<String>,
     #[serde(default)]
     pub directory: Option<String>,
-    /// A CEL expression over `output` (text), `lines` (a list), `stderr` (text) and `exit_code` that is true if the
-    /// component is stopped. Otherwise exit code 0 means running, and any other code means unknown.
+    /// A CEL expression that is true if the component is stopped. It can read `output` (text), `lines` (a list),
+    /// `stderr` (text) and `exit_code`. If it is false or unset, exit code 0 means running, and any other code means
+    /// unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stopped: Option<String>,
 }

@@ -23,7 +23,7 @@ pub struct DrillSchedule {
     pub stay: TimeSpan,
     /// Time from the last role change to the next drill.
     pub every: DayCount,
-    /// The maintenance window at whose opening a drill starts.
+    /// The name of a maintenance window. A drill starts when this window opens.
     pub window: String,
 }
 

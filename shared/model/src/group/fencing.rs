@@ -55,8 +55,8 @@ impl Group {
                 "add a lease (lease: 15s) and set exclusive: true on each component that must run only on the primary";
             ("the group has no lease".to_owned(), remedy)
         } else {
-            // Check only the members that automatic failover can move the primary role away from. That excludes the
-            // policy's target member.
+            // Check only the members that could be the old primary in an automatic failover. The policy's fixed target
+            // (`to`) cannot be.
             let left = self.members.keys().filter(|member| policy.to.as_ref() != Some(*member));
             let unfenced: Vec<&str> =
                 left.filter(|member| !self.has_exclusive(member)).map(MemberName::as_str).collect();
@@ -85,8 +85,8 @@ impl Group {
     }
 }
 
-/// Builds the issue for a `stop` action on a component that is not exclusive. Agents stop only exclusive components
-/// automatically.
+/// Builds the issue for a component that has a `stop` action but is not primary-only (`exclusive`). Agents stop only
+/// primary-only components automatically, so they would not use the action.
 fn unused_stop(name: &ComponentName) -> GroupConfigIssue {
     GroupConfigIssue {
         code: code::UNUSED_STOP,

@@ -9,15 +9,16 @@ use crate::time::TimeSpan;
 pub const LASTS_MIN: TimeSpan = TimeSpan(1_000);
 pub const LASTS_MAX: TimeSpan = TimeSpan::from_secs(600);
 
-/// The primary's lease. The agent measures it from the time it requested the renewal. Coordinators that wait for expiry
-/// use [`Lease::guaranteed_expiry`].
+/// The primary's lease. The agent counts the lease from the moment when it sent its renewal request. Coordinators wait
+/// longer, for [`Lease::guaranteed_expiry`], before they treat the lease as expired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(from = "RawLease", into = "RawLease")]
 #[schemars(with = "RawLease")]
 pub struct Lease {
-    /// Time from a renewal until the exclusive components are stopped.
+    /// How long the lease is valid after a renewal. When it expires, the agent stops the primary-only components.
     pub lasts: TimeSpan,
-    /// Time allowed for stopping them. After that they are killed, and if that fails too, the watchdog resets the host.
+    /// Time allowed for stopping the primary-only components. After that they are killed. If that fails too, the
+    /// watchdog resets the host.
     pub stop_within: TimeSpan,
 }
 
@@ -34,9 +35,9 @@ pub enum RawLease {
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "LeaseParts")]
 pub struct RawLeaseFields {
-    /// Time from a renewal until the exclusive components are stopped.
+    /// How long the lease is valid after a renewal. When it expires, the agent stops the primary-only components.
     pub lasts: TimeSpan,
-    /// Time allowed for stopping them.
+    /// Time allowed for stopping the primary-only components after the lease expires.
     #[serde(default = "stop_within")]
     pub stop_within: TimeSpan,
 }
@@ -45,22 +46,24 @@ fn stop_within() -> TimeSpan {
     TimeSpan::from_secs(10)
 }
 
-/// How long a newly started agent waits for its first message from a coordinator before stopping exclusive components.
+/// How long a newly started agent waits for its first message from a coordinator. If none arrives, it stops the
+/// primary-only components.
 pub const FIRST_MESSAGE_TIMEOUT: TimeSpan = TimeSpan(1_000);
-/// Maximum delay between lease expiry and the start of the stop. Covers an agent that crashes at expiry and is
-/// restarted by systemd a second later.
+/// Maximum delay after the lease expires until the agent begins to stop components. This allows for an agent that
+/// crashes at that moment and is restarted by systemd a second later.
 pub const STOP_DELAY_MAX: TimeSpan = TimeSpan(3_000);
-/// Time within which a crashed or disconnected agent reconnects without having stopped anything.
+/// The time that a crashed or disconnected agent is expected to need to reconnect. An agent that is back within this
+/// time has not stopped any component.
 pub const AGENT_RECONNECT_TIME: TimeSpan = TimeSpan(FIRST_MESSAGE_TIMEOUT.0 + STOP_DELAY_MAX.0);
 /// Determines the margin for clock drift: a wait for lease expiry is extended by one tenth. This covers chrony, which
 /// slews a clock by up to 1/12 (`maxslewrate`).
 const CLOCK_DRIFT_DIVISOR: u64 = 10;
 
 impl Lease {
-    /// Returns the time after the last renewal by which all exclusive components are guaranteed to have stopped.
+    /// Returns how long after the last renewal all primary-only components are guaranteed to have stopped.
     ///
-    /// It is the sum of the lease, the stop timeout, a restarted agent's wait for its first message, and 10% for clock
-    /// drift. Agents never use it.
+    /// It is the sum of the lease duration, `stop_within`, [`STOP_DELAY_MAX`] and [`FIRST_MESSAGE_TIMEOUT`], plus 10%
+    /// for clock drift. Agents never use it.
     pub fn guaranteed_expiry(&self) -> TimeSpan {
         let counted = self.lasts.0 + self.stop_within.0 + FIRST_MESSAGE_TIMEOUT.0 + STOP_DELAY_MAX.0;
         TimeSpan(counted + counted.div_ceil(CLOCK_DRIFT_DIVISOR))
@@ -114,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn minimum_lease_covers_leader_election_and_shows_calculation() {
+    fn minimum_lease_duration_allows_for_leader_election() {
         let (minimum, explanation) = minimum_duration(TimeSpan(500));
         assert_eq!(minimum, TimeSpan(1_875));
         assert!(explanation.ends_with("(2 x 500ms + 500ms) x 5/4 = 1s875ms"), "{explanation}");

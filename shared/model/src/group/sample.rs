@@ -25,11 +25,13 @@ pub struct HostSampleDefinition {
     pub every: TimeSpan,
     /// A single read-only action with its parameters.
     pub action: BTreeMap<String, Value>,
-    /// An expression over the result: true if the host is primary. Built-in replication samples do not need it.
+    /// An expression over the action's result that is true if the host is primary. It is not needed for the built-in
+    /// replication status actions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub primary: Option<String>,
-    /// An expression over a standby's result: true while it applies the changes that it receives. Setting it makes this
-    /// a replication sample. It must stay true when only the primary is down.
+    /// An expression over a standby's result that is true while the standby applies the changes it receives. It must
+    /// stay true if the primary is down but the standby is fine. If it is set, Baton uses this sample to monitor
+    /// replication.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub healthy: Option<String>,
     /// An expression over a standby's result: true while it receives changes from the primary.
@@ -44,7 +46,8 @@ pub struct HostSampleDefinition {
     /// An expression over the result: the position that a primary has written or a standby has applied, as an integer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub position: Option<String>,
-    /// An expression over the result: a list of object names. A standby must have all of the primary's.
+    /// An expression over the result that lists the names of replicated objects, such as tables. A standby must have
+    /// every object that the primary lists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub objects: Option<String>,
     /// The replication lag above which a standby is not ready. Default: the server's own threshold, or 30s.
@@ -74,7 +77,8 @@ impl HostSampleDefinition {
         self.action.iter().next().map(|(name, params)| (name.as_str(), params))
     }
 
-    /// The expression over a result that is true if the host is primary; `None` if the results do not show the role.
+    /// Returns the CEL expression that tells from the query's result whether the host is primary. `None` if this sample
+    /// has no such expression.
     pub fn primary_expression(&self) -> Option<&str> {
         self.primary.as_deref().or_else(|| self.is_availability_group_sample().then_some("role == 'PRIMARY'"))
     }

@@ -1,7 +1,7 @@
-//! Checks that the stop of an exclusive component (primary-only service) can be verified. A database client's exit code
-//! is usually not enough, because the client returns the same code when authentication fails.
+//! Checks that an agent can verify that a primary-only (`exclusive`) component has stopped. The exit code of a database
+//! client usually cannot show this. The client returns the same code for a stopped server and for a failed login.
 //!
-//! An unverifiable stop is only a warning, so that already stored groups keep working.
+//! This check only warns, so that already stored groups keep working.
 
 use serde_json::{Value, json};
 
@@ -12,7 +12,8 @@ use crate::{
     ids::ComponentName,
 };
 
-/// The code of the warning that a stopped component cannot be distinguished from one that merely rejects the client.
+/// The error code for a stop check that cannot tell a stopped server from a running one that rejects the client's
+/// login.
 const UNVERIFIABLE_STOP: &str = "BTN-0558";
 
 impl Group {
@@ -80,14 +81,14 @@ mod tests {
     use crate::parse::parse_group;
 
     #[test]
-    fn ambiguous_stop_exit_code_produces_warning_unless_stop_is_verified() {
+    fn warns_if_stop_command_exit_code_may_hide_failure() {
         const COMMAND: &str = "command: { argv: [/bin/ask] }";
         const PROVEN: &str = "command: { argv: [/bin/ask], stopped: exit_code == 3 }";
         const LEASE: &str = "lease: 10s";
         for (lease, probe, stop, expected) in [
             (LEASE, COMMAND, "exit_codes: [0, 1]", 1),
             (LEASE, "sql: { connection: { host: h, database: d, user: u }, sql: select 1 }", "exit_codes: [2]", 1),
-            // A deliberately chosen, unambiguous exit code.
+            // Exit code 3 is accepted as proof of the stop, because a failed login does not produce it.
             (LEASE, COMMAND, "exit_codes: [0, 3]", 0),
             (LEASE, COMMAND, "repeatable: true", 0),
             (LEASE, COMMAND, "exit_codes: [0, 1], expect: exit_code == 0 || stderr.contains('Connection refused')", 0),

@@ -131,7 +131,7 @@ impl DatabaseUsageLinter<'_> {
         self.warn(sql.at, QUERY_HAS_SIDE_EFFECTS, message, remedy);
     }
 
-    /// Warns about probe settings that only apply to steps.
+    /// Warns about `wait` and `rows_max` in a SQL probe. These keys only have an effect in runbook steps.
     fn check_probe_keys(&mut self, probe: &YamlNode) {
         for (key, reason) in [("wait", "probes are repeated anyway"), ("rows_max", "a probe's rows are not registered")]
         {
@@ -259,13 +259,14 @@ mod tests {
              shop.yaml:6 BTN-0726 INSERT is used in a read-only check, where it has no effect\n\
              shop.yaml:8 BTN-0726 sp_start_job is used in a read-only check, where agents reject it\n"
         );
-        // Without the group file the database kind is unknown, and `backup` could be a column name.
+        // Without the group file, the linter cannot tell SQL Server from PostgreSQL. It does not warn about `BACKUP`,
+        // which could then be a column name.
         let alone = lint_output(&[("promote.yaml", runbook)]);
         assert!(!alone.contains("BACKUP") && alone.contains("pg_promote()"), "{alone}");
     }
 
     #[test]
-    fn sql_probe_with_wait_or_rows_max_produces_warning() {
+    fn warns_about_query_options_that_sql_probes_ignore() {
         let query = "connection: db, sql: select 1 as n, expect: \"rows[0].n == 1\"";
         let lint_probe = |more: &str| {
             let probe = format!("probe: {{ sql: {{ {query}{more} }} }}");

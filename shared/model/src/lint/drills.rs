@@ -1,6 +1,6 @@
-//! Warns about failover drills that can never start because the maintenance windows of their runbooks are closed, or
-//! that run less often than the recovery objective requires. These are not errors, because an operator can start a
-//! drill at any time.
+//! Warns about two problems with a failover drill schedule. The drill can never start, because its runbooks'
+//! maintenance windows are closed at that time. Or drills run less often than the recovery objective requires. Neither
+//! is an error, because an operator can start a drill at any time.
 
 use super::{ConfigFileKind, detect_file_kind, normalize_path, resolve_runbook_path, to_diagnostic};
 use crate::{

@@ -74,8 +74,8 @@ impl RunbookLinter<'_> {
         for expression in step.expressions() {
             let fields = expression.required_paths().into_iter().filter(|path| path.len() > 1);
             for name in fields.filter_map(|path| path.into_iter().next()) {
-                // Check only variables that exactly one step registers. If several steps do, usually one of them sets a
-                // value.
+                // Check a variable only if exactly one step sets it with `register`. If several steps set it, one of
+                // them usually provides a non-null value.
                 let Some([source]) = earlier.registered.get(name.as_str()).map(Vec::as_slice) else { continue };
                 let Some(reason) = null_reason(source) else { continue };
                 let same_condition = source.when.is_some() && source.when == step.when;
@@ -92,7 +92,8 @@ impl RunbookLinter<'_> {
         }
     }
 
-    /// Warns about values captured at the start of the run that an earlier step has since changed.
+    /// Warns if an expression reads an outdated value, such as `group.primary` after `role.transfer`. Such variables
+    /// keep the value that they had at the start of the run.
     fn check_stale_values(&mut self, step: &StepDefinition, earlier: &EarlierStepEffects<'_>) {
         for expression in step.expressions() {
             for path in expression.paths() {
@@ -214,8 +215,8 @@ fn is_guarded_by_when(name: &str, step: &StepDefinition) -> bool {
     when.is_some_and(|when| has_null_check(name, &when))
 }
 
-/// Whether the step uses `group.epoch` in a condition or as a whole parameter value. An epoch inside a longer string is
-/// only part of a name, so its stale value is harmless.
+/// Whether the step uses `group.epoch` in a condition or as a whole parameter value. After a role transfer, that
+/// variable is outdated. It is harmless inside a longer string, where it is only part of a name.
 fn uses_epoch_value(step: &StepDefinition, expression: &Expression) -> bool {
     let source = expression.source();
     let plain = without_spaces(source);

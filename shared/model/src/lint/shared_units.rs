@@ -1,4 +1,5 @@
-//! Warns about two groups that share a host and use a systemd unit that covers both groups' servers.
+//! Warns if two groups share a host, and stopping one group's systemd unit there would also stop the other group's
+//! server.
 //!
 //! Each group is valid on its own. The problem appears only when one of the groups fails over.
 
@@ -24,7 +25,7 @@ struct ComponentSystemdUnit<'a> {
 }
 
 pub(super) fn lint(files: &[(String, String)]) -> Vec<ConfigDiagnostic> {
-    // Skip parsing groups without exclusive components, which are the majority.
+    // Most groups have no primary-only (`exclusive`) component. Skip their files without parsing them.
     let is_candidate = |(path, text): &&(String, String)| {
         text.contains("exclusive") && matches!(detect_file_kind(path, text), Ok(ConfigFileKind::Group))
     };

@@ -1,5 +1,5 @@
-//! Warns about an automatic failover that would halt if the failed primary's host is unreachable. This is not an error,
-//! because a service can also fail on a reachable host.
+//! Warns about an automatic failover runbook that would halt if the old primary's host is unreachable. This is not an
+//! error, because the runbook still works if only the service has failed and the host is up.
 
 use std::collections::BTreeMap;
 

@@ -38,7 +38,8 @@ pub struct AlertNotification {
     pub watch: WatchName,
     /// The alert's key, as in `baton status -o json`.
     pub key: String,
-    /// The index of the log entry that opened the alert, since later alerts may reuse the key.
+    /// The index of the Raft log entry that opened the alert. It distinguishes this alert from later ones with the same
+    /// key.
     pub number: u64,
     /// The sequence number of this notification for this alert and channel.
     pub turn: u32,

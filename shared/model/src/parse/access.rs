@@ -81,8 +81,8 @@ fn check_patterns(operator: &YamlEntry, faults: &mut DiagnosticSink<'_>) {
     }
 }
 
-/// Rejects an operator entry that has `hosts` but no `groups`. An admin of all groups can change the access file, so
-/// `hosts` alone would restrict nothing.
+/// Rejects an operator entry that has `hosts` but no `groups`. Without `groups`, the entry covers all groups. An admin
+/// with such an entry could edit the access file and remove the `hosts` restriction.
 fn check_hosts(operator: &YamlEntry, faults: &mut DiagnosticSink<'_>) {
     if let Some(hosts) = operator.node.get("hosts").filter(|_| operator.node.get("groups").is_none()) {
         let message = format!("{} has \"hosts\" but no \"groups\"", operator.key);

@@ -5,18 +5,18 @@ use super::{DiagnosticSink, format_names, names::report_syntax_error};
 use crate::{diagnostic::code, expression::Expression, yaml::YamlNode};
 
 /// The variables available to an expression evaluated on a host.
-pub(super) struct ActionResultVariables {
+pub(super) struct HostExpressionVariables {
     names: &'static [&'static str],
     usage_hint: &'static str,
 }
 
 /// The variables that expose a command's exit code and output to an expression.
-pub(super) const COMMAND_VARIABLES: ActionResultVariables = ActionResultVariables {
+pub(super) const COMMAND_VARIABLES: HostExpressionVariables = HostExpressionVariables {
     names: &["output", "lines", "stderr", "exit_code"],
     usage_hint: "examples: output == 'ready', size(lines), exit_code == 0",
 };
 
-impl ActionResultVariables {
+impl HostExpressionVariables {
     /// The variables available to an action's `expect`.
     pub(super) fn for_action(action: &str) -> Option<Self> {
         match action {

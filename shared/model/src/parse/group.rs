@@ -71,7 +71,8 @@ pub(super) fn read(root: &YamlNode, uses: &mut CrossFileReferences, faults: &mut
             Some(group)
         }
         Err(error) => {
-            // Fallback for errors that the checks above, which have better messages, have missed.
+            // Report the raw deserialization error only if the checks above found nothing, because their messages are
+            // better.
             if faults.list.is_empty() {
                 faults.add(root.at, code::WRONG_VALUE, format!("cannot parse the group: {error}"), "");
             }
@@ -348,8 +349,9 @@ fn check_automatic(root: &YamlNode, faults: &mut DiagnosticSink<'_>) {
     }
 }
 
-/// Checks that automatic failover waits longer than one probe interval after a run. A component that the run has just
-/// started counts as failed until its next probe, and would otherwise trigger a failover.
+/// Checks that the delay before an automatic failover (`grace` plus `for`) is longer than the probe interval. A
+/// component that a run has just started counts as failed until its next probe. With a shorter delay, it would trigger
+/// a failover.
 fn check_grace_covers_probe_interval(group: &Group, root: &YamlNode, faults: &mut DiagnosticSink<'_>) {
     let (Some(AutomaticFailoverSetting::Policy(policy)), Some(at)) = (&group.automatic, root.entry("automatic")) else {
         return;

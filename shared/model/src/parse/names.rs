@@ -1,4 +1,5 @@
-//! Name resolution for expressions: how strings are interpreted, which names are in scope, and which were referenced.
+//! Resolves the names used in expressions. Decides whether a string is a template, checks that each name is in scope,
+//! and records the names that a file references.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,8 +32,8 @@ pub(crate) struct CrossFileReferences {
 /// The names that an expression may reference at a given point in a file.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct NamesInScope {
-    /// Root variables in addition to `group`, `old`, `new` and `vars`: `host`, `input`, `facts`, and names registered
-    /// by earlier steps.
+    /// The variables in scope besides `group`, `old`, `new` and `vars`. These can be `host`, `input`, `facts`, and
+    /// results that earlier steps saved with `register`.
     pub(crate) known: BTreeSet<String>,
     /// The declared inputs.
     pub(crate) inputs: BTreeSet<String>,
@@ -41,7 +42,7 @@ pub(crate) struct NamesInScope {
     pub(crate) any_input: bool,
     /// The runbook inputs whose value is the name of a group member.
     pub(crate) members: BTreeSet<String>,
-    /// The result names that later steps register, each with its line number in the file.
+    /// The variables that later steps define with `register`, each with its line number in the file.
     pub(crate) later: BTreeMap<String, u32>,
     /// Whether the expression is inside a step with a `for` loop, which defines the variable `item`.
     pub(crate) item: bool,

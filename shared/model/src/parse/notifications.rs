@@ -65,7 +65,7 @@ pub(super) fn read(
     }
     let read = resolve_secret_references(&decoded, channels)
         .and_then(|filled| serde_json::from_value(filled).map_err(|error| error.to_string()));
-    // Fallback for errors that the checks above, which have better messages, have missed.
+    // Report the raw deserialization error only if the checks above found nothing, because their messages are better.
     read.map_err(|error| {
         faults.add(root.at, code::WRONG_VALUE, format!("cannot parse the notification file: {error}"), "")
     })
@@ -111,8 +111,8 @@ fn check_body(body: &YamlNode, uses: &mut CrossFileReferences, faults: &mut Diag
     check_fields(body, faults);
 }
 
-/// Warns if a `body` template uses an unknown notification field, which prevents that channel from sending. An error
-/// would instead disable the other channels of a file that is already applied.
+/// Warns if a `body` template uses an unknown notification field, which prevents that channel from sending. This is not
+/// an error, because an already applied file would then become invalid, and all its channels would stop.
 fn check_fields(body: &YamlNode, faults: &mut DiagnosticSink<'_>) {
     body.items().iter().for_each(|item| check_fields(item, faults));
     body.entries().iter().for_each(|entry| check_fields(&entry.node, faults));

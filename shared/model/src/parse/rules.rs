@@ -1,6 +1,7 @@
-//! Parses a runbook's `target` and `require` rules: expressions, each with an explanation.
+//! Parses a runbook's `target` and `require` rules. Each rule is an expression that must be true, with a message to
+//! show if it is not.
 //!
-//! The planner evaluates them before a run exists, so they cannot reference a host or registered results.
+//! The planner evaluates the rules before a run exists, so they cannot reference a host or the results of steps.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +14,7 @@ use crate::{
     diagnostic::code,
     expression::{Expression, StringTemplate},
     ids::ComponentName,
-    runbook::{BUILT_IN_GUARDS, RunbookPreconditionSpec, RunbookRule},
+    runbook::{BUILT_IN_GUARDS, RunbookPrecondition, RunbookPreconditionSpec},
     schema,
     yaml::{SourcePosition, YamlContent, YamlEntry, YamlNode},
 };
@@ -24,7 +25,7 @@ pub(super) fn read(
     inputs: &BTreeSet<String>,
     uses: &mut CrossFileReferences,
     faults: &mut DiagnosticSink<'_>,
-) -> Vec<RunbookRule> {
+) -> Vec<RunbookPrecondition> {
     let Some(entry) = entry else { return Vec::new() };
     let of_target = entry.key == "target";
     let YamlContent::List(items) = &entry.node.content else {
@@ -46,7 +47,7 @@ fn read_rule(
     names: &NamesInScope,
     uses: &mut CrossFileReferences,
     faults: &mut DiagnosticSink<'_>,
-) -> Option<RunbookRule> {
+) -> Option<RunbookPrecondition> {
     let schema = schema::rule_types();
     let strings = YamlStringMode::Templates { names, uses };
     let read = SchemaValidator { root: schema, strings, faults }.read(node, schema, "a rule", node.at);
@@ -73,7 +74,7 @@ fn read_rule(
     if let Some(guard) = &file.guard {
         check_guard(guard, at("guard"), faults);
     }
-    Some(RunbookRule {
+    Some(RunbookPrecondition {
         expect: expect.source().to_owned(),
         because: file.because,
         guard: file.guard,

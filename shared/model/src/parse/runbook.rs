@@ -159,8 +159,8 @@ fn check_input(entry: &YamlEntry, decoded: &Value, uses: &mut CrossFileReference
     }
 }
 
-/// Parses `ready.inputs`: the input values used by the periodic check of whether the runbook could run. Returns them in
-/// command-line form.
+/// Parses `ready.inputs`. Baton periodically checks whether the runbook could run, and uses these values as its inputs.
+/// Returns them as they would be typed on the command line.
 fn read_ready(
     root: &YamlNode,
     file: &RunbookFile,

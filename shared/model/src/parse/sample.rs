@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// The parsing rules that differ between the `samples` and `alike` sections of a group file.
-pub(super) struct GroupSectionSyntax {
+pub(super) struct SampleSectionSyntax {
     /// The section's key in the group file.
     key: &'static str,
     /// The noun that error messages use for one entry of the section: "sample" or "comparison".
@@ -35,7 +35,7 @@ pub(super) struct GroupSectionSyntax {
     permits: fn(&str) -> Result<(), (String, &'static str)>,
 }
 
-pub(super) const SAMPLES: GroupSectionSyntax = GroupSectionSyntax {
+pub(super) const SAMPLES: SampleSectionSyntax = SampleSectionSyntax {
     key: "samples",
     noun: "sample",
     types: schema::sample_types,
@@ -51,7 +51,7 @@ pub(super) const SAMPLES: GroupSectionSyntax = GroupSectionSyntax {
     },
 };
 
-pub(super) const COMPARISONS: GroupSectionSyntax = GroupSectionSyntax {
+pub(super) const COMPARISONS: SampleSectionSyntax = SampleSectionSyntax {
     key: "alike",
     noun: "comparison",
     types: schema::comparison_types,
@@ -69,7 +69,7 @@ pub(super) const COMPARISONS: GroupSectionSyntax = GroupSectionSyntax {
 
 /// Parses `section`, the node under the `samples` or `alike` key.
 pub(super) fn read(
-    kind: &GroupSectionSyntax,
+    kind: &SampleSectionSyntax,
     section: &YamlNode,
     root: &YamlNode,
     uses: &mut CrossFileReferences,
@@ -99,7 +99,7 @@ pub(super) fn read(
 }
 
 fn read_entry(
-    kind: &GroupSectionSyntax,
+    kind: &SampleSectionSyntax,
     entry: &YamlEntry,
     root: &YamlNode,
     uses: &mut CrossFileReferences,
@@ -267,7 +267,7 @@ pub(super) fn reject_old_and_new(node: &YamlNode, faults: &mut DiagnosticSink<'_
 /// Counts the hosts on which a `samples` or `alike` entry runs. Reports an error if the entry names an undefined host
 /// role.
 fn count_hosts(
-    kind: &GroupSectionSyntax,
+    kind: &SampleSectionSyntax,
     entry: &YamlEntry,
     root: &YamlNode,
     faults: &mut DiagnosticSink<'_>,

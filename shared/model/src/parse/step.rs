@@ -10,7 +10,7 @@ use naming::default_name;
 
 use super::{
     DiagnosticSink,
-    expectation::ActionResultVariables,
+    expectation::HostExpressionVariables,
     names::{CrossFileReferences, NamesInScope, YamlStringMode, report_syntax_error},
     schema_check::SchemaValidator,
 };
@@ -20,8 +20,8 @@ use crate::{
     expression::{Expression, StringTemplate},
     plan::{RetryPolicy, StepFailurePolicy, UnreachableHostPolicy},
     runbook::{
-        ActionDefinition, PrecheckTiming, RETRY_DELAY, RearmFailoverParams, RetrySpec, RoleDetachedParams,
-        RoleRejoinedParams, RoleTransferParams, StepDefinition, StepOperationDefinition,
+        ActionDefinition, MarkMemberDetachedParams, MarkMemberRejoinedParams, PrecheckTiming, RETRY_DELAY,
+        RearmFailoverParams, RetrySpec, RoleTransferParams, StepDefinition, StepOperationDefinition,
     },
     schema,
     time::TimeSpan,
@@ -52,7 +52,7 @@ const NON_ACTION_STEPS: &[&str] = &[
 pub(super) const UNREACHABLE: &str = "coordinators.unreachable";
 /// The YAML keys of a step that this module parses by hand. All other keys are deserialized into [`StepOptions`].
 const OWN_KEYS: &[&str] = &["name", "on", "when", "for", "undo", "refuse", "overwrites_data", "saved_to"];
-/// Actions allowed in prechecks in addition to those documented as read-only.
+/// Actions that a precheck may use although they are not marked as read-only.
 const PRECHECK_ACTIONS: &[&str] = &["slony.caught_up", "slony.verify"];
 struct StepParser<'a, 'f> {
     names: NamesInScope,
@@ -195,12 +195,12 @@ impl StepParser<'_, '_> {
                 StepOperationDefinition::Transfer { detach_old: transfer.detach_old, because: transfer.because }
             }
             "role.rejoined" => {
-                let rejoined: Option<RoleRejoinedParams> = self.try_decode(first, schema::rejoined_types());
+                let rejoined: Option<MarkMemberRejoinedParams> = self.try_decode(first, schema::rejoined_types());
                 let member = rejoined.map(|rejoined| rejoined.member).unwrap_or_default();
                 StepOperationDefinition::Rejoined { member: self.expand_member_input(member) }
             }
             "role.detached" => {
-                let detached: Option<RoleDetachedParams> = self.try_decode(first, schema::detached_types());
+                let detached: Option<MarkMemberDetachedParams> = self.try_decode(first, schema::detached_types());
                 let (member, because) =
                     detached.map(|detached| (detached.member, detached.because)).unwrap_or_default();
                 StepOperationDefinition::Detached { member: self.expand_member_input(member), because }
@@ -246,7 +246,8 @@ impl StepParser<'_, '_> {
         let before = self.faults.list.len();
         let params = schema.map_or(Value::Null, |schema| self.params(entry, schema));
         self.explain_misplaced_keys(entry, before);
-        if let (Some(expect), Some(over)) = (entry.node.get("expect"), ActionResultVariables::for_action(&entry.key)) {
+        if let (Some(expect), Some(over)) = (entry.node.get("expect"), HostExpressionVariables::for_action(&entry.key))
+        {
             over.check(expect, "expect", self.faults);
         }
         // Validate the parameters fully only if all their values are known now. Templates are resolved later, and so

@@ -40,8 +40,9 @@ impl ExecutionPlan {
         let detaches_old = |step: &PlanStep| matches!(step.work, StepOperation::Transfer { detach_old: true, .. });
         match self.kind {
             RunbookKind::Forced => !self.verifies_no_loss(),
-            // The built-in `adopt` runbook records a change of primary that was made outside Baton. It detaches the old
-            // primary if that member was unreachable, and in that case writes may have been lost.
+            // The built-in `adopt` runbook records a change of primary that was made outside Baton. If the old primary
+            // was unreachable, writes may have been lost. The plan shows this by marking the old primary as detached
+            // (no longer a valid standby).
             RunbookKind::Planned => self.runbook.as_str() == ADOPT && self.steps().any(detaches_old),
             RunbookKind::Maintenance => false,
         }
@@ -74,8 +75,8 @@ impl ExecutionPlan {
             |task: &PlannedTask| task.action == "mssql.ag.resume" && self.transfer_stage().is_some() && rejoins(task);
         let tasks =
             step.tasks().iter().filter(|task| step.overwrite.is_some() || overwrites_data(task) || discards(task));
-        // A shared host, which belongs to no member, loses data only if the step declares `overwrites_data`. Built-in
-        // actions on a shared host modify a remote server, not the host itself.
+        // A shared host belongs to no member. Count its data as overwritten only if the step declares
+        // `overwrites_data`. A built-in action on such a host changes a remote server, not the host itself.
         let shared =
             |task: &PlannedTask| step.overwrite.is_some().then(|| OverwrittenDataOwner::SharedHost(task.host.clone()));
         tasks

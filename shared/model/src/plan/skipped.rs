@@ -18,8 +18,9 @@ pub struct SkippedHostTasks {
     /// The member that the host belongs to, or `None` for a shared host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member: Option<MemberName>,
-    /// The tasks to run when the host is reachable again, in execution order. The list also includes later tasks that
-    /// the host did run. Otherwise, replaying a skipped service stop would leave the service stopped.
+    /// The tasks to run when the host is reachable again, in execution order. Besides the skipped tasks, this includes
+    /// later tasks that the host did run. For example, a skipped service stop must be followed by the later start, or
+    /// the service would stay down.
     pub tasks: Vec<SkippedTask>,
 }
 

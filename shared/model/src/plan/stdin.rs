@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stdin_is_grouped_by_text_with_passwords_masked() {
+    fn plan_shows_identical_stdin_once_with_passwords_masked() {
         let task = |host: &str, stdin: Value| PlannedTask {
             host: host.parse().expect("a name"),
             action: "exec.run".to_owned(),

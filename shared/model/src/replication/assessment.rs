@@ -68,7 +68,7 @@ pub enum StandbyProblem {
     /// The standby's replication state is unknown: it has not been sampled yet, its agent is too old, or a policy
     /// forbids the query.
     NotSampled,
-    /// Disconnected since the primary last responded, possibly because the primary failed.
+    /// The standby disconnected after the primary's last response. The cause may be that the primary failed.
     Disconnected,
     Lagging,
     /// Replication stopped while the primary was still up, so the standby lacks later writes.
@@ -188,8 +188,8 @@ impl<'a> ReplicationAssessor<'a> {
         let age = latest.map(|latest| self.now.since(latest.seen));
         match (host.failure, latest) {
             (Some(fault), _) => {
-                // On a server with many databases, the result of a built-in replication status query can exceed the
-                // size limit and be discarded. That does not mean that replication has a problem.
+                // Do not treat an oversized result of a built-in status query as a replication problem. On a server
+                // with many databases, the result can exceed the size limit and be discarded.
                 let is_too_large = fault.code == error_code::SAMPLE_DISCARDED
                     && !matches!(self.sample.source, ReplicationStatusSource::Expressions(_));
                 let problem = if fault.is_refusal() || fault.is_unsupported() || is_too_large {
@@ -326,8 +326,8 @@ impl<'a> ReplicationAssessor<'a> {
             (_, ReplicationState::Paused) => return reported(StandbyProblem::Paused, "replication is paused"),
             (ReplicationRole::Standby, ReplicationState::Replicating | ReplicationState::Disconnected) => {}
         }
-        // A replay delay makes only a PostgreSQL standby not ready. SQL Server log shipping is always delayed, and the
-        // server enforces its own limit on the delay.
+        // A delayed standby counts as not ready only with PostgreSQL. SQL Server log shipping is always delayed, and
+        // the server enforces its own limit on the delay.
         if status.mode == Some(ReplicationMode::Delayed) && self.sample.source == &ReplicationStatusSource::PostgreSql {
             return reported(StandbyProblem::Delayed, "it is a delayed standby");
         }

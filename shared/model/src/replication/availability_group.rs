@@ -69,7 +69,8 @@ impl AvailabilityGroupReplicaState {
         self.availability_mode.as_deref().map(|mode| mode != "SYNCHRONOUS_COMMIT")
     }
 
-    /// Whether a failover suspended a database whose transaction log extends past the new primary's fork point.
+    /// Whether this replica has diverged from the new primary. It has if a failover suspended one of its databases, and
+    /// that database's log extends past the primary's recovery fork point.
     fn has_diverged_from(&self, primary: &Self) -> bool {
         self.suspended().any(|copy| {
             let fork_point = primary.local_copy(&copy.name).and_then(|original| original.recovery_lsn);

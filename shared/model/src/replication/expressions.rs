@@ -22,7 +22,8 @@ pub struct ReplicationStatusExpressions {
     objects: Option<Expression>,
 }
 
-/// Builds the variables for a sample's expressions: the result's fields, plus `lines` and `fields` for command output.
+/// Builds the variables that a sample's expressions can read. Each field of the query result is a variable. Command
+/// output also provides `lines` (its non-empty lines) and `fields` (its `key: value` pairs).
 pub fn output_scope(data: &Value) -> ExpressionScope {
     let mut scope: ExpressionScope = data.as_object().cloned().unwrap_or_default().into_iter().collect();
     if let Some(output) = data.get("output").and_then(Value::as_str) {
@@ -100,8 +101,8 @@ impl ReplicationStatusExpressions {
             Err(_) if state == ReplicationState::Broken => None,
             lag => lag?,
         };
-        // Servers commonly report null for lag and position while disconnected. If either expression is configured and
-        // neither yields a value, the standby counts as disconnected.
+        // Treat the standby as disconnected if a `lag` or `position` expression is configured, but neither returns a
+        // value. Servers commonly report null for both while disconnected.
         let is_measured = self.lag.is_some() || self.position.is_some();
         let (state, reason) = match (state, lag, position) {
             (ReplicationState::Replicating, None, None) if is_measured => {

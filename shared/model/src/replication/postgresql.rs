@@ -13,11 +13,11 @@ use crate::{
 };
 
 const WAL_PAGE_BYTES: u64 = 8192;
-/// If the primary's flush LSN is on a WAL page boundary, it may be in the middle of a record, which a standby cannot
-/// replay yet. In that case a standby may be this many bytes behind and still count as caught up.
+/// How many bytes a standby may be behind and still count as caught up, if the primary's flush LSN is on a WAL page
+/// boundary. Such an LSN may be in the middle of a record, which the standby cannot replay yet.
 const PARTIAL_RECORD_BYTES: u64 = 64 * 1024;
-/// The JSON key in a stored `pg.synchronous` result that records when Baton noticed that synchronous replication was no
-/// longer in effect.
+/// The JSON key that Baton adds to a stored `pg.synchronous` result when it notices that synchronous replication is
+/// off. Its value is the time when that was noticed.
 const VOIDED_KEY: &str = "voided_ms";
 
 #[derive(Deserialize)]
@@ -215,11 +215,11 @@ fn valid_proof(fact: &Value) -> Option<SynchronousReplicationProof> {
         .filter(|proof| proof.role.is_none() && !proof.standbys.is_empty())
 }
 
-/// Invalidates a stored proof of synchronous replication if the `pg.state` result `data` from `host` contradicts it.
-/// Returns whether the proof was invalidated.
+/// Invalidates `fact`, a stored proof that replication is synchronous, if the host's current status contradicts it.
+/// `data` is the `pg.state` result from `host`. Returns whether the proof was invalidated.
 ///
-/// The proof is marked invalid by adding a `role` field, which agents and runbooks of every Baton release reject. It is
-/// not deleted, because older runbooks would then fall back to another stored result.
+/// This adds a `role` field to the proof, because agents and runbooks of every Baton release reject a proof with that
+/// field. The proof is not deleted, because older runbooks would then fall back to another stored result.
 pub fn void_contradicted_proof(fact: &mut Value, host: &HostName, data: &Value, seen: Moment) -> bool {
     let Some((proof, server)) = valid_proof(fact).zip(PgServerState::parse(data)) else { return false };
     let is_same_primary = server.role == "primary"
@@ -236,8 +236,8 @@ pub fn void_contradicted_proof(fact: &mut Value, host: &HostName, data: &Value, 
     let is_contradicted = is_same_primary && is_newer && !holds;
     if is_contradicted {
         fact["role"] = "primary".into();
-        // Recording the invalidation time raises an alert that synchronous replication was turned off. Skip the alert
-        // if the timeline changed, because the cause is then a promotion and not a changed setting.
+        // Record when the proof became invalid. This raises an alert that synchronous replication was turned off. Skip
+        // that if the timeline changed, because the cause is then a promotion and not a changed setting.
         if server.timeline == proof.timeline {
             fact[VOIDED_KEY] = seen.0.into();
         }
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn sync_replication_proof_is_invalidated_when_standby_becomes_optional() {
+    fn sync_replication_proof_is_invalidated_when_commits_stop_waiting_for_standby() {
         let host = HostName::new("pg1").expect("a name");
         for (data, is_voided) in [
             (primary(r#"2 ("pg2", "pg3")"#, json!({})), false),

@@ -19,14 +19,15 @@ pub struct ReplicationProgress {
     /// The standby has not been seen replicating since this time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub interrupted_since: Option<Moment>,
-    /// The time at which the primary was seen at the log positions in `awaited_positions`.
+    /// When the primary reported the log positions that the standby has yet to reach (`awaited_positions`).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub behind_since: Option<Moment>,
     /// Positions of the primary that the standby has not reached yet.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub awaited_positions: BTreeMap<String, u64>,
-    /// How long the standby took to reach the previous set of `awaited_positions`. Without this value, the lag of a
-    /// standby that is always behind would keep resetting to zero.
+    /// How long the standby took to reach the previous `awaited_positions`. These are replaced with the primary's newer
+    /// positions whenever the standby reaches them. Without this value, the lag would drop to zero each time, even if
+    /// the standby never catches up.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub previous_lag: Option<TimeSpan>,
 }

@@ -71,7 +71,7 @@ impl ReplicationStatusSource {
         }
     }
 
-    /// Why commits on this primary are blocked by a missing synchronous standby.
+    /// If commits on this primary are blocked by a missing synchronous standby, returns the explanation.
     pub(super) fn blocked_commits(&self, data: &Value) -> Option<String> {
         matches!(self, Self::PostgreSql).then(|| postgresql::blocked_commits(data)).flatten()
     }

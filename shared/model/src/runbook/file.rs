@@ -77,7 +77,8 @@ enum DefaultStepFailurePolicy {
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "RunbookReady")]
 pub(crate) struct RunbookReadinessSettings {
-    /// Inputs by name. If a required one is missing here, the runbook is not checked.
+    /// The input values to use when Baton checks whether the runbook could run, by name. If a required input is missing
+    /// here, the runbook is not checked.
     #[serde(default)]
     pub(crate) inputs: BTreeMap<String, Value>,
 }
@@ -106,18 +107,18 @@ pub(crate) struct StepOptions {
     /// Later steps see the result under this name.
     #[serde(default)]
     pub(crate) register: Option<String>,
-    /// Stores the result in the group as `facts.NAME`.
+    /// Stores the step's result in the group's state under this name. Later runs read it as `facts.NAME`.
     #[serde(default)]
     pub(crate) keep: Option<String>,
     /// The maintenance window in which this step must start.
     #[serde(default)]
     pub(crate) window: Option<String>,
-    /// The name by which an operator can override the step for one run. Only valid with `coordinators.unreachable` or
-    /// `refuse`.
+    /// A name for this safety check, with which an operator can override it for one run. Only valid on a
+    /// `coordinators.unreachable` step, or on a precheck that has `refuse`.
     #[serde(default)]
     pub(crate) guard: Option<String>,
-    /// `later` excludes the precheck from readiness checks, because it only passes when the runbook is actually needed.
-    /// Default: `now`.
+    /// When this precheck is expected to pass. Use `later` if it passes only when the runbook is needed, for example
+    /// during an outage. Periodic readiness checks then skip it. Default: `now`.
     #[serde(default)]
     pub(crate) holds: Option<PrecheckTiming>,
     /// The step depends on changes made by earlier steps, so the run may start even if this step's dry run fails.
@@ -178,8 +179,8 @@ pub(crate) struct RunbookPreconditionSpec {
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct RoleTransferParams {
-    /// Marks the old primary as detached, so it must rejoin before the next role transfer. Default: true for forced
-    /// runbooks.
+    /// Marks the old primary as detached (no longer a valid standby), so it must rejoin before the next role transfer.
+    /// Default: true for forced runbooks.
     #[serde(default)]
     pub(crate) detach_old: Option<bool>,
     /// The reason for detaching the old primary, shown until it rejoins.
@@ -190,7 +191,7 @@ pub(crate) struct RoleTransferParams {
 /// Parameters of `role.rejoined`.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct RoleRejoinedParams {
+pub(crate) struct MarkMemberRejoinedParams {
     /// The member that is a healthy standby again.
     pub(crate) member: String,
 }
@@ -198,8 +199,8 @@ pub(crate) struct RoleRejoinedParams {
 /// Parameters of `role.detached`.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct RoleDetachedParams {
-    /// The member to mark as detached until it rejoins.
+pub(crate) struct MarkMemberDetachedParams {
+    /// The member to mark as detached (no longer a valid standby) until it rejoins.
     pub(crate) member: String,
     /// The reason, shown until the member rejoins.
     pub(crate) because: String,
@@ -214,7 +215,8 @@ pub(crate) struct RearmFailoverParams {}
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct UnreachableCheckParams {
-    /// The HOST:PORT endpoints to try, evaluated for each host of `on` if given.
+    /// The HOST:PORT endpoints to try. If the step has an `on` key, the list is evaluated once for each host that `on`
+    /// selects.
     #[schemars(length(min = 1))]
     pub tcp: Vec<String>,
     /// The minimum number of coordinators that must have tried to connect.

@@ -39,7 +39,8 @@ pub enum RunbookInputType {
     List,
     /// One of `choices`.
     Choice,
-    /// The name of a group member. In expressions it has the same fields as `old`.
+    /// The name of a group member. In expressions, the input is an object with the same fields as `old` (the old
+    /// primary).
     Member,
 }
 

@@ -33,7 +33,7 @@ pub struct GroupView {
     pub primary_since: Moment,
     pub revision: u64,
     pub members: Vec<MemberView>,
-    /// Hosts that belong to no member, by shared role.
+    /// Hosts that the whole group shares and that belong to no single member, by host role.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub roles: BTreeMap<HostRole, Vec<HostView>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -46,30 +46,31 @@ pub struct GroupView {
     pub rollback: Option<RollbackRecord>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub skipped_hosts: Vec<SkippedHostView>,
-    /// The time at which monitoring showed that synchronous replication was off, although a run had enabled it.
+    /// When monitoring found synchronous replication turned off after a run had turned it on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub synchronous_off_since: Option<Moment>,
     pub runbooks: Vec<RunbookView>,
-    /// Restrictions on role transfers, such as a detached member or an unreviewed failover. Empty for a healthy group.
+    /// Conditions that restrict a switchover or failover, such as an old primary that has not rejoined or a failover
+    /// that no operator has reviewed. Empty for a healthy group.
     pub limits: Vec<String>,
-    /// Problems that do not block a switchover or failover. Examples are outdated replication status, or an automatic
-    /// failover that has no fencing or could not run.
+    /// Problems that do not block a switchover or failover. For example, the replication status is outdated, automatic
+    /// failover has no fencing, or automatic failover could not run.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
     /// Components that must run only on the primary but are running on another member (split brain). This is the
     /// group's most severe problem.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub dual_active: Vec<String>,
-    /// Set if two consecutive replication status checks show a second primary, or a change of primary made outside
-    /// Baton.
+    /// Set if there is a second primary, or if the primary was changed outside Baton. Two consecutive replication
+    /// checks must show this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub drift: Option<RoleDriftView>,
-    /// The time of the coordinator cluster's disaster recovery, if no operator has confirmed this group's primary since
-    /// then. The group is blocked until an operator does.
+    pub drift: Option<UnexpectedPrimaryView>,
+    /// When the coordinator cluster went through disaster recovery. The group is then blocked until an operator
+    /// confirms which member is primary, which clears this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unsettled: Option<Moment>,
-    /// Set if a host reports evidence that the coordinators' record of the group is outdated. The group's primary then
-    /// counts as unconfirmed.
+    /// Evidence from a host that the coordinators' record of this group is outdated. While this is set, the recorded
+    /// primary is treated as unconfirmed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disputed: Option<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -111,7 +112,7 @@ pub struct GroupView {
 }
 
 impl GroupView {
-    /// All distinct hosts of the group, including those with shared roles.
+    /// Returns each host of the group once, including shared hosts that belong to no member.
     pub fn hosts(&self) -> BTreeMap<&HostName, &HostView> {
         let of_members = self.members.iter().flat_map(|member| &member.hosts);
         of_members.chain(self.roles.values().flatten()).map(|host| (&host.name, host)).collect()
@@ -137,11 +138,11 @@ pub struct ScheduledRunView {
 
 /// A member other than the recorded primary reports that it is primary.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RoleDriftView {
+pub struct UnexpectedPrimaryView {
     pub member: MemberName,
     pub since: Moment,
-    /// Whether the recorded primary also reports the primary role, or it is unknown which of the two members has newer
-    /// data.
+    /// Whether it is unclear which member is the real primary. Either both members claim to be primary, or it is
+    /// unknown which has newer data.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub both: bool,
     /// A description of the role that each member reports for itself.
@@ -167,14 +168,14 @@ pub struct ComponentView {
     pub at: Option<Moment>,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub what: String,
-    /// Why no alert is raised if the component is down.
+    /// Why the component is expected to be down, if it is. No alert is raised for it in that case.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub expected_down: Option<ExpectedDownReason>,
+    pub expected_down: Option<ExpectedDowntimeReason>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum ExpectedDownReason {
+pub enum ExpectedDowntimeReason {
     /// The component's `alert_when` condition in the group file is false.
     Configured,
     /// The run in progress has stopped the component, or has not started it yet.
@@ -205,8 +206,8 @@ pub struct SkippedHostView {
 pub struct LeaseView {
     pub lasts: TimeSpan,
     pub stop_within: TimeSpan,
-    /// The remaining lease time of each host of the primary, as last reported by its agent. `None` if the host has no
-    /// lease or is unreachable.
+    /// The time left on the lease of each host in the primary member, as last reported by the host's agent. `None` if
+    /// the host has no lease or is unreachable.
     pub holders: BTreeMap<HostName, Option<TimeSpan>>,
 }
 
@@ -229,7 +230,7 @@ pub struct AutoFailoverView {
     /// Components whose failure triggers automatic failover.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub watches: Vec<ComponentName>,
-    /// The subset of the components in `watches` where a single failure is enough to trigger a failover.
+    /// The components in `watches` that trigger a failover on their own, without any other component failing.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub watches_any: Vec<ComponentName>,
 }
@@ -290,9 +291,9 @@ pub struct RunbookView {
     /// The names of the runbook inputs that have no default value.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub asks: Vec<String>,
-    /// The last successful role transfer with this runbook, if still in the history.
+    /// The last run of this runbook that transferred the primary role successfully, if it is still in the run history.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub practised: Option<LastTransferView>,
+    pub practised: Option<LastPrimaryChangeView>,
     /// Whether the runbook could run now; `None` if not checked yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ready: Option<RunbookReadinessView>,
@@ -300,7 +301,7 @@ pub struct RunbookView {
 
 /// A run that transferred the primary role successfully.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LastTransferView {
+pub struct LastPrimaryChangeView {
     pub run: RunId,
     /// When the run finished.
     pub at: Moment,
@@ -317,8 +318,8 @@ pub struct RunbookReadinessView {
     pub readiness: RunbookReadiness,
     /// When the result of the runbook's readiness check last changed.
     pub since: Moment,
-    /// Prechecks that the periodic runbook readiness check skips, because they pass only during an outage or need an
-    /// operator's confirmation.
+    /// The prechecks that were skipped when checking whether the runbook could run now. They pass only during an
+    /// outage, or they need an operator's confirmation.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub left_out: Vec<String>,
 }
@@ -329,7 +330,7 @@ pub struct MemberView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub site: Option<String>,
     pub primary: bool,
-    /// One of: standby, primary, detached, lost.
+    /// One of: standby, primary, detached (must rejoin replication), lost (declared permanently gone by an operator).
     pub standing: String,
     /// Why the member is detached or lost, as stated by the runbook step or the operator.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -343,12 +344,12 @@ pub struct MemberView {
     /// The command that rejoins the member, if one of the group's runbooks can.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub way_back: Option<String>,
-    /// Whether the runbook that rejoins this member also makes it primary. If so, the suggested command only shows the
-    /// plan and does not start a run.
+    /// Whether the command in `way_back` uses a runbook that also makes this member primary. If so, the command only
+    /// shows the plan and does not start a run.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub way_back_moves: bool,
-    /// Whether the member is recorded as detached although its hosts replicate from the primary. This happens when it
-    /// was rejoined outside Baton.
+    /// Whether the member replicates from the primary although Baton has it recorded as detached from replication. This
+    /// happens if it was rejoined outside Baton.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub follows: bool,
     /// The member's replication status, or `None` if the group does not monitor its replication.
@@ -357,8 +358,8 @@ pub struct MemberView {
     pub hosts: Vec<HostView>,
 }
 
-/// The configuration differences between a host and the corresponding host of the primary, for one comparison in the
-/// group file.
+/// The configuration differences between a host and its counterpart in the primary member. The group file lists what to
+/// compare, and each item gets its own view.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigDriftView {
     /// The comparison's name in the group file.

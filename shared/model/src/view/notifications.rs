@@ -18,12 +18,12 @@ pub struct NotificationsView {
     pub applied: ChangeAuthor,
     pub channels: Vec<NotificationChannelView>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub alive: Option<MonitorHeartbeatView>,
+    pub alive: Option<ExternalMonitorHeartbeatView>,
 }
 
 /// The status of the heartbeat sent to an external monitor.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct MonitorHeartbeatView {
+pub struct ExternalMonitorHeartbeatView {
     /// When this leader last sent a heartbeat.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at: Option<Moment>,
@@ -77,7 +77,7 @@ pub struct NotificationTestResultView {
 
 /// The result of applying a notifications file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AppliedNotifications {
+pub struct AppliedNotificationConfig {
     /// One of: created, changed, unchanged.
     pub change: String,
     pub revision: u64,

@@ -26,7 +26,7 @@ pub struct GroupQuarterlyStats {
     pub runs: usize,
     /// The number of runs that did not succeed.
     pub failed: usize,
-    /// The number of role transfers; `forced` counts the failovers among them.
+    /// The number of primary role transfers, including failovers.
     pub moves: usize,
     pub forced: usize,
     /// The number of role transfers that were drills.
@@ -37,8 +37,8 @@ pub struct GroupQuarterlyStats {
     pub longest_outage: Option<LongestOutage>,
     /// The number of role transfers whose downtime was not measured.
     pub unmeasured: usize,
-    /// The largest possible data loss of any one role transfer, as a duration. `None` if there was no transfer, or if
-    /// the loss of at least one transfer is unknown.
+    /// The worst-case data loss of a single role transfer, measured in time. `None` if there was no transfer, or if the
+    /// loss of any transfer is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub worst_loss: Option<TimeSpan>,
     /// When the next drill is due, if the objective sets a drill interval.

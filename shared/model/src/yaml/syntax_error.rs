@@ -136,8 +136,8 @@ fn find_second_colon(line: &str) -> Option<usize> {
 
 /// Whether the YAML parser failed at a colon inside a value, as in `expect: output.contains('Running: Yes')`.
 ///
-/// Inside `{ }`, this is true only if the value has an unclosed quote. Otherwise the more likely cause is a missing
-/// comma before the next key.
+/// Inside `{ }`, returns true only if a quote is still open at the colon. Without an open quote, the more likely
+/// mistake is a missing comma between two entries.
 fn is_colon_in_value(line: &str, column: usize, info: &str) -> bool {
     let before: String = line.chars().take(column.saturating_sub(1)).collect();
     let Some((_, value)) = before.rsplit_once(": ") else { return false };

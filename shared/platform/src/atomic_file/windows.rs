@@ -28,8 +28,8 @@ pub fn version(found: &Metadata) -> FileVersion {
     (found.creation_time(), found.file_size(), found.last_write_time().cast_signed(), 0)
 }
 
-/// Sets the ACL of a new file. The ACL is owner-only if the requested mode is, and is copied from the replaced file
-/// `old` if no mode is given. An error names the step that failed.
+/// Sets the ACL of a new file. If the requested mode is owner-only, such as 0600, the file is made private. If no mode
+/// is requested, the ACL is copied from `old`, the file being replaced. An error names the step that failed.
 pub fn apply_permissions(
     (_, new): (&File, &Path),
     options: &AtomicWriteOptions,

@@ -214,8 +214,8 @@ impl CertificateAuthority {
         Ok(IssuedCertificate::new(identity, self.certificate_pem.clone(), certificate_pem, None))
     }
 
-    /// Issues the single-use certificate inside an enrollment invitation. The coordinator addresses are embedded in the
-    /// certificate, so that a truncated or altered token is detected.
+    /// Issues the single-use certificate for an invitation token. The certificate also contains the coordinator
+    /// addresses, so that the host can detect a token whose address list was cut short or altered.
     pub(super) fn issue_invitation(
         &self,
         invitee: &Identity,
@@ -321,8 +321,8 @@ fn validity_period(validity: Duration, clock: &dyn Clock) -> Result<(i64, i64), 
     Ok(((now - CLOCK_SKEW_MAX.as_secs() as i64).max(0), now + validity.as_secs() as i64))
 }
 
-/// Sets the certificate's validity period. The times are computed as offsets from 1970, which avoids a direct
-/// dependency on the crate that defines rcgen's time type.
+/// Sets the certificate's validity period. Each time is built by adding seconds to 1970-01-01, so that this crate need
+/// not depend on the date library that rcgen uses.
 fn set_period(params: &mut CertificateParams, (not_before, not_after): (i64, i64)) {
     let epoch = rcgen::date_time_ymd(1970, 1, 1);
     params.not_before = epoch + Duration::from_secs(not_before.unsigned_abs());

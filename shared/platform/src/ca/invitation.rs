@@ -57,7 +57,8 @@ impl EnrollmentInvitation {
         // Check that the token's certificate is signed by its CA and matches its private key.
         TlsMaterial::of(&credentials).map_err(|_| invalid(CORRUPTED_REASON))?;
         let own = credentials.chain()?;
-        // Read the coordinator list that is signed into the certificate. Invitations from earlier versions have none.
+        // The certificate contains a signed copy of the coordinator list, which must match the list in the token.
+        // Invitations from earlier Baton versions have no such copy.
         let signed = own.first().and_then(|own| identity::description(own));
         if signed.is_some_and(|signed| signed != coordinators) {
             return Err(invalid(CORRUPTED_REASON));

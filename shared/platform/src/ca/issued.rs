@@ -73,9 +73,9 @@ impl IssuedCertificate {
         self.install(directory, is_new.then_some(0o600))
     }
 
-    /// Installs the certificate and key in an order that leaves a usable pair after a crash: first the new key under a
-    /// temporary name, then the certificate, and finally the key under its real name. If `key_mode` is `None`, the key
-    /// file keeps its mode.
+    /// Installs the certificate and key so that a crash at any point leaves a matching pair. Writes the new key to a
+    /// temporary file, then the certificate, then the key to its real file. If `key_mode` is `None`, the key file keeps
+    /// its mode.
     fn install(&self, directory: &Path, key_mode: Option<u32>) -> Result<(), CaError> {
         let (key_path, next) = (directory.join(KEY_FILE), directory.join(NEXT_KEY_FILE));
         let is_ours = || certificate_matches_key(self.certificate_pem.as_bytes(), &key_path);

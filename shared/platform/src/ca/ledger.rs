@@ -1,7 +1,9 @@
-//! The CA's ledger, `issued.jsonl`: one line for each invitation token and for each certificate signed on request.
+//! The CA's ledger, `issued.jsonl`. It has one line for each invitation token that the CA created, and one for each
+//! certificate request that it signed.
 //!
-//! The ledger ensures that an invitation is used for only one key, even across a crash. Each line is therefore synced
-//! to disk before its invitation or certificate is handed out. Only one process has the file open at a time.
+//! The ledger ensures that an invitation can be used to certify only one key. To keep this true after a crash, each
+//! line is synced to disk before the invitation or certificate is handed out. Only one process has the file open at a
+//! time.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -25,7 +27,7 @@ struct CaLedgerEntry {
     /// The serial number of the invitation's certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     invitation: Option<String>,
-    /// The public key that the CA signed. `None` if this entry records a new invitation.
+    /// The public key in the issued certificate. `None` if this entry records a new invitation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     key: Option<String>,
 }
@@ -57,7 +59,8 @@ impl CaLedger {
             file.write_all(b"\n").map_err(fail("write"))?;
         }
         let mut invitations = BTreeMap::new();
-        // Skip ledger lines that a crash cut short. The invitation or certificate of such a line was never handed out.
+        // Skip lines that a crash left incomplete. This is safe, because an invitation or certificate is handed out
+        // only after its line is complete.
         for line in text.lines().filter(|line| line.ends_with('}')) {
             let line: CaLedgerEntry = serde_json::from_str(line)
                 .map_err(|error| CaError::Unusable { path: path.clone(), reason: error.to_string() })?;
@@ -74,8 +77,8 @@ impl CaLedger {
         self.invitations.get(invitation).map(Option::as_deref)
     }
 
-    /// Durably appends an entry before it takes effect. `key` is the public key being signed, or `None` for a new
-    /// invitation.
+    /// Appends an entry and syncs it to disk. Call this before handing out the invitation or certificate. `key` is the
+    /// certificate's public key, or `None` for a new invitation.
     pub(super) fn record(
         &mut self,
         identity: &Identity,
@@ -102,7 +105,7 @@ mod tests {
 
     #[cfg(unix)]
     #[test]
-    fn ca_ledger_file_created_by_root_gets_directory_owner() {
+    fn ca_ledger_created_by_root_belongs_to_directory_owner() {
         use std::os::unix::fs::{MetadataExt as _, chown};
         const NOBODY: u32 = 65_534;
         let directory = tempfile::tempdir().unwrap();

@@ -1,9 +1,8 @@
-//! The requester's side of a certificate request, which is authenticated by a current certificate or an invitation
-//! token.
+//! Builds a certificate request on the host that needs the certificate, and checks the response.
 //!
-//! The new private key is generated locally and never leaves this host. The request is signed with the current key, and
-//! the returned certificate must match the new key. A coordinator that relays the request can therefore delay it, but
-//! not alter it.
+//! The new private key is generated locally and never leaves this host. The request is signed with the key of the
+//! host's current certificate or invitation token. The returned certificate must match the new key. A coordinator that
+//! relays the request can therefore delay it, but not alter it.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -24,8 +23,8 @@ pub(super) fn signing_payload(request: &[u8]) -> Vec<u8> {
     [&b"baton certificate request\0"[..], request].concat()
 }
 
-/// Deletes the key of an unfinished certificate renewal if it was created before `unix_s_min`. A host usually gets a
-/// new invitation because its key was stolen, and this pending key may have been stolen too.
+/// Deletes the key left by an unfinished certificate renewal, if that key is older than `unix_s_min`. The key is not
+/// reused, because a host usually enrolls again after its key was stolen, and the thief may have this key too.
 pub(crate) fn discard_stale_pending_key(directory: &Path, unix_s_min: i64) -> Result<(), CaError> {
     let (next, fail) = (directory.join(NEXT_KEY_FILE), |verb, path| move |source| CaError::File { verb, path, source });
     let made = match next.metadata().and_then(|metadata| metadata.modified()) {
@@ -36,8 +35,8 @@ pub(crate) fn discard_stale_pending_key(directory: &Path, unix_s_min: i64) -> Re
     if unix_s(made) >= unix_s_min {
         return Ok(());
     }
-    // If an interrupted renewal already installed the certificate for the pending key, that key must be kept and made
-    // current.
+    // The renewal may have been interrupted just after it installed the new certificate. That certificate needs this
+    // key, so install the key instead of deleting it.
     let certificate = std::fs::read(directory.join(CERTIFICATE_FILE)).unwrap_or_default();
     if certificate_matches_key(&certificate, &next) {
         return std::fs::rename(&next, directory.join(KEY_FILE)).map_err(fail("rename", next));
@@ -56,8 +55,9 @@ pub struct KeyAwaitingCertificate {
 }
 
 impl KeyAwaitingCertificate {
-    /// Builds a certificate request for the identity in `current`, which is a certificate or an invitation. The new key
-    /// is stored in the identity directory until its certificate arrives, so that a restarted process reuses it.
+    /// Generates a new key and builds a certificate request for it. `current` is the host's existing certificate or
+    /// invitation, and determines the identity. The key is saved in `directory`, so that it is reused if the process
+    /// restarts before the certificate arrives.
     pub fn new(current: &PemCredentials, directory: &Path) -> Result<Self, CaError> {
         let path = directory.join(NEXT_KEY_FILE);
         let key = match std::fs::read_to_string(&path).map(Zeroizing::new) {
@@ -91,7 +91,7 @@ impl KeyAwaitingCertificate {
         Ok(Self { identity, ca_pem, key_pem, request, signer: None })
     }
 
-    /// Requires the certificate to be signed by this CA.
+    /// Requires the new certificate to come from the CA whose fingerprint is `signer`. `None` accepts any trusted CA.
     pub(crate) fn signed_by(self, signer: Option<String>) -> Self {
         Self { signer, ..self }
     }

@@ -21,7 +21,8 @@ use crate::tls::{PemCredentials, TlsMaterial, fingerprint};
 
 /// The rotation record, stored in the new CA's directory.
 const ROTATION_FILE: &str = "succession.json";
-/// Domain separation prefixes for the two signed rotation statements.
+/// Prefixes for the two signed statements that start and finish a CA rotation. They keep a signature from being valid
+/// for any other kind of message.
 const TRUST_NEW_PREFIX: &[u8] = b"baton authority follows\0";
 const RETIRE_OLD_PREFIX: &[u8] = b"baton authority ends\0";
 
@@ -64,8 +65,8 @@ impl CaRotation {
             }
             mark_replaced(old, new)?;
             if rotation.is_finished() {
-                // Repeat the final step of the rotation. An interrupted call may have left the old CA's certificate in
-                // the trust bundle that new identities receive.
+                // Call `finish` again, in case the earlier call was interrupted before it removed the old CA from
+                // `ca.pem`. New identities would otherwise still trust the old CA.
                 rotation.finish(new)?;
             }
             return Ok(rotation);
@@ -129,8 +130,8 @@ impl CaRotation {
         self.ends.is_some()
     }
 
-    /// Returns the CA rotation progress of an identity that trusts `authorities`, a list of CA fingerprints as returned
-    /// by [`TlsMaterial::authorities`].
+    /// Returns how far an agent, coordinator or operator has progressed through this CA rotation. `authorities` holds
+    /// the fingerprints of the CAs that it trusts, in the order of [`TlsMaterial::authorities`].
     pub fn progress(&self, authorities: &[String]) -> CaTrustState {
         let new = self.new_ca_fingerprint();
         match authorities.iter().position(|authority| *authority == new) {
@@ -140,7 +141,8 @@ impl CaRotation {
         }
     }
 
-    /// Whether an identity that trusts these CAs still has to complete the rotation.
+    /// Whether `authorities`, a list of trusted CA fingerprints, still includes the old CA. If so, its owner has not
+    /// completed the rotation.
     pub(crate) fn is_pending_for(&self, authorities: &[String]) -> bool {
         parse(&self.old).is_some_and(|old| authorities.contains(&fingerprint(&old)))
     }

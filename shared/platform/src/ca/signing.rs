@@ -32,8 +32,8 @@ pub enum CertificateSigningRejection {
     Unauthenticated(String),
     /// The invitation is valid but missing from the CA's ledger.
     #[error(
-        "BTN-0328 the invitation for {0} is not in the CA's ledger, which may have been lost. Create a new \
-         invitation; see \"baton ca invite --help\"."
+        "BTN-0328 the invitation for {0} is not in the CA's ledger (its record of invitations). The ledger \
+         may have been lost. Create a new invitation; see \"baton ca invite --help\"."
     )]
     Unknown(Identity),
     /// The invitation was used already, with another key.
@@ -60,9 +60,10 @@ struct VerifiedCertificateRequest {
 }
 
 impl CertificateAuthority {
-    /// Creates a single-use invitation token that lets the invited identity request one certificate. `options` sets the
-    /// token's validity, and the request will be sent to `coordinators`. `addresses` is used only when inviting a
-    /// coordinator.
+    /// Creates a single-use token with which `invitee` can request one certificate.
+    ///
+    /// `options` sets how long the token is valid. `coordinators` tells the invitee where to send its request.
+    /// `addresses` lists the invitee's own DNS names or IP addresses, and is used only for a coordinator.
     pub fn invite(
         &self,
         invitee: &Identity,
@@ -81,11 +82,11 @@ impl CertificateAuthority {
         Ok(EnrollmentInvitation::encode(&issued, &coordinators))
     }
 
-    /// Decides whether to sign a certificate request from an agent or coordinator. The requester needs a valid
-    /// certificate, or an invitation that no other key has used. The new certificate's names and addresses are copied
-    /// from that credential.
+    /// Decides whether to sign a certificate request from an agent or coordinator. The requester must present a valid
+    /// certificate, or an invitation that has not been used for a different key. The new certificate gets the same
+    /// names and addresses as the presented one.
     ///
-    /// An `Err` is a local failure on the CA host, so the request can be retried.
+    /// An `Err` is not a rejection. It is a local failure on the CA host, and the request can be retried.
     pub fn process_request(
         &self,
         request: &CertificateRequest,

@@ -54,8 +54,8 @@ pub enum DialError {
 }
 
 impl From<DialError> for io::Error {
-    /// Converts to an I/O error that has a specific kind only if all attempts failed with that kind. For example, it is
-    /// `ConnectionRefused` only if every address refused the connection.
+    /// Merges the failed attempts into one I/O error. Its kind is `Other` unless all attempts failed the same way. For
+    /// example, it is `ConnectionRefused` only if every address refused the connection.
     fn from(unreached: DialError) -> Self {
         let mut attempts = match unreached {
             DialError::Unresolved(error) => return error,

@@ -24,7 +24,7 @@ pub enum CertificateIdentityError {
         /// The certificate's subject, to help identify it.
         subject: String,
     },
-    /// Several `baton://` URIs, which would let the caller choose its identity.
+    /// The certificate has several `baton://` URIs. It is rejected, so that a client cannot choose between identities.
     #[error("the certificate has {} baton:// names, and must have one: {}", .found.len(), .found.join(", "))]
     Several {
         /// All `baton://` URIs in the certificate.
@@ -42,8 +42,8 @@ pub struct CertificateValidity {
     pub begins_unix_s: i64,
     /// The `notAfter` time.
     pub ends_unix_s: i64,
-    /// The revocation ID embedded in the certificate. It proves that the certificate was issued after that revocation,
-    /// which therefore does not apply to it.
+    /// Set if the certificate was reissued after a revocation. Holds that revocation's ID, which exempts this
+    /// certificate from it.
     pub after_revocation: Option<RevocationId>,
 }
 

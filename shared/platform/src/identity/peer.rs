@@ -107,7 +107,8 @@ pub fn of_extensions(extensions: &http::Extensions) -> Result<Identity, PeerAuth
     of_certificates(certificates, SystemTime::now())
 }
 
-/// Rejects a caller whose certificate was revoked. Other certificate errors are reported when the identity is read.
+/// Rejects a caller whose certificate was revoked. A missing or unreadable certificate passes here, and is rejected
+/// later by [`of_request`].
 pub(crate) fn reject_revoked<T>(request: &tonic::Request<T>, revoked: &RevocationList) -> Result<(), PeerAuthError> {
     if revoked.is_empty() {
         return Ok(());

@@ -1,8 +1,11 @@
 //! Certificate revocation.
 //!
-//! A revocation names a certificate subject and has a random ID. From then on, that subject's certificates are accepted
-//! only if they carry the ID. The CA cannot know the ID before the revocation, so this does not depend on any clock.
-//! Revocations made by older Baton versions have no ID, and revoke the certificates issued before their timestamp.
+//! A revocation applies to a subject, such as `agent/db1`, and has a random ID. Afterwards, a certificate for that
+//! subject is accepted only if it contains the ID. An earlier certificate cannot contain it, so no clock is needed to
+//! tell old certificates from new ones.
+//!
+//! Revocations made by older Baton versions have a timestamp instead of an ID. They reject the certificates issued
+//! before that time.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -53,8 +56,8 @@ impl FromStr for CertificateSubject {
     }
 }
 
-/// The reserved DNS domain used to embed a [`RevocationId`] in a certificate. The ID is stored as a DNS name, because
-/// the CA of every Baton version copies DNS names when it renews a certificate.
+/// The suffix that turns a [`RevocationId`] into a DNS name in a certificate. A DNS name is used so that the ID
+/// survives renewal: even older versions of the CA copy DNS names to the new certificate.
 const REVOCATION_DOMAIN: &str = ".revocation.baton.invalid";
 
 /// Identifies one revocation: eight hexadecimal digits. It is not a secret.
@@ -174,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn revocation_with_id_accepts_only_certificates_carrying_that_id() {
+    fn revocation_with_id_accepts_only_certificates_reissued_with_that_id() {
         let since = 1_800_000_000;
         let revoked =
             RevocationList::from_iter([("agent/db1".parse().unwrap(), since)]).with_ids([("agent/db1", "0000002a")]);

@@ -8,7 +8,7 @@ use tokio::process::Command;
 pub const AGENT_CONFIGURATION: &str = "/etc/baton/agent.toml";
 /// The state directory in the configuration that `baton-agent join` writes.
 pub const AGENT_STATE: &str = "/var/lib/baton-agent";
-/// Text for error messages that says how an administrator reloads the agent's configuration.
+/// How an administrator reloads the agent's configuration, as a phrase to insert in error messages.
 pub const RELOAD_HINT: &str = "sends the agent SIGHUP";
 /// The path of an operator's configuration, for messages.
 pub const PERSONAL_CONFIGURATION: &str = "~/.config/baton/config.toml";
@@ -35,7 +35,8 @@ pub fn boot_id() -> String {
     std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default()
 }
 
-/// Duplicates the stderr descriptor, so that other writers do not wait for the logger's lock.
+/// Returns a duplicate of the stderr descriptor. Writing to it does not take the lock in `io::stderr`, so a blocked log
+/// write does not block other writers.
 pub fn stderr() -> io::Result<File> {
     io::stderr().as_fd().try_clone_to_owned().map(File::from)
 }

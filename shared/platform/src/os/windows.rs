@@ -26,7 +26,7 @@ use crate::random::RandomSource;
 pub const AGENT_CONFIGURATION: &str = r"C:\ProgramData\Baton\agent.toml";
 /// The state directory in the configuration that `baton-agent join` writes.
 pub const AGENT_STATE: &str = r"C:\ProgramData\Baton\state";
-/// Text for error messages that says how an administrator reloads the agent's configuration.
+/// How an administrator reloads the agent's configuration, as a phrase to insert in error messages.
 pub const RELOAD_HINT: &str = "runs \"sc.exe control BatonAgent paramchange\" on the host";
 /// The path of an operator's configuration, for messages.
 pub const PERSONAL_CONFIGURATION: &str = r"%APPDATA%\baton\config.toml";
@@ -110,7 +110,8 @@ impl Drop for RegistryKey {
     }
 }
 
-/// Duplicates the stderr handle, so that other writers do not wait for the logger's lock.
+/// Returns a duplicate of the stderr handle. Writing to it does not take the lock in `io::stderr`, so a blocked log
+/// write does not block other writers.
 pub fn stderr() -> io::Result<File> {
     io::stderr().as_handle().try_clone_to_owned().map(File::from)
 }

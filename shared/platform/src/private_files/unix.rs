@@ -21,8 +21,8 @@ pub const SECRET_FILE_HINT: &str = "with mode 0600";
 
 /// Permission bits that a secret file must not have.
 const FORBIDDEN_MODE_BITS: u32 = 0o177;
-/// Permission bits that a systemd credential file must not have. The group read bit is allowed: root owns these files,
-/// and the read access granted to the service user shows up as that bit.
+/// Permission bits that a systemd credential file must not have. Group read is allowed, because systemd grants the
+/// service user access to these root-owned files through an ACL. That ACL makes the mode look group-readable.
 const FORBIDDEN_IN_CREDENTIALS: u32 = 0o137;
 
 /// The effective user ID of this process.
@@ -30,8 +30,8 @@ pub fn this_user() -> UserId {
     rustix::process::geteuid().as_raw()
 }
 
-/// Returns the user that the service runs as, normally the current user. If the current user is root, for example
-/// during a configuration check, the owner of the `key` file is returned instead.
+/// Returns the user that the service runs as. This is normally the current user. Root is assumed to be acting for the
+/// service, as in a configuration check, so the owner of the `key` file is returned instead.
 pub fn user_with(key: &Path) -> UserId {
     match this_user() {
         0 => key.metadata().map_or(0, |key| key.uid()),
@@ -64,8 +64,8 @@ pub fn open(path: &Path) -> io::Result<File> {
     File::options().read(true).custom_flags(flags.bits() as i32).open(path)
 }
 
-/// Returns the reason why the open file is unsafe for storing `user`'s secret, or `None` if it is safe. Checking the
-/// open handle ensures that the file that is checked is the one that is read.
+/// Checks that the file's mode and owner make it safe for a secret of `user`. Returns the problem, or `None` if it is
+/// safe. Takes an open file rather than a path, so that the file cannot be swapped between the check and the read.
 pub fn unsafe_permissions_reason(file: &File, user: UserId, is_credential: bool) -> io::Result<Option<String>> {
     let found = file.metadata()?;
     let (mode, owner) = (found.mode() & 0o7777, found.uid());
@@ -73,8 +73,8 @@ pub fn unsafe_permissions_reason(file: &File, user: UserId, is_credential: bool)
     if mode & forbidden != 0 {
         return Ok(Some(format!("its mode is {mode:04o}, which allows access by users other than its owner")));
     }
-    // A file owned by root is acceptable only if this process runs as `user`. In that case, having opened the file
-    // proves that `user` can read it.
+    // Accept a root-owned file only if `user` is known to be able to read it. This is known if the process runs as
+    // `user`, because it has already opened the file.
     let is_roots = owner == 0 && user == this_user();
     let wrong_owner = || format!("it is owned by user {owner}, but the program runs as user {user}");
     Ok((owner != user && !is_roots).then(wrong_owner))
@@ -92,8 +92,8 @@ pub fn refusal(found: &Metadata, user: UserId, right: FileAccess) -> Option<Stri
     (!is_allowed(mode, owner, user, right)).then(reason)
 }
 
-/// Whether the file mode grants `user` this access. The user's groups are unknown, so the group permissions are assumed
-/// to apply.
+/// Whether the file mode grants `user` this access. Assumes that `user` is in the file's group, because group
+/// membership is not known here.
 fn is_allowed(mode: u32, owner: UserId, user: UserId, right: FileAccess) -> bool {
     let of_others = match right {
         FileAccess::Read => 0o4,
@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn file_access_check_uses_mode_bits_that_apply_to_user() {
+    fn file_access_check_picks_owner_group_or_other_mode_bits() {
         for (mode, owner, user, right, expected) in [
             (0o600, 0, 0, FileAccess::Read, true),
             (0o600, 7, 0, FileAccess::Read, true),

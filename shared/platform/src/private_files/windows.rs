@@ -1,6 +1,7 @@
-//! Windows implementation of private files, based on ACLs. A new ACL allows this process's user, SYSTEM and
-//! Administrators, and is inherited by a directory's contents. In an already private directory, new entries keep the
-//! inherited ACL.
+//! Windows implementation of private files, based on ACLs.
+//!
+//! A private ACL allows only this process's user, SYSTEM and Administrators. If it is set on a directory, the contents
+//! inherit it. A file or directory created inside a private directory gets no ACL of its own.
 
 use std::{
     ffi::c_void,
@@ -44,19 +45,21 @@ pub const ADVICE: &str = "restrict access to SYSTEM and Administrators";
 /// Text for error messages that says which permissions a secret file needs.
 pub const SECRET_FILE_HINT: &str = "and restrict access to SYSTEM and Administrators";
 
-/// The longest path, in UTF-16 code units, at which a directory is created with its own ACL. A directory with a longer
-/// path inherits its parent's ACL.
+/// The maximum path length, in UTF-16 code units, for creating a directory with an explicit ACL. A directory with a
+/// longer path inherits its parent's ACL instead.
 const NAME_MAX: usize = 240;
 /// The ACE types that grant access, unconditionally or conditionally.
 const ALLOW_ACE_TYPES: [u8; 2] = [0, 9];
 /// TrustedInstaller, which owns the files of Windows itself.
 const TRUSTED_INSTALLER_SID: &str = "S-1-5-80-956008885-3418522649-1831038044-1853292631-2271478464";
 
-/// Access mask: `DELETE`, `WRITE_DAC`, `WRITE_OWNER`, `GENERIC_ALL` and `GENERIC_WRITE`.
+/// Rights that allow changing or deleting any file or directory: `DELETE`, `WRITE_DAC`, `WRITE_OWNER`, `GENERIC_ALL`
+/// and `GENERIC_WRITE`.
 const CONTROL_ACCESS_MASK: u32 = 0x0001_0000 | 0x0004_0000 | 0x0008_0000 | 0x1000_0000 | 0x4000_0000;
 /// The access mask for modifying a file.
 const WRITE_ACCESS_MASK: u32 = CONTROL_ACCESS_MASK | 0x2 | 0x4;
-/// The access mask for replacing a file in a directory. The right to add files is not enough for that.
+/// The rights on a directory that allow replacing a file in it. The right to add files is left out, because it cannot
+/// replace an existing file.
 const REPLACE_ACCESS_MASK: u32 = CONTROL_ACCESS_MASK | 0x40;
 /// An access mask that matches every ACL entry, including inherit-only ones.
 const ANY_ACCESS_MASK: u32 = u32::MAX;
@@ -103,8 +106,8 @@ fn create_private(path: &Path) -> io::Result<()> {
 
 /// Whether only trusted users can access the path.
 ///
-/// New entries in such a directory keep the inherited ACL. Their own ACL would name the administrator who runs this
-/// program. The agent runs as SYSTEM and would treat that administrator as an untrusted user.
+/// Files created in such a directory should keep the inherited ACL. An explicit ACL would add the administrator who
+/// runs this program. The agent, which runs as SYSTEM, does not trust that personal account.
 fn is_private(path: &Path) -> bool {
     untrusted_user_with_access(path, ANY_ACCESS_MASK).is_ok_and(|other| other.is_none())
 }
@@ -123,8 +126,8 @@ pub fn options_for_group() -> OpenOptions {
 pub fn open(path: &Path) -> io::Result<File> {
     let file = File::options().read(true).custom_flags(FILE_FLAG_OPEN_REPARSE_POINT).open(path)?;
     let found = file.metadata()?;
-    // Files deduplicated by Windows are also reparse points, and `FILE_FLAG_OPEN_REPARSE_POINT` hides their content.
-    // Reopen them without that flag.
+    // A file that Windows has deduplicated is a reparse point, like a symlink. Its content cannot be read with
+    // `FILE_FLAG_OPEN_REPARSE_POINT`, so reopen it without that flag.
     let is_deduplicated = found.file_attributes() & FILE_ATTRIBUTE_REPARSE_POINT != 0 && !found.is_symlink();
     if is_deduplicated { File::open(path) } else { Ok(file) }
 }
@@ -193,7 +196,7 @@ pub fn unsafe_permissions_reason(file: &File, _: UserId, _is_credential: bool) -
 /// Returns the suggested fix for a secret file that [`unsafe_permissions_reason`] rejected.
 pub fn remedy(path: &Path, _: UserId) -> String {
     let file = path.display();
-    // The `/reset` command removes permissions granted explicitly on the file.
+    // `icacls /reset` removes the permissions that were granted explicitly on the file.
     format!(
         "Run \"icacls {file} /setowner *S-1-5-32-544\", \"icacls {file} /reset\" and \"icacls {file} /inheritance:r /grant:r *S-1-5-18:F *S-1-5-32-544:F\" on this host."
     )
@@ -263,8 +266,9 @@ pub fn share_as(path: &Path, other: &Path) -> io::Result<()> {
     // SAFETY: the descriptor and the output pointers are valid.
     check_bool(unsafe { GetSecurityDescriptorControl(descriptor.0, &mut control, &mut revision) })?;
     let is_protected = control & SE_DACL_PROTECTED != 0;
-    // The new file has inherited the same ACL. Skip the copy, because users of a share often may modify files but not
-    // their permissions.
+    // If the other file's ACL is entirely inherited, the new file already has the same ACL. Do not copy it then,
+    // because users of a network share are often not allowed to change permissions.
+    //
     // SAFETY: the descriptor keeps the ACL alive.
     if !is_protected && unsafe { is_inherited(acl) }? {
         return Ok(());
@@ -390,8 +394,8 @@ pub unsafe fn name_of(trustee: PSID) -> io::Result<String> {
 struct SecurityDescriptor(PSECURITY_DESCRIPTOR);
 
 impl SecurityDescriptor {
-    /// Builds a descriptor for this process's user, SYSTEM and Administrators. `inherits` holds the SDDL inheritance
-    /// flags.
+    /// Builds a security descriptor that grants access only to this process's user, SYSTEM and Administrators.
+    /// `inherits` holds the inheritance flags in SDDL syntax, such as `OICI`.
     fn private(inherits: &str) -> io::Result<Self> {
         let user = own_user()?;
         let entries = ["SY", "BA", &user].map(|trustee| format!("(A;{inherits};FA;;;{trustee})"));

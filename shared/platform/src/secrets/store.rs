@@ -66,7 +66,8 @@ impl SecretStore {
             SecretError::new(
                 "BTN-0423",
                 format!("the secret command {program:?} failed for secret {name:?}: {reason}"),
-                "Run it on this host as this program's user, with the secret's name as its last argument.",
+                "Run the command on this host as the user that Baton runs as, with the secret's name as its \
+                 last argument.",
             )
         };
         let (program, arguments) = command.argv.split_first().ok_or_else(|| refuse("it is empty".into()))?;
@@ -187,7 +188,7 @@ impl SecretStore {
             None if locations.is_empty() => Err(SecretError::new(
                 "BTN-0420",
                 format!("cannot read the secret {name:?}: no secret source is configured for this program"),
-                "Set secrets.directory in its configuration.",
+                "Set \"secrets.directory\" in this program's configuration file.",
             )),
             None => Err(SecretError::new(
                 "BTN-0420",

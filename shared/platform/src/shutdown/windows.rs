@@ -52,7 +52,7 @@ impl SignalReceiver {
             _ = self.terminate.recv() => ProcessSignal::Terminate { signal: TERMINATE },
             _ = self.close.recv() => ProcessSignal::Terminate { signal: TERMINATE },
             _ = self.shutdown.recv() => ProcessSignal::Terminate { signal: TERMINATE },
-            // The sender lives as long as the process.
+            // This channel never closes, because its sender is stored in a static.
             Some(signal) = self.manager.recv() => signal,
         }
     }

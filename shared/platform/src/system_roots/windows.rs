@@ -11,8 +11,8 @@ use rustls::RootCertStore;
 /// How long the CA certificates are cached.
 const CACHE_TTL: Duration = Duration::from_secs(60);
 
-/// Returns the system CAs. There are over a hundred, so they are cached for a minute. Windows downloads some public
-/// ones only when its own programs need them.
+/// Returns the system CAs. They are cached for a minute, because there are over a hundred. Some public CAs may be
+/// missing, because Windows downloads them only when its own programs need them.
 pub fn roots() -> io::Result<Arc<RootCertStore>> {
     static CACHE: Mutex<Option<(Instant, Arc<RootCertStore>)>> = Mutex::new(None);
     let mut cache = CACHE.lock().unwrap_or_else(PoisonError::into_inner);

@@ -50,8 +50,8 @@ struct LogQueueState {
 
 struct QueuedLogLine {
     text: Vec<u8>,
-    /// The number of log lines to count as lost if this entry is dropped. For a warning about dropped lines, it is the
-    /// number of lines that the warning reports.
+    /// How many log lines this entry represents, for counting lost lines. This is 1 for an ordinary line. For a "lines
+    /// were dropped" warning, it is the number in the warning.
     line_count: u64,
 }
 
@@ -67,7 +67,8 @@ impl LogQueue {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Starts the writer thread on `file`, opened from `target`. Call it once; earlier lines are buffered until then.
+    /// Starts the thread that writes queued lines to `file`. `target` is used to reopen the file. Call this only once.
+    /// Lines logged before the call wait in the queue.
     pub(super) fn start(&'static self, file: File, target: LogTarget, format: LogFormat) -> io::Result<()> {
         self.lock().format = format;
         thread::Builder::new().name("log".to_owned()).spawn(move || self.write_all_to(file, &target))?;

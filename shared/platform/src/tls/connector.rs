@@ -16,7 +16,7 @@ use tokio_rustls::client::TlsStream;
 use tonic::transport::{Channel, Endpoint};
 
 use super::ReloadableTlsIdentity;
-use super::trusted::{CertificateCheckedStream, watch_invalidation};
+use super::trusted::{CertificateValidityCheckedStream, watch_invalidation};
 use crate::address::HostPort;
 use crate::dial::{BoxedByteStream, Dialer};
 use crate::identity::{self, Identity, IdentityName, RevocationList};
@@ -48,7 +48,8 @@ impl Default for ConnectOptions {
     }
 }
 
-/// The coordinator that a channel is connected to, from the certificate of its latest connection.
+/// A handle to the name of the coordinator that a gRPC channel is connected to. The name is read from the server's
+/// certificate on each new connection.
 #[derive(Clone, Debug, Default)]
 pub struct ConnectedCoordinatorName(Arc<ArcSwapOption<IdentityName>>);
 
@@ -97,7 +98,8 @@ impl MtlsConnector {
         self.tls.certificate_ends_unix_s()
     }
 
-    /// Returns the whole days until this process's certificate expires, or `None` if it is not yet close to expiry.
+    /// Returns the number of whole days until this process's certificate expires. Returns `None` if it is too early to
+    /// warn about the expiry.
     pub fn days_to_renew(&self) -> Option<u64> {
         self.tls.material().days_to_renew(SystemTime::now())
     }
@@ -126,7 +128,7 @@ impl MtlsConnector {
                 let (connection, name) = connector.connect_named(&address).await?;
                 peer_slot.0.store(Some(Arc::new(name)));
                 let end = watch_invalidation(connection.get_ref().1.peer_certificates(), connector.tls.revoked());
-                Ok::<_, io::Error>(TokioIo::new(CertificateCheckedStream::new(connection, end)))
+                Ok::<_, io::Error>(TokioIo::new(CertificateValidityCheckedStream::new(connection, end)))
             }
         }));
         (channel, peer)

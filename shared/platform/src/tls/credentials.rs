@@ -15,7 +15,8 @@ use crate::private_files;
 
 /// An unverified certificate, key and CA bundle in PEM form.
 pub struct PemCredentials {
-    /// The identity directory, which may not exist yet; errors name its files.
+    /// The directory that holds, or will hold, the certificate and key files. Used for the file paths in error
+    /// messages.
     directory: PathBuf,
     ca: Vec<u8>,
     certificate: Vec<u8>,
@@ -98,7 +99,7 @@ fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     Ok(bytes)
 }
 
-/// Reads the certificates of a directory whose key may be elsewhere.
+/// Reads the certificate chain from `cert.pem` in `directory`. The private key does not have to be there.
 pub(super) fn read_chain(directory: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let path = directory.join(CERTIFICATE_FILE);
     certificates(&path, &read(&path)?)

@@ -21,7 +21,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tonic::transport::server::{Connected, TcpConnectInfo};
 
 use super::ReloadableTlsIdentity;
-use super::trusted::{CertificateCheckedStream, watch_invalidation};
+use super::trusted::{CertificateValidityCheckedStream, watch_invalidation};
 use crate::dial::BoxedByteStream;
 use crate::listen::ConnectionListener;
 
@@ -31,7 +31,7 @@ const ACCEPT_ERROR_LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// Limits and timeouts for the accept loop and the server's connections.
 #[derive(Debug, Clone)]
 pub struct TlsAcceptOptions {
-    /// The timeout for a client's first byte, and separately for its handshake.
+    /// How long a client has to send its first byte. It then gets the same time again to complete the TLS handshake.
     pub handshake_timeout: Duration,
     /// The maximum number of accepted connections that have not finished their TLS handshake. Further connections wait
     /// in the kernel's backlog. The limit can be high, because an idle connection costs only a file descriptor.
@@ -73,7 +73,7 @@ impl TlsAcceptOptions {
 }
 
 /// An authenticated connection that stays open while the client's certificate is valid.
-pub type TlsConnection = CertificateCheckedStream<TlsStream<AcceptedStream>>;
+pub type TlsConnection = CertificateValidityCheckedStream<TlsStream<AcceptedStream>>;
 
 /// A stream of connections for `serve_with_incoming`. Never yields an error: a failure affects only its client. Ends
 /// when the token is cancelled; dropping it stops listening.
@@ -136,7 +136,7 @@ async fn accept_all(
 ) {
     let callers = Arc::new(Semaphore::new(options.callers_max));
     let slots = Arc::new(Semaphore::new(options.handshakes_max));
-    let mut refused = AcceptErrorLog::default();
+    let mut refused = AcceptErrorLogLimiter::default();
     loop {
         let caller = tokio::select! {
             () = stop.cancelled() => return,
@@ -168,8 +168,8 @@ async fn accept_all(
         // stops receiving connections.
         tokio::spawn(async move {
             let handshake = async {
-                // Hold the semaphore permit until the server takes the connection, so that a busy server slows down
-                // accepting.
+                // Count this connection against `callers_max` until the server takes it. A busy server then slows down
+                // the accept loop.
                 let _caller = caller;
                 match timeout(handshake_timeout, io.read_first_byte()).await {
                     Ok(Ok(())) => {}
@@ -188,7 +188,7 @@ async fn accept_all(
                     Ok(Ok(connection)) => {
                         tls.record_client(connection.get_ref().1.peer_certificates());
                         let end = watch_invalidation(connection.get_ref().1.peer_certificates(), tls.revoked());
-                        drop(sender.send(CertificateCheckedStream::new(connection, end)).await);
+                        drop(sender.send(CertificateValidityCheckedStream::new(connection, end)).await);
                     }
                     Ok(Err(error)) => {
                         tracing::info!(%peer, "TLS handshake failed: {}", TlsHandshakeErrorDisplay(&error))
@@ -214,7 +214,8 @@ impl std::fmt::Display for TlsHandshakeErrorDisplay<'_> {
         let reason = self.0.get_ref().and_then(|error| error.downcast_ref::<rustls::Error>());
         match reason {
             Some(rustls::Error::NoCertificatesPresented) => f.write_str(
-                "BTN-0301 the connection has no client certificate. See \"baton ca --help\" to issue one, and pass its directory with --identity",
+                "BTN-0301 the connection has no client certificate. Issue one (see \"baton ca --help\"), \
+                 and pass the directory that contains it with --identity",
             ),
             _ => self.0.fmt(f),
         }
@@ -223,21 +224,21 @@ impl std::fmt::Display for TlsHandshakeErrorDisplay<'_> {
 
 /// Rate-limits the logging of accept errors, which repeat for as long as file descriptors are exhausted.
 #[derive(Default)]
-struct AcceptErrorLog {
+struct AcceptErrorLogLimiter {
     last_logged: Option<Instant>,
     count: u64,
 }
 
-impl AcceptErrorLog {
+impl AcceptErrorLogLimiter {
     fn record(&mut self, error: &io::Error) {
         self.count += 1;
         if self.last_logged.is_some_and(|logged_at| logged_at.elapsed() < ACCEPT_ERROR_LOG_INTERVAL) {
             return;
         }
         tracing::error!(
-            "BTN-0334 cannot accept a connection: {error} ({} times since the last report). Existing \
-             connections are not affected. If too many files are open, raise LimitNOFILE in this program's \
-             unit, or find the client that connects so often.",
+            "BTN-0334 cannot accept a connection: {error} ({} times since this error was last logged). \
+             Existing connections are not affected. If too many files are open, raise LimitNOFILE in this \
+             program's systemd unit, or find the client that opens too many connections.",
             self.count
         );
         (self.last_logged, self.count) = (Some(Instant::now()), 0);

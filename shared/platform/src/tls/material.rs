@@ -157,7 +157,8 @@ impl TlsMaterial {
         unix_s(now) >= begins_unix_s.saturating_add(ends_unix_s.saturating_sub(begins_unix_s) / 3)
     }
 
-    /// Whole days until the certificate expires, or `None` if it is not yet close to expiry.
+    /// Returns the number of whole days until the certificate expires. Returns `None` if it is too early to warn about
+    /// the expiry.
     pub fn days_to_renew(&self, now: SystemTime) -> Option<u64> {
         days_to_renew(self.validity.begins_unix_s, self.validity.ends_unix_s, unix_s(now))
     }
@@ -168,8 +169,8 @@ impl TlsMaterial {
     }
 }
 
-/// Returns the whole days until expiry if the certificate is in its last three weeks. For a short-lived certificate,
-/// the threshold is the last quarter of its validity period.
+/// Returns the number of whole days until expiry, if it is time to warn. Warnings start three weeks before expiry. For
+/// a short-lived certificate, they start in the last quarter of its lifetime.
 fn days_to_renew(begins: i64, ends: i64, now: i64) -> Option<u64> {
     const DAY: i64 = 86_400;
     let left = ends.saturating_sub(now).max(0);

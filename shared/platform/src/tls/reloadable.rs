@@ -44,10 +44,10 @@ pub struct ReloadableTlsIdentity {
     last_stamp: ArcSwap<IdentityFileVersions>,
     problem: ArcSwapOption<String>,
     revoked: watch::Sender<Arc<RevocationList>>,
-    /// The revocation ID from each client's certificate, by subject. A certificate reissued after a revocation carries
-    /// the ID of that revocation.
+    /// The revocation ID seen in each client's certificate, by subject. A certificate has such an ID if it was reissued
+    /// after a revocation.
     ///
-    /// The map cannot grow without bound, because only the CA can create subjects.
+    /// The map stays small: it has one entry per subject, and only the CA can create subjects.
     presented: Mutex<BTreeMap<CertificateSubject, RevocationId>>,
 }
 
@@ -108,8 +108,8 @@ impl ReloadableTlsIdentity {
         Ok(request)
     }
 
-    /// Records the revocation ID in a client's verified certificate. A certificate has this ID only if it was reissued
-    /// after a revocation.
+    /// Remembers the revocation ID that a client's verified certificate contains, if any. Only a certificate that was
+    /// reissued after a revocation has one.
     pub(super) fn record_client(&self, chain: Option<&[CertificateDer<'_>]>) {
         if let Some((identity, validity)) = chain.and_then(|chain| read_certificate(chain.first()?).ok())
             && let Some(id) = validity.after_revocation
@@ -118,8 +118,8 @@ impl ReloadableTlsIdentity {
         }
     }
 
-    /// Returns the revocation ID in the client certificate that `subject` most recently presented with one. The ID
-    /// names the revocation after which that certificate was issued.
+    /// Returns the last revocation ID seen in a client certificate of `subject`. It shows that the subject has
+    /// connected with a certificate issued after that revocation.
     pub fn presented_revocation(&self, subject: &CertificateSubject) -> Option<RevocationId> {
         self.presented.lock().unwrap_or_else(PoisonError::into_inner).get(subject).copied()
     }
@@ -198,7 +198,8 @@ impl ReloadableTlsIdentity {
                 () = stop.cancelled() => return,
                 _ = ticks.tick() => {}
             }
-            // Retry bad files only when they change, to log one warning per change rather than per poll.
+            // Reload only if the files have changed. Invalid files then cause one warning, instead of one at every
+            // poll.
             if IdentityFileVersions::of(&self.directory) != **self.last_stamp.load() {
                 self.reload();
             }

@@ -24,21 +24,21 @@ const CLOCK_RECHECK_INTERVAL: Duration = Duration::from_secs(3_600);
 pub(super) type CertificateInvalidationFuture = Pin<Box<dyn Future<Output = String> + Send>>;
 
 /// A connection that fails once the peer's certificate is no longer valid.
-pub struct CertificateCheckedStream<Io> {
+pub struct CertificateValidityCheckedStream<Io> {
     io: Io,
     /// `None` after the connection has been closed.
     end: Option<CertificateInvalidationFuture>,
 }
 
-impl<Io> CertificateCheckedStream<Io> {
+impl<Io> CertificateValidityCheckedStream<Io> {
     pub(super) fn new(io: Io, end: CertificateInvalidationFuture) -> Self {
         Self { io, end: Some(end) }
     }
 
     /// Fails if the peer's certificate has expired or been revoked.
     ///
-    /// Every read and write calls this check. A connection always has a pending read, so even an idle connection fails
-    /// immediately.
+    /// Every read and write calls this function. An idle connection also fails immediately, because it always has a
+    /// read pending.
     fn check_still_valid(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         if let Some(end) = &mut self.end {
             let Poll::Ready(reason) = end.as_mut().poll(cx) else { return Ok(()) };
@@ -58,8 +58,8 @@ pub(super) fn watch_invalidation(
     Box::pin(async move {
         // Do not monitor an unreadable certificate, because every call made with it is rejected anyway.
         let Some((identity, validity)) = read else { return pending().await };
-        // If the certificate was already revoked when the connection opened, keep the connection open. Each call is
-        // then rejected with an explanation, which the client would not get from a closed connection.
+        // Do not close a connection whose certificate was revoked before it was opened. Each call on it is rejected
+        // with an error that explains the revocation. Closing it would leave the client with no explanation.
         let was_revoked = revoked.borrow_and_update().covers(&identity, validity);
         let ended = async {
             while let Some(left) = time_until_expiry(validity.ends_unix_s, unix_s(SystemTime::now())) {
@@ -84,7 +84,7 @@ fn time_until_expiry(ends_unix_s: i64, now_unix_s: i64) -> Option<Duration> {
     u64::try_from(seconds).ok().filter(|seconds| *seconds > 0).map(Duration::from_secs)
 }
 
-impl<Io: Connected> Connected for CertificateCheckedStream<Io> {
+impl<Io: Connected> Connected for CertificateValidityCheckedStream<Io> {
     type ConnectInfo = Io::ConnectInfo;
 
     fn connect_info(&self) -> Io::ConnectInfo {
@@ -92,14 +92,14 @@ impl<Io: Connected> Connected for CertificateCheckedStream<Io> {
     }
 }
 
-impl<Io: AsyncRead + Unpin> AsyncRead for CertificateCheckedStream<Io> {
+impl<Io: AsyncRead + Unpin> AsyncRead for CertificateValidityCheckedStream<Io> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         self.check_still_valid(cx)?;
         Pin::new(&mut self.io).poll_read(cx, buf)
     }
 }
 
-impl<Io: AsyncWrite + Unpin> AsyncWrite for CertificateCheckedStream<Io> {
+impl<Io: AsyncWrite + Unpin> AsyncWrite for CertificateValidityCheckedStream<Io> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         self.check_still_valid(cx)?;
         Pin::new(&mut self.io).poll_write(cx, buf)
@@ -142,11 +142,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn certificate_invalidation_aborts_pending_read_and_later_writes() {
+    async fn connection_io_fails_once_peer_certificate_becomes_invalid() {
         let (ours, mut theirs) = duplex(64);
         let ended = CancellationToken::new();
         let end = ended.clone();
-        let mut ours = CertificateCheckedStream::new(
+        let mut ours = CertificateValidityCheckedStream::new(
             ours,
             Box::pin(async move {
                 end.cancelled().await;

@@ -96,7 +96,7 @@ fn ca_writes_private_keys_with_owner_only_permissions() {
     let options = CaOptions::named(name("again"));
     let error = CertificateAuthority::create(&ca_directory, &options, &SystemClock::new()).unwrap_err();
     assert!(matches!(&error, CaError::Exists(path) if path.ends_with("ca-key.pem")), "{error}");
-    // A directory with only the CA certificate must not be overwritten either.
+    // Creating a CA also fails if the directory has a CA certificate but no key.
     std::fs::remove_file(ca_directory.join("ca-key.pem")).unwrap();
     CertificateAuthority::create(&ca_directory, &options, &SystemClock::new()).unwrap_err();
     assert!(!ca_directory.join("ca-key.pem").exists());
@@ -216,7 +216,7 @@ fn signed_certificate_ignores_names_requested_in_csr() {
     std::fs::write(directory.join("key.pem"), key.serialize_pem()).unwrap();
     issued.replace(&directory).unwrap();
     assert_eq!(*baton_platform::tls::TlsMaterial::load(&directory).unwrap().identity(), host);
-    // The certificate is rejected if the directory has a different key.
+    // Installing the certificate fails in a directory that holds a different private key.
     let other = installation.identity_directory("baton://agent/db2", &[]);
     let error = issued.replace(&other).unwrap_err();
     assert!(matches!(&error, CaError::KeyMismatch(path) if path.ends_with("key.pem")), "{error}");

@@ -59,7 +59,7 @@ fn example_coordinators() -> [HostPort; 1] {
 }
 
 #[test]
-fn invitation_can_be_reused_only_with_same_key() {
+fn enrollment_invitation_can_be_reused_only_with_same_private_key() {
     let installation = TestPki::new();
     let token = installation.invite("baton://agent/db1", &[], &example_coordinators());
     // Simulate a line break inserted by a chat client.
@@ -280,7 +280,7 @@ async fn start_fake_coordinator(installation: &Arc<TestPki>) -> HostPort {
 }
 
 #[tokio::test]
-async fn invitation_enrolls_only_one_key_for_the_invited_host() {
+async fn invitation_cannot_enroll_second_key_for_invited_host() {
     let installation = Arc::new(TestPki::new());
     let address = start_fake_coordinator(&installation).await;
     let token = installation.invite("baton://agent/db1", &[], std::slice::from_ref(&address));
@@ -293,8 +293,8 @@ async fn invitation_enrolls_only_one_key_for_the_invited_host() {
     let joined = join("agent", &directory).await.unwrap();
     assert_eq!((joined.identity, joined.coordinators), (parse_identity("baton://agent/db1"), vec![address.clone()]));
     assert_eq!(*TlsMaterial::load(&directory).unwrap().identity(), parse_identity("baton://agent/db1"));
-    // Enrolling again into the same directory is a no-op. Enrolling into another directory generates a new key, which
-    // the CA rejects.
+    // Using the token again with the same directory is a no-op. With another directory it generates a second key, which
+    // the CA refuses to certify.
     join("agent", &directory).await.unwrap();
     let refused = join("agent", &installation.path().join("elsewhere")).await.unwrap_err().to_string();
     assert!(refused.starts_with("BTN-0329 "), "{refused}");
@@ -314,7 +314,7 @@ fn agent_on_coordinator_host_gets_separate_identity_directory() {
 }
 
 #[tokio::test]
-async fn enrollment_error_shows_invitation_validity_when_clock_is_wrong() {
+async fn enrollment_with_wrong_clock_reports_validity_period_of_invitation() {
     let installation = TestPki::new();
     let (invitee, options) = (parse_identity("baton://agent/db1"), CertificateOptions { validity: DAY });
     // The host's clock is nine days behind the CA's.

@@ -15,8 +15,8 @@ use tonic::Code;
 
 use crate::installation::*;
 
-/// Connects with a custom TLS client configuration. Returns `Ok` only if the server sends data after the handshake,
-/// because in TLS 1.3 a rejection of the client certificate arrives only then.
+/// Connects with a custom TLS client configuration. Returns `Ok` only after the server has sent data. A completed
+/// handshake is not enough, because a TLS 1.3 client learns only afterwards that its certificate was rejected.
 async fn foreign_client(
     address: &HostPort,
     trusted: &Path,
@@ -90,8 +90,7 @@ async fn server_rejects_client_certificate_from_other_ca() {
     let stranger = other.identity_directory("baton://agent/db1", &[]);
     let server = TestGrpcServer::start(installation.coordinator(), TlsAcceptOptions::default()).await;
     let error = foreign_client(&server.address, &trusted, Some(&stranger), &rustls::version::TLS13).await.unwrap_err();
-    // Both CAs have the same name, so the server rejects the client certificate because of its signature, not its
-    // issuer name.
+    // The client certificate is from a different CA with the same name, so only the signature check can reject it.
     assert!(error_chain(&error).contains("received fatal alert"), "{}", error_chain(&error));
 }
 
@@ -144,9 +143,10 @@ async fn client_rejects_unexpected_coordinator_identity() {
 }
 
 #[tokio::test]
-async fn client_rejects_agent_certificate_as_server() {
+async fn client_rejects_server_that_presents_agent_certificate() {
     let installation = TestPki::new();
-    // This agent certificate is signed by the CA for the right address, but lacks server authentication usage.
+    // This agent certificate has the right CA and address, but its extended key usage does not allow server
+    // authentication.
     let agent = installation.tls("baton://agent/db1", &["127.0.0.1"]);
     let server = TestGrpcServer::start(agent, TlsAcceptOptions::default()).await;
     let error = connector(installation.agent()).connect(&server.address).await.unwrap_err();

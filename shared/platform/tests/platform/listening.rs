@@ -51,7 +51,7 @@ async fn idle_clients_do_not_count_against_handshake_limit() {
 }
 
 #[tokio::test]
-async fn idle_clients_at_connection_limit_are_dropped_on_timeout() {
+async fn idle_clients_occupying_all_connection_slots_are_dropped_after_timeout() {
     let installation = TestPki::new();
     let time_limit = Duration::from_secs(2);
     let options = TlsAcceptOptions { handshake_timeout: time_limit, callers_max: 2, ..Default::default() };

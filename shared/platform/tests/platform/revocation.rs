@@ -31,7 +31,7 @@ async fn client_with_revoked_certificate_is_rejected_until_reissued() {
     coordinator.revoke(revoked);
     let ended = timeout(DEADLINE, watching.message()).await.expect("the stream ends after revocation");
     assert!(ended.is_err(), "{ended:?}");
-    // The first call may still use the connection that was just closed.
+    // Retry, because the first call may still use the closed connection and fail with a different error.
     wait_until("the call is rejected with the reason", async || {
         let status = call(channel.clone()).await.unwrap_err();
         status.message().starts_with("BTN-0335 the client certificate of baton://agent/db1 was revoked")

@@ -75,7 +75,7 @@ fn host_trusts_old_and_new_ca_until_rotation_finishes() {
     fixture.renew("baton://agent/db1", &[], &db1);
     assert!(!fixture.follow(&db1));
     assert_eq!(fixture.progress(&db1), (CaTrustState::New, 2));
-    // An identity without a certificate from the new CA keeps trusting the old one.
+    // db2 still has a certificate from the old CA, so it must keep trusting that CA after the rotation ends.
     let db2 = fixture.installation.identity_directory("baton://agent/db2", &[]);
     fixture.end();
     assert!(fixture.follow(&db1) && fixture.follow(&db2) && !fixture.follow(&db2));
@@ -91,7 +91,8 @@ fn forged_ca_rotation_record_is_ignored() {
     fixture.renew("baton://agent/db2", &[], &db2);
     let path = fixture.new_authority().join("succession.json");
     let mut forged: serde_json::Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
-    // Forge the record that ends the rotation by reusing the old CA's real signature from the record that started it.
+    // Forge the signature that ends the rotation (`ends`). Use a copy of the valid signature that started it
+    // (`follows`).
     forged["ends"] = forged["follows"].clone();
     forged["follows"] = serde_json::json!([1, 2, 3]);
     std::fs::write(&path, forged.to_string()).unwrap();
@@ -135,8 +136,7 @@ fn interrupted_ca_rotation_resumes_on_next_call() {
     }
     let mut succession = begin();
     assert_eq!(std::fs::read(new.join("ca-key.pem")).unwrap(), key);
-    // Simulate an interruption while the rotation was finishing: the record that retires the old CA is signed, but the
-    // trust bundle still lists both CAs.
+    // Simulate a crash during `finish`: the old CA is recorded as retired, but `ca.pem` still lists both CAs.
     let both = std::fs::read(new.join("ca.pem")).unwrap();
     succession.finish(&new).unwrap();
     std::fs::write(new.join("ca.pem"), both).unwrap();
@@ -190,7 +190,7 @@ async fn renewal_loop_completes_ca_rotation_automatically() {
     let fixture = Arc::new(CaRotationFixture::begin());
     let addresses = ["127.0.0.1"];
     let c1 = fixture.installation.identity_directory("baton://coordinator/c1", &addresses);
-    // Coordinators trust the new CA before any certificate is issued by it.
+    // Make the coordinator trust the new CA first, before that CA issues any certificate.
     fixture.follow(&c1);
     let server = ReloadableTlsIdentity::load(&c1).unwrap();
     let listener = TcpConnectionListener::bind(SocketAddr::from(([127, 0, 0, 1], 0))).await.unwrap();

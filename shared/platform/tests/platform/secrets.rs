@@ -29,7 +29,7 @@ async fn secret_file_with_loose_permissions_is_rejected_without_leaking_value() 
     }
 }
 
-/// systemd makes credential files group-readable for non-root services on file systems with ACLs.
+/// On a file system with ACLs, systemd's credential files appear group-readable if the service does not run as root.
 #[tokio::test]
 async fn systemd_credential_may_be_group_readable() {
     let directory = tempfile::tempdir().expect("a directory");

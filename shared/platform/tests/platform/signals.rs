@@ -40,8 +40,7 @@ async fn second_sigint_exits_immediately() {
         kill_process(getpid(), Signal::INT).unwrap();
         stop.cancelled().await;
         kill_process(getpid(), Signal::INT).unwrap();
-        // The second SIGINT should end this child process. The timeout ensures that it still exits if the signal does
-        // not.
+        // The second SIGINT should kill this child process. If it does not, the timeout keeps the process from hanging.
         tokio::time::timeout(DEADLINE, std::future::pending::<()>())
             .await
             .expect("the second request ends this process");

@@ -1,12 +1,13 @@
-//! Benchmark driver for pg_auto_failover. It runs a monitor, which is itself a PostgreSQL server, and a keeper process
-//! on each host.
+//! Benchmark driver for pg_auto_failover. That tool has a monitor, which is itself a PostgreSQL server, and a keeper
+//! process on each host.
 //!
-//! The monitor accepts timings down to one millisecond (pg_auto_failover.c), but keepers always report once per second.
-//! The timings used here are the shortest at which the monitor still bases a decision on more than one health check.
+//! The monitor accepts timings as short as one millisecond (see pg_auto_failover.c), but keepers always report once per
+//! second. The benchmark uses the shortest timings at which the monitor still sees more than one health check before it
+//! decides.
 //!
-//! `primary_demote_timeout` is how long the monitor waits for a lost primary to stop. A primary that is only
-//! partitioned takes up to 20 s to stop. With a timeout of 1 s, two servers can therefore accept writes, but commits on
-//! the old primary hang in synchronous replication.
+//! `primary_demote_timeout` is how long the monitor waits for an unreachable primary to stop. A primary that is cut off
+//! by a network partition takes up to 20 s to stop. With a timeout of 1 s, both servers can therefore be primary for a
+//! while. Commits on the old one hang, waiting for synchronous replication.
 
 use std::{
     fs,
@@ -64,7 +65,7 @@ impl PgAutoFailoverCluster {
         let world = PostgresTestServers::build(directory, programs).await?;
         // Stop the servers, because the pg_auto_failover keepers start them from now on.
         world.servers.iter().try_for_each(|server| server.run_init_script("stop"))?;
-        // pg_autoctl rejects an existing server that has run as a standby.
+        // Delete the standby's data, because `pg_autoctl` refuses to adopt a server that has run as a standby.
         fs::remove_dir_all(world.servers[1].data())?;
         let location = world.network.address(3);
         let port = TcpListener::bind((location, 0))?.local_addr()?.port();
@@ -123,7 +124,7 @@ fn make_home(home: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Builds a command that keeps all its files, and the server's socket, under `home`.
+/// Builds a `pg_autoctl` command whose own files, and the PostgreSQL socket, go under `home`.
 fn call(program: &Path, args: &[&str], home: &Path) -> HaToolCommand {
     let below = |subdirectory: &str| home.join(subdirectory).display().to_string();
     let socket = home.display().to_string();

@@ -1,4 +1,4 @@
-//! Benchmark driver for Baton. The test lab installs Baton on a running PostgreSQL primary and standby.
+//! Benchmark driver for Baton. It uses `baton-lab` to install Baton on a running PostgreSQL primary and standby.
 
 use std::{path::Path, time::Duration};
 
@@ -19,7 +19,8 @@ use super::{
 };
 use crate::installation::binaries;
 
-/// How long to wait after a run before injecting a failure. The test group ignores failures for 3 s after a run.
+/// How long to wait after a runbook has finished before injecting a failure. The test configuration makes Baton ignore
+/// failures for the first 3 s.
 const GRACE: Duration = Duration::from_secs(4);
 
 pub struct BatonBenchmarkDriver {

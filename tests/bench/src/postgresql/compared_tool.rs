@@ -44,7 +44,8 @@ pub trait FailoverTool {
     /// Kills all processes on a host: the server and the tool's processes.
     fn crash_host(&mut self, host: usize) -> Result<()>;
 
-    /// After an injected fault, performs the manual failover steps or waits for the automatic failover.
+    /// Completes the failover after an injected failure. For a manual tool, performs the failover steps. For an
+    /// automatic one, waits until it is done.
     fn complete_failover(&mut self, _new: usize) -> Result<()> {
         Ok(())
     }

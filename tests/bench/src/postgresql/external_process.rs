@@ -51,8 +51,8 @@ impl HaToolCommand {
         Ok(command)
     }
 
-    /// Runs the command to completion and returns its stdout. Output goes to files, because a server started by the
-    /// command would keep a pipe open.
+    /// Runs the command to completion and returns its stdout. The output is captured in files rather than pipes. A
+    /// server that the command starts would inherit a pipe and keep it open, so reading would never finish.
     pub fn output(&self) -> Result<String> {
         let (mut stdout_file, mut stderr_file) = (tempfile::tempfile()?, tempfile::tempfile()?);
         let mut command = self.command()?;

@@ -1,9 +1,10 @@
-//! Benchmark driver for Patroni with etcd. An existing pair is converted as Patroni's manual describes.
+//! Benchmark driver for Patroni with etcd. It puts an existing primary and standby under Patroni's control, as
+//! Patroni's manual describes.
 //!
-//! The settings are the shortest that the manual allows (docs/dynamic_configuration.rst): `ttl` 20, `loop_wait` 1,
-//! `retry_timeout` 3. With `primary_start_timeout` 0 Patroni fails over immediately instead of first restarting a
-//! killed server. A single etcd node responds faster than three. `synchronous_mode` is off, so losing a host loses the
-//! commits that the standby has not received.
+//! The timings are the shortest that the manual allows (docs/dynamic_configuration.rst): `ttl` 20, `loop_wait` 1 and
+//! `retry_timeout` 3. `primary_start_timeout` is 0, so Patroni fails over immediately instead of restarting a killed
+//! server. etcd runs as a single node, because that responds faster than three. `synchronous_mode` is off, so a host
+//! failure loses any commits that the standby has not received.
 
 use std::{
     fs,

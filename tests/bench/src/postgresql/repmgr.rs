@@ -1,9 +1,10 @@
 //! Benchmark driver for repmgr, with a `repmgrd` on each host.
 //!
-//! The settings are the shortest that repmgr accepts (configdata.c): `monitor_interval_secs` 1, and one reconnect
-//! attempt with no delay before it. repmgr has no quorum and no fencing: the standby decides alone. Its commands reach
-//! the other host over `ssh`. Here both hosts are this machine, and a script named `ssh` runs the command without a
-//! login.
+//! The timings are the shortest that repmgr accepts (see configdata.c): `monitor_interval_secs` 1, and one immediate
+//! reconnect attempt. repmgr has no quorum and no fencing, so the standby decides alone whether to fail over.
+//!
+//! repmgr uses `ssh` to reach the other host. Both hosts are really this machine, so `ssh` is replaced by a script that
+//! runs the command locally.
 
 use std::{
     fs,
@@ -63,8 +64,8 @@ impl RepmgrBenchmarkDriver {
         fs::write(bin_directory.join("ssh"), SSH)?;
         fs::set_permissions(bin_directory.join("ssh"), fs::Permissions::from_mode(0o755))?;
         let world = PostgresTestServers::build(directory, programs).await?;
-        // Stop the servers to preload the repmgr library, which `repmgrd` needs to keep its state in their shared
-        // memory.
+        // Restart the servers with the repmgr library preloaded. `repmgrd` needs it to keep its state in PostgreSQL's
+        // shared memory.
         world.servers.iter().try_for_each(|server| server.run_init_script("stop"))?;
         for server in &world.servers {
             let file = server.data().join("postgresql.conf");

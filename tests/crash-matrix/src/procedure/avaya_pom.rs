@@ -1,7 +1,8 @@
-//! Crash test fixture for Avaya POM, whose database switches over within one data centre while POM is stopped.
+//! Crash test fixture for Avaya POM, a product whose SQL Server database is switched over while the application is
+//! stopped. Both database servers are in one data centre.
 //!
-//! A run's effects are counted from POM's own journals, the statements that SQL Server received, and the writes that
-//! SQL Server acknowledged to a client.
+//! The fixture observes what a run did in three places: POM's own journals, the statements that SQL Server received,
+//! and the writes that it acknowledged to a client.
 
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
@@ -31,8 +32,8 @@ const STATEMENTS: [(&str, &str); 3] = [
 ];
 const WINDOW: [&str; 2] = ["--override", "window=a test"];
 const RESUME: &str = "resume-data-movement";
-/// The pause between the test client's writes. Writes are kept slow because the simulated SQL Server scans all rows on
-/// each insert, and four runbooks may share one test environment.
+/// The pause between the test client's writes. It keeps the table small, because the simulated SQL Server scans all
+/// rows on each insert. The rows add up over as many as four runbooks in one test environment.
 const WRITE_INTERVAL: Duration = Duration::from_millis(50);
 
 const TOLERANCES: [AllowedEndStateDifference; 4] = [
@@ -118,7 +119,8 @@ pub async fn build(
     Ok(Box::new(procedure))
 }
 
-/// Stops POM and checks that the switchover left the old primary suspended, which is the precondition for resuming.
+/// Prepares for the `resume-data-movement` runbook. Stops POM, and checks that the previous switchover left replication
+/// to the old primary suspended.
 async fn stop_and_check_suspended(pom: &mut AvayaPomLab) -> Result<()> {
     complete(pom, &["run", GROUP, "stop"], SETUP_RUN_TIMEOUT).await?;
     ensure!(movement(pom, "POMDB1")? == "suspended", "the failover has left pomdb1 paused");
@@ -194,7 +196,8 @@ impl RunbookFixture for AvayaPomFixture {
         if SERVERS.iter().any(|server| server.0 == task.host) {
             return Ok(Some(task.host.clone()));
         }
-        // A task on a POM server uses the current primary SQL Server instance, or the next primary during a switchover.
+        // The task runs on a POM application server, so it uses the primary SQL Server instance. In the middle of a
+        // switchover there is no primary, so use the switchover's target.
         let primaries = self.pom.instances.control().primaries(AVAILABILITY_GROUP)?;
         let primary_server = SERVERS.iter().find(|server| primaries.iter().any(|primary| primary == server.1));
         Ok(Some(primary_server.map_or("pomdb2", |server| server.0).to_owned()))

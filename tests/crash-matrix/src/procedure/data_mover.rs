@@ -44,8 +44,8 @@ const LEASES: AllowedEndStateDifference = AllowedEndStateDifference {
     reason: "it bounds the extra starts and stops",
 };
 
-/// The allowed differences from the baseline run for the Data Mover site that is active at the end. The other site's
-/// state must match exactly.
+/// The allowed differences from a run without faults, if the primary site ends up active. Differences are allowed only
+/// on the active site.
 const ON_PRIMARY: [AllowedEndStateDifference; 13] = [
     LEASES,
     lease_tolerance("start of activemq on dm1", "lease ended for activemq on dm1"),
@@ -117,8 +117,8 @@ pub async fn build(
 ) -> Result<Box<DynRunbookFixture>> {
     let installed = packages::ensure(&packages::DATA_MOVER, |line| eprintln!("{line}")).await?;
     let (helper, binaries) = (programs.helper.clone(), programs.binaries.clone());
-    // Use manual failover and a lease that outlasts coordinator restarts. A restarted agent still starts without a
-    // lease.
+    // Use manual failover, and a lease that is long enough to survive a coordinator restart. Restarting an agent still
+    // makes it lose its lease.
     let setting = DataMoverGroupOptions { probe_interval: "1s", ..DataMoverGroupOptions::manual() };
     let mut lab = DataMoverInstallation::build(directory, installed, helper, binaries, &setting, |_| {}).await?;
     lab.disable_rollback()?;
@@ -144,8 +144,8 @@ impl DataMoverFixture {
     /// are counted.
     fn reset_counters(&mut self, runbook: &'static str) -> Result<()> {
         self.runbook = runbook;
-        // For the `configure` runbook, count effects from the start of the journal. Services initially run on both
-        // sites, and either the agent or the runbook may stop those on the inactive site.
+        // For the `configure` runbook, also count what happened before the run. Services initially run on both sites,
+        // and the agent may stop those on the inactive site before the runbook does.
         self.journal = if runbook == "configure" { 0 } else { self.lab.data_mover.effects()?.len() };
         self.logs.clear();
         for machine in DataMoverSite::BOTH.map(DataMoverSite::machines).concat() {
@@ -222,8 +222,8 @@ impl RunbookFixture for DataMoverFixture {
     }
 
     async fn restart_fenced_components(&mut self, run: &str, view: &Value) -> Result<()> {
-        // Wait until every primary host holds its lease again and all component stops have finished. After that, no
-        // agent stops another component.
+        // Wait until every host of the primary site holds its lease again, and no agent is still stopping a component.
+        // From then on, no more components will be stopped.
         let active = poll_until(SHORT_TIMEOUT, "lease", || {
             let view = command::group(&self.lab.cluster, NAME)?;
             let holders = view["lease"]["holders"].as_object().context("a lease")?;

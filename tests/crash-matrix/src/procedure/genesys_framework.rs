@@ -70,7 +70,8 @@ const TOLERANCES: [AllowedEndStateDifference; 7] = [
 struct GenesysFrameworkFixture {
     lab: GenesysInstallation,
     runbook: &'static str,
-    /// The journal length, statement counts and msdb entry counts before the run started.
+    /// The length of the components' journal before the run started. The next two fields hold the counts of SQL
+    /// statements and of msdb history entries at that time.
     journal: usize,
     statement_counts: Vec<usize>,
     msdb_counts: Vec<usize>,
@@ -173,8 +174,8 @@ impl GenesysFrameworkFixture {
         GenesysSite::BOTH.into_iter().flat_map(of).collect()
     }
 
-    /// Returns the backup and restore history of each database on each SQL Server instance, as a string with one msdb
-    /// type letter per operation (D for full, L for log).
+    /// Returns the backup and restore history of each database on each SQL Server instance. Each history is a string
+    /// with one letter per operation, as in msdb: D for a full backup, L for a log backup.
     fn msdb_history(&self) -> Result<Vec<(String, String)>> {
         let world = self.lab.genesys.instances.control().world()?;
         let mut found = Vec::new();

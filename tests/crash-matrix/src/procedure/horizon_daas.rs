@@ -1,7 +1,8 @@
-//! Crash test fixture for VMware Horizon DaaS: appliance pairs with real PostgreSQL and Slony-I. One appliance is lost,
-//! its standby takes over, and the lost appliance returns.
+//! Crash test fixture for VMware Horizon DaaS. Horizon runs on pairs of virtual machines, called appliances, which here
+//! use real PostgreSQL and Slony-I. One appliance fails, its standby takes over, and the failed one returns.
 //!
-//! A run's effects are counted from the appliances' own scripts, the database contents and the configuration files.
+//! The fixture observes what a run did through the appliances' own scripts, the database contents and the configuration
+//! files.
 
 use std::{
     fs,
@@ -14,7 +15,7 @@ use async_trait::async_trait;
 use baton_lab::{
     cluster::{TestBatonCluster, poll_until},
     horizon::{
-        ApplianceDatabase, AppliancePairMember, HorizonAppliance, HorizonOrganization,
+        ApplianceDatabase, HorizonAppliance, HorizonOrganization, PositionInAppliancePair,
         appliance::ApplianceService,
         power::ApplianceBootOptions,
         verification::{self, primaries, read_node_status},
@@ -66,7 +67,7 @@ impl ClusterEnvironment for HorizonInstallation {
     }
 }
 
-const SIDES: [AppliancePairMember; 2] = [AppliancePairMember::A, AppliancePairMember::B];
+const SIDES: [PositionInAppliancePair; 2] = [PositionInAppliancePair::A, PositionInAppliancePair::B];
 
 pub async fn build(
     runbook: &'static str,
@@ -83,7 +84,7 @@ pub async fn build(
     if runbook == "switchover" {
         disable_rollback(&lab, organization)?;
     } else {
-        let a = lab.world.appliance(organization, AppliancePairMember::A).clone();
+        let a = lab.world.appliance(organization, PositionInAppliancePair::A).clone();
         lab.world.crash(&a, &[])?;
         lab.cluster.kill_agent(&a.name);
         poll_until(SHORT_TIMEOUT, "disconnection of the lost appliance", || {
@@ -116,7 +117,7 @@ fn disable_rollback(lab: &HorizonInstallation, organization: HorizonOrganization
 
 /// Boots the crashed Horizon appliance with all its services, and starts its Baton agent.
 async fn boot_lost_appliance(lab: &mut HorizonInstallation, organization: HorizonOrganization) -> Result<()> {
-    let a = lab.world.appliance(organization, AppliancePairMember::A).clone();
+    let a = lab.world.appliance(organization, PositionInAppliancePair::A).clone();
     lab.world.boot(&a, ApplianceBootOptions::EVERYTHING).await?;
     lab.cluster.start_agent(lab.world.registry(), &a.name)?;
     lab.cluster.wait_for_agents(&[&a.name], SHORT_TIMEOUT)
@@ -132,7 +133,7 @@ impl HorizonDaasFixture {
         Ok(())
     }
 
-    fn appliance(&self, side: AppliancePairMember) -> &HorizonAppliance {
+    fn appliance(&self, side: PositionInAppliancePair) -> &HorizonAppliance {
         self.lab.world.appliance(self.organization, side)
     }
 
@@ -142,21 +143,21 @@ impl HorizonDaasFixture {
     }
 
     /// Returns the appliances that are running after the run, with the primary first.
-    fn running_sides(&self) -> &'static [AppliancePairMember] {
+    fn running_sides(&self) -> &'static [PositionInAppliancePair] {
         match self.runbook {
-            "rejoin" | "switchover" => &[AppliancePairMember::B, AppliancePairMember::A],
-            _ => &[AppliancePairMember::B],
+            "rejoin" | "switchover" => &[PositionInAppliancePair::B, PositionInAppliancePair::A],
+            _ => &[PositionInAppliancePair::B],
         }
     }
 
     /// Records the state of an appliance's services, Slony daemons and databases.
-    async fn record_appliance(&self, side: AppliancePairMember, state: &mut ObservedEndState) -> Result<()> {
+    async fn record_appliance(&self, side: PositionInAppliancePair, state: &mut ObservedEndState) -> Result<()> {
         let world = &self.lab.world;
         let appliance = self.appliance(side);
         let name = &appliance.name;
         for service in ApplianceService::ALL {
             let page = world.wait_until_ready(appliance, service, STABILIZE_TIMEOUT).await?;
-            let primary = page.contains(&self.appliance(AppliancePairMember::B).server().to_string());
+            let primary = page.contains(&self.appliance(PositionInAppliancePair::B).server().to_string());
             state.record(format!("{} of {name} writes to the primary", service.name()), primary);
         }
         let running = world.running_on(appliance)?;
@@ -185,7 +186,7 @@ impl HorizonDaasFixture {
     /// Records the contents of the properties files that the runbooks edit. Addresses and ports are replaced by
     /// placeholders, because they differ between test environments.
     fn record_files(&self, state: &mut ObservedEndState) -> Result<()> {
-        let (a, b) = (self.appliance(AppliancePairMember::A), self.appliance(AppliancePairMember::B));
+        let (a, b) = (self.appliance(PositionInAppliancePair::A), self.appliance(PositionInAppliancePair::B));
         for (path, text) in self.lab.properties()? {
             let Some(appliance) = [a, b].into_iter().find(|appliance| path.starts_with(&appliance.root)) else {
                 continue;
@@ -212,7 +213,8 @@ impl RunbookFixture for HorizonDaasFixture {
             "enable-writes" => args(&["failover", group]),
             "promote-provider" => args(&["run", group, "promote"]),
             "promote-tenant" => {
-                let provider = &self.lab.world.appliance(HorizonOrganization::Provider, AppliancePairMember::A).name;
+                let provider =
+                    &self.lab.world.appliance(HorizonOrganization::Provider, PositionInAppliancePair::A).name;
                 args(&["run", group, "promote", "-i", &format!("provider={provider}")])
             }
             "rejoin" => args(&["run", group, "rejoin", "-i", "member=a"]),
@@ -311,16 +313,16 @@ impl RunbookFixture for HorizonDaasFixture {
             let effects = effects.into_iter().filter(|effect| !effect.verb.ends_with("-again"));
             state.count(effects.map(|effect| format!("{} of {} on {}", effect.verb, effect.subject, appliance.name)));
         }
-        let b = self.appliance(AppliancePairMember::B);
+        let b = self.appliance(PositionInAppliancePair::B);
         let client = self.lab.world.superuser(b, ApplianceDatabase::Fdb).connect().await?;
         let setups: i64 = client.query_one("select count(*) from av_setup_run", &[]).await?.get(0);
         state.record("av-setups in the primary's database", setups);
-        // Read which appliances have primary capabilities from the service provider's primary appliance. Horizon stores
-        // that there for every organization.
+        // Find out which appliances Horizon has marked as primary. It stores this for every organization in one place:
+        // on the service provider's primary appliance.
         let provider = match self.organization {
             HorizonOrganization::Provider => b,
             HorizonOrganization::Tenant => {
-                self.lab.world.appliance(HorizonOrganization::Provider, AppliancePairMember::A)
+                self.lab.world.appliance(HorizonOrganization::Provider, PositionInAppliancePair::A)
             }
         };
         for (organization, holders) in primaries(&self.lab.world.superuser(provider, ApplianceDatabase::Fdb)).await? {
@@ -328,7 +330,7 @@ impl RunbookFixture for HorizonDaasFixture {
         }
         if self.running_sides().len() == 2 {
             for database in b.databases() {
-                let verified = self.lab.world.verify(b, self.appliance(AppliancePairMember::A), *database).await;
+                let verified = self.lab.world.verify(b, self.appliance(PositionInAppliancePair::A), *database).await;
                 let result = verified.map_or_else(|error| error.to_string(), |_| "replicates to the other".to_owned());
                 state.record(format!("{database} of the primary"), result);
             }

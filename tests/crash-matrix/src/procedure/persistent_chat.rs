@@ -1,8 +1,8 @@
-//! Crash test fixture for Persistent Chat, whose `mgc` database is log-shipped to a second data centre. The first data
-//! centre is lost and later returns.
+//! Crash test fixture for the Persistent Chat product. Its `mgc` database is replicated to a second data centre by log
+//! shipping. The first data centre fails and later returns.
 //!
-//! A run's effects are counted from the SQL Server instances' msdb history, the management shell's topology, and the
-//! writes acknowledged to clients.
+//! The fixture observes what a run did in three places: SQL Server's msdb history, the server topology that the
+//! product's management shell reports, and the writes acknowledged to clients.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -43,7 +43,8 @@ const FIRST_SHIPPING_STEP: &str = "24";
 /// The interval of the log shipping jobs.
 const SHIPPING_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The site whose instance dies, the statement that it dies in, how many times, and whether the statement takes effect.
+/// A SQL Server crash to inject. The fields are the site, the SQL statement that triggers the crash, the number of
+/// crashes, and whether the server dies before or after the statement takes effect.
 type StatementCrash = (PersistentChatSite, &'static str, u32, StatementFaultKind);
 const FAILOVER_CRASHES: &[StatementCrash] = &[
     (TARGET_SITE, "sp_delete_log_shipping_secondary_database", 1, DieAfter),
@@ -65,8 +66,8 @@ struct PersistentChatFixture {
     writer: Option<SqlServerWriter>,
     chat: PersistentChatLab,
     runbook: &'static str,
-    /// The IDs of the rows that the log backups contain when the failover starts. These rows must survive the failover.
-    /// The failback test uses the writer's acknowledged rows instead.
+    /// The IDs of the rows that must survive the failover, because the log backups contained them when it started. The
+    /// failback test does not use this: it checks every row that was acknowledged to `writer`.
     covered: BTreeSet<i64>,
     /// The ID of the last row written before the primary site was lost.
     last: i64,
@@ -120,7 +121,8 @@ pub async fn build(
 /// Boots the crashed site, and starts a client that writes to the site that took over.
 async fn boot_lost_site(chat: &mut PersistentChatLab, last: i64) -> Result<SqlServerWriter> {
     chat.boot(LOST_SITE).await?;
-    // Write slowly enough that the final log backup can run between two writes, but keep writing while it is taken.
+    // Keep writing during the final log backup, to test that no write is lost. Pause between writes, so that the backup
+    // gets a chance to run.
     let writer = SqlServerWriter::start_after(vec![chat.endpoint(TARGET_SITE)], Duration::from_millis(100), last);
     writer.wait_for_writes(10, SHORT_TIMEOUT).await?;
     Ok(writer)

@@ -28,7 +28,7 @@ pub enum ReplicaFault {
 }
 
 /// A database on a secondary replica, into which a test can inject faults.
-pub struct SecondaryDatabase<'a> {
+pub struct SecondaryDatabaseFaultInjector<'a> {
     pub fleet: &'a SimulatedMachineFleet,
     pub control: &'a SqlServerSimulationController,
     pub machine: &'a str,
@@ -38,7 +38,8 @@ pub struct SecondaryDatabase<'a> {
 }
 
 impl ReplicaFault {
-    /// Returns the replication assessment that `baton status` must show for this fault, and a substring of its reason.
+    /// Returns what `baton status` must show for a secondary with this fault: its state, such as `not_ready`, and a
+    /// substring of the reason.
     pub fn expected_status(self) -> (&'static str, &'static str) {
         match self {
             ReplicaFault::Stopped | ReplicaFault::Frozen => ("unknown", ""),
@@ -51,7 +52,7 @@ impl ReplicaFault {
     }
 }
 
-impl SecondaryDatabase<'_> {
+impl SecondaryDatabaseFaultInjector<'_> {
     pub fn inject(&self, fault: ReplicaFault) {
         let (instance, database) = (self.instance, self.database);
         match fault {

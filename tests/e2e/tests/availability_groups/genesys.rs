@@ -18,7 +18,7 @@ use baton_system_tests::table_tests;
 use serde_json::Value;
 
 use crate::{
-    faults::{ReplicaFault, SecondaryDatabase, refuse_next_failover, shorten_session_timeout},
+    faults::{ReplicaFault, SecondaryDatabaseFaultInjector, refuse_next_failover, shorten_session_timeout},
     operator::{GroupCliRunner, WAIT_TIMEOUT},
 };
 
@@ -27,8 +27,8 @@ const SWITCHBACK: [&str; 3] = ["run", NAME, "switchback"];
 const RESEED: [&str; 3] = ["run", NAME, "reseed"];
 
 table_tests! {
-    /// Test cases for a forced failover. Each has a replica fault and, if Baton must refuse the failover, the fix that
-    /// the refusal must suggest.
+    /// Test cases for a forced failover. Each holds the replica fault to inject. If Baton must refuse the failover, the
+    /// second field is the fix that the error must suggest.
     const CASES: (ReplicaFault, Option<&str>);
     mod forced_failover => check_forced_failover;
     suspended: (ReplicaFault::Suspended, None),
@@ -56,9 +56,9 @@ fn operator(lab: &GenesysInstallation) -> GroupCliRunner<'_> {
     GroupCliRunner { cluster: &lab.cluster, group: NAME }
 }
 
-fn node2<'a>(lab: &'a GenesysInstallation, database: &'a str) -> SecondaryDatabase<'a> {
+fn node2<'a>(lab: &'a GenesysInstallation, database: &'a str) -> SecondaryDatabaseFaultInjector<'a> {
     let (fleet, control) = (&lab.genesys.fleet, lab.genesys.instances.control());
-    SecondaryDatabase { fleet, control, machine: "node2", instance: "NODE2", primary: "NODE1", database }
+    SecondaryDatabaseFaultInjector { fleet, control, machine: "node2", instance: "NODE2", primary: "NODE1", database }
 }
 
 fn assert_serving(lab: &GenesysInstallation, site: GenesysSite) {
@@ -88,8 +88,8 @@ async fn install_with_load(directory: &Path) -> GenesysInstallation {
     lab
 }
 
-/// Checks that the failover succeeds once data loss is accepted, or after the operator applies the fix suggested in the
-/// refusal.
+/// Checks that a failover with accepted data loss succeeds despite the fault. If the case has a `remedy`, the failover
+/// must be refused first, and succeed only after that fix is applied.
 async fn check_forced_failover((fault, remedy): (ReplicaFault, Option<&str>)) {
     let directory = tempfile::tempdir().expect("a directory");
     let lab = install_with_load(directory.path()).await;
@@ -117,9 +117,10 @@ async fn check_forced_failover((fault, remedy): (ReplicaFault, Option<&str>)) {
     assert_serving(&lab, GenesysSite::Two);
 }
 
-/// The `switchback` runbook is Genesys Framework's only planned role change, and works in both directions.
+/// Despite its name, the `switchback` runbook performs every planned switchover of Genesys Framework, in either
+/// direction.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn switchback_to_unhealthy_secondary_stops_no_services() {
+async fn switchback_to_unhealthy_secondary_leaves_services_running() {
     let directory = tempfile::tempdir().expect("a directory");
     let lab = install_with_load(directory.path()).await;
     let (operator, secondary) = (operator(&lab), node2(&lab, "logs1"));

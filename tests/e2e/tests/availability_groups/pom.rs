@@ -12,7 +12,7 @@ use baton_lab::{
 };
 
 use crate::{
-    faults::{ReplicaFault, SecondaryDatabase, refuse_next_failover, shorten_session_timeout},
+    faults::{ReplicaFault, SecondaryDatabaseFaultInjector, refuse_next_failover, shorten_session_timeout},
     operator::{GroupCliRunner, WAIT_TIMEOUT},
 };
 
@@ -30,8 +30,8 @@ async fn install(directory: &Path) -> AvayaPomLab {
     pom
 }
 
-fn db2(pom: &AvayaPomLab) -> SecondaryDatabase<'_> {
-    SecondaryDatabase {
+fn db2(pom: &AvayaPomLab) -> SecondaryDatabaseFaultInjector<'_> {
+    SecondaryDatabaseFaultInjector {
         fleet: &pom.fleet,
         control: pom.instances.control(),
         machine: "pomdb2",
@@ -97,8 +97,8 @@ async fn failed_switchover_restarts_avaya_pom() {
     assert_serving(&pom, "POMDB1").await;
     operator.wait_for_alert("rollback");
 
-    // Make a step fail after the database has failed over. The rollback fails the database back, which suspends data
-    // movement on db2.
+    // Add a step that fails after the SQL Server failover. The rollback must then move the database back to db1, which
+    // suspends data movement on db2.
     let transfer = "  - role.transfer: {}\n";
     let failing = "  - name: Fail after the failover\n    on: new.database\n    mssql.ag.role: \
                    { group: POM, connection: \"${host.vars.connection}\", is: secondary }\n";
@@ -146,7 +146,8 @@ async fn diverged_replica_is_resumed_only_if_data_loss_accepted() {
 
     operator.wait_for_alert("drift");
 
-    // A switchover updates Baton's record of the primary. It must not resume data movement on the diverged replica.
+    // Run a switchover so that Baton records the primary that the administrator chose. It must not resume data movement
+    // on the old primary, whose data has diverged.
     operator.run_to(&STOP, "succeeded");
     let switchover = [&SWITCHOVER[..], &["-i", "pom_runs=false", "--override", "moved=a test"]].concat();
     operator.assert_refused(&[&switchover[..], &["-i", "resume=true"]].concat(), "resume-data-movement");

@@ -1,5 +1,7 @@
-//! How the Avaya POM runbooks halt, report and roll back when a SQL Server instance dies at a chosen step. The crash
-//! matrix covers a kill at every step. Effects are counted from POM's journals and the requests to SQL Server.
+//! Tests how the Avaya POM runbooks halt, report errors and roll back when a SQL Server instance dies at a chosen step.
+//! Killing it at every step is left to the crash matrix.
+//!
+//! The tests observe what a run did from POM's journals and from the statements sent to SQL Server.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +20,8 @@ use crate::driver::{
 /// The effects of a run, as recorded outside Baton.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct AvayaPomRunEffects {
-    /// The number of POM starts and stops, keyed by server and verb. The counts come from POM's own journals.
+    /// How often POM was started and stopped, keyed by server and by `start` or `stop`. The counts come from POM's own
+    /// journals.
     pom: BTreeMap<(String, String), usize>,
     failovers: usize,
     /// The number of SET HADR RESUME statements sent.
@@ -27,7 +30,7 @@ struct AvayaPomRunEffects {
     primaries: Vec<String>,
     role: String,
     epoch: u64,
-    /// The reason that `baton status` shows for detaching the old primary.
+    /// The reason that `baton status` gives for why the old primary is not a working standby.
     detach_reason: String,
     /// Whether the previous primary's data movement is suspended.
     paused: bool,
@@ -82,8 +85,8 @@ fn stop_start_counts(stops: usize, starts: usize) -> BTreeMap<(String, String), 
     POM_SERVERS.iter().flat_map(of).collect()
 }
 
-/// Kills an instance when a step is dispatched, and leaves it down until the run halts. The halt reason must contain
-/// all the given strings.
+/// Kills the SQL Server instance on `machine` when `step` is sent to an agent, and leaves it down until the run halts.
+/// The halt reason must contain all the `expected` strings.
 async fn kill_instance_at_step(
     pom: &mut AvayaPomLab,
     run: &str,
@@ -115,8 +118,8 @@ async fn kill_instance_at_step(
     outcome
 }
 
-/// The new primary's instance dies before the role moves and stays down. The run halts, names the instance, and
-/// continues once it is back.
+/// The switchover target's SQL Server instance dies before it becomes primary, and stays down. The run must halt with
+/// an error that names the instance, and continue after the instance restarts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn switchover_halts_until_dead_target_instance_restarts() {
     let directory = tempfile::tempdir().expect("a folder");
@@ -133,14 +136,14 @@ async fn switchover_halts_until_dead_target_instance_restarts() {
 
 /// Crashes the old primary's SQL Server instance at three points.
 ///
-/// A crash during the failover does not fail the run, but the status must not show the instance as healthy.
+/// First, during the failover. The run must succeed, but the status must not show the instance as healthy.
 ///
-/// A crash just before data movement is resumed halts the run until the instance restarts.
+/// Second, just before data movement is resumed. The run must halt until the instance restarts.
 ///
-/// If the crash comes while the run waits for the instance, the task output names the instance and the run keeps
-/// waiting.
+/// Third, while the run is waiting for the instance. The run must keep waiting, and the task output must name the
+/// instance.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn crashed_old_primary_halts_resumption_of_data_movement() {
+async fn switchover_halts_if_old_primary_crashes_before_replication_resumes() {
     let directory = tempfile::tempdir().expect("a folder");
     let mut pom = pom(directory.path(), true).await;
     pom.disable_rollback().expect("applied");
@@ -191,7 +194,7 @@ async fn crashed_old_primary_halts_resumption_of_data_movement() {
 /// The old primary's instance dies after the failover, before Baton checks its data movement. The group's status then
 /// reports the state of data movement as unknown.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn unreachable_old_primary_restricts_switchovers_until_data_movement_resumes() {
+async fn old_primary_lost_during_switchover_shows_as_paused_until_replication_resumes() {
     let directory = tempfile::tempdir().expect("a folder");
     let mut pom = pom(directory.path(), true).await;
     let mut orders = track_orders(&pom);
@@ -230,8 +233,8 @@ fn exchange_listener(
     pom.instances.control().change(exchange).expect("the simulator's state")
 }
 
-/// Aborts the run after the database has failed over, but before Baton records the new primary. The rollback must fail
-/// the database back, even though data movement to the old primary is paused, and restart POM.
+/// Aborts the run after the SQL Server failover, but before Baton records the new primary. The rollback must move the
+/// database back to the old primary, even though data movement to it is suspended. It must also restart POM.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn switchover_aborted_after_database_failover_rolls_back_fully() {
     let directory = tempfile::tempdir().expect("a folder");

@@ -37,7 +37,8 @@ pub fn start_resume(pom: &AvayaPomLab, member: &str) -> String {
 }
 
 fn start_when_ready(pom: &AvayaPomLab, args: &[&str]) -> String {
-    // A replica that has just restarted is not ready for a moment.
+    // Retry if the run is refused because the target is not ready. That is normal for a replica that has just
+    // restarted.
     let output = poll_until(RUN_TIMEOUT, "ready target", || {
         let output = request_run(pom, args);
         let message = String::from_utf8_lossy(&output.stderr);
@@ -63,7 +64,9 @@ pub fn stop(pom: &AvayaPomLab) {
 }
 
 /// Drives a run to completion, confirming each `confirm` step. If the run halts, calls `repair` and retries the run.
-/// Calls `on_order` when each step is first dispatched to an agent, even while a CLI command is running.
+///
+/// Calls `on_order` as soon as each step is first sent to an agent. It does not wait for a running `baton` command to
+/// return.
 pub async fn drive(
     pom: &mut AvayaPomLab,
     orders: &mut Orders,

@@ -1,4 +1,5 @@
-//! A planned switchover never sends a statement to a database while POM runs, and never sends FORCE.
+//! Tests that a planned switchover never sends a statement to a database while Avaya POM is running, and never forces a
+//! failover.
 
 use std::{process::Stdio, time::Duration};
 
@@ -23,7 +24,7 @@ fn last_stops(pom: &AvayaPomLab) -> Vec<i64> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn switchover_alters_no_database_until_all_pom_servers_stop() {
+async fn switchover_changes_databases_only_after_all_pom_servers_stop() {
     let directory = tempfile::tempdir().expect("a folder");
     let mut pom = pom(directory.path(), true).await;
     // Make one POM server hang, so that it stops late. Its stop script kills it after ten seconds.
@@ -60,9 +61,10 @@ async fn switchover_alters_no_database_until_all_pom_servers_stop() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn planned_switchover_never_forces_failover_under_sql_faults() {
+async fn switchover_never_falls_back_to_forced_failover_on_sql_errors() {
     let directory = tempfile::tempdir().expect("a folder");
-    // Configure the failover to leave no data movement suspended, so that the primary role can move back and forth.
+    // Configure the simulator not to suspend data movement after a failover, so that the test can switch over
+    // repeatedly.
     let mut pom = pom(directory.path(), false).await;
     pom.disable_rollback().expect("applied");
     let faults = [
@@ -89,7 +91,7 @@ async fn planned_switchover_never_forces_failover_under_sql_faults() {
         }
         let mut orders = track_orders(&pom);
         let run = start_switchover(&pom, member);
-        // An instance that died is started again, as an init system would.
+        // If the fault kills the instance, restart it as an init system would.
         let revived = matches!(fault_kind, Some(StatementFaultKind::DieBefore | StatementFaultKind::DieAfter))
             .then(|| auto_restart(&pom, new));
         let outcome = drive(

@@ -1,5 +1,5 @@
-//! A gRPC client that knows only an old release's descriptors. It fills in requests by field name, and sees only the
-//! response fields that the release knew.
+//! A gRPC client that behaves like one built for an earlier release. It uses that release's protobuf descriptors to
+//! fill in requests by field name, and sees only the response fields that existed then.
 
 use std::path::Path;
 
@@ -152,7 +152,8 @@ fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime")
 }
 
-/// Lists the fields, enum values and methods of a release that the current descriptors have removed or changed.
+/// Lists the protobuf fields, enum values and methods that exist in `recorded`, but are missing or different in
+/// `current`.
 pub fn breaking_changes(recorded: &DescriptorPool, current: &DescriptorPool) -> Vec<String> {
     let mut lines = Vec::new();
     for message in recorded.all_messages().filter(|message| message.full_name().starts_with("baton.")) {

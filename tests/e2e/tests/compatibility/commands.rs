@@ -29,7 +29,8 @@ impl RecordedCommandLine {
         &self.0[0]
     }
 
-    /// Returns the `baton` arguments of the recorded command lines that plan the release's shipped runbooks.
+    /// Returns the arguments of every recorded `baton plan` command. These commands plan the runbooks that shipped with
+    /// the release.
     pub fn plans(lines: &[Self]) -> Vec<Vec<String>> {
         let plans =
             lines.iter().filter(|line| line.program() == "baton" && line.0.get(1).is_some_and(|word| word == "plan"));

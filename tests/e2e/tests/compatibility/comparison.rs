@@ -10,14 +10,14 @@ use serde_json::Value;
 pub enum ResponseComparisonMode {
     /// Every recorded key must still exist, with a value of the same JSON type.
     Type,
-    /// Compares like `Type`, but the request changes state, so it is not retried on a mismatch.
+    /// Like `Type`, but for a request that changes state. Such a request is not retried if its response does not match.
     Mutation,
-    /// Each value is equal, except for volatile values and human-readable text.
+    /// Every recorded value must be unchanged, except under the keys in `VOLATILE_KEYS` and `TEXT_KEYS`.
     Value,
 }
 
 /// JSON keys whose values are not compared because they vary, such as the leader, the time and the connected hosts. The
-/// audit trail varies too, because a later release adds an entry when it raises the feature level.
+/// audit trail varies too: a later release adds an entry to it when it upgrades the cluster's log format.
 const VOLATILE_KEYS: [&str; 13] = [
     "level",
     "audit",
@@ -120,7 +120,8 @@ fn compare_values(path: &str, then: &Value, now: &Value, lines: &mut Vec<String>
         }
         (Value::Array(then), Value::Array(now)) => {
             for (number, then) in then.iter().enumerate() {
-                // Alerts are matched by their key, because a later release may add others between them.
+                // Match alerts by their key and not by position, because a later release may add new alerts to the
+                // list.
                 let now = match then.get("key") {
                     // Skip warning alerts, because their keys are derived from their text, which may be reworded.
                     Some(Value::String(key)) if key.contains("/warning/") => continue,

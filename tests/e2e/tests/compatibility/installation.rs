@@ -1,8 +1,8 @@
-//! A Baton installation restored from the files that an earlier release left behind. Binaries of any version can run
-//! it, at the addresses stored in its Raft log and certificates.
+//! A Baton installation restored from the files that an earlier release wrote. Binaries of any version can run it, but
+//! only at the addresses stored in its Raft log and certificates.
 //!
-//! The recorded files must not be regenerated. They can be unpacked anywhere, because the configurations use relative
-//! paths. The runbooks read their output directory from a per-host secret, which this module sets.
+//! Never regenerate the recorded files. They work in any directory, because the configurations use relative paths. The
+//! runbooks need an absolute output directory, so this module passes it to them as a secret on each host.
 
 use std::{
     fs,
@@ -94,7 +94,7 @@ impl RecordedInstallation {
         self.root.path()
     }
 
-    /// A file to which the recorded runbooks write.
+    /// Returns the path of the file `name` that the recorded runbooks write on `host`.
     pub fn file(&self, host: &str, name: &str) -> PathBuf {
         self.root.path().join("files").join(host).join(name)
     }

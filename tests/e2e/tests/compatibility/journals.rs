@@ -1,7 +1,7 @@
 //! Opens the agent journals recorded from earlier releases, and checks that every table is loaded.
 //!
-//! The end-to-end tests could miss an ignored table, because the coordinators resend most of its contents. Lost
-//! high-water marks would go unnoticed until the agent received a stale task order.
+//! The end-to-end tests might not notice a table that is not loaded, because the coordinators resend most of the data.
+//! For example, an agent that lost its highest fencing tokens would seem fine until it was sent an outdated task.
 
 use std::collections::BTreeMap;
 

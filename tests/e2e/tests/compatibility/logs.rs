@@ -1,8 +1,8 @@
-//! Replays recorded Raft logs without a cluster. From the same log entries, the current engine must compute the same
+//! Replays recorded Raft logs without a cluster. Given the same log entries, the current code must compute the same
 //! state as the release that wrote them.
 //!
 //! This matters during a rolling upgrade, when coordinators of two versions run together. Their state must be
-//! identical, including the head of the audit trail, which depends on every entry.
+//! identical. That includes the audit trail's latest digest, which depends on every log entry.
 
 use std::sync::{Arc, Mutex};
 

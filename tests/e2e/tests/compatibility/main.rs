@@ -1,14 +1,16 @@
 //! Backward compatibility tests. The current binaries must open all data that an earlier release wrote, accept all
 //! input that it accepted, and answer the same requests.
 //!
-//! Each directory `tests/e2e/releases/RELEASE` holds the recording of one release. `record.tar.gz` contains identities,
-//! configurations, the shipped files, and the data of three coordinators and of agents that were killed mid-task. Since
-//! commit 8625b53a, it also contains a backup, a cluster restored from that backup, and an audit trail export.
+//! Each release adds a directory `tests/e2e/releases/RELEASE` with a recording of that release. Never change a
+//! recording: if a test fails here, fix the product.
 //!
-//! `commands.txt` lists command lines from scripts. `answers.json` and `descriptors.bin` hold the responses that the
-//! release's own binaries gave for this data.
+//! `record.tar.gz` holds an installation whose agents were killed in the middle of a task. It contains the
+//! certificates, the configurations, the files that shipped with the release, and the data of the agents and three
+//! coordinators. Since commit 8625b53a, it also contains a backup, a cluster restored from that backup, and an audit
+//! trail export.
 //!
-//! Each release adds a directory. Never change a recording: if a test fails here, fix the product.
+//! `commands.txt` lists command lines that users' scripts may contain. `answers.json` holds the responses that the
+//! release's own binaries gave for this data, and `descriptors.bin` holds their protobuf descriptors.
 //!
 //! The recorded keys belong to a CA that is trusted nowhere else. Its certificates are valid for a hundred years.
 

@@ -52,18 +52,18 @@ impl Drop for IncompatibleResponseList {
 }
 
 #[test]
-fn current_binaries_resume_installations_recorded_by_earlier_releases() {
+fn current_binaries_run_on_data_directories_from_earlier_releases() {
     for release in RecordedRelease::recorded() {
         let text = fs::read_to_string(release.answers()).expect("its answers");
         let mut recorded: Vec<Value> = serde_json::from_str(&text).expect("JSON");
-        // Do not compare the warnings of the group `shop`. Its only recorded warning is about a stale replication
-        // status sample, and disappears when the next sample arrives. The warnings of the group `books` are still
-        // compared.
+        // Do not compare the warnings of the group `shop`. Its only recorded warning says that the replication status
+        // is outdated, and it disappears at the next status check. The group `books` still tests the comparison of
+        // warnings.
         for previous in recorded.iter_mut().filter(|previous| previous["question"] == "baton status shop") {
             previous["answer"]["stdout"].as_object_mut().expect("a status").remove("warnings");
         }
-        // Update the expected reason for a missed scheduled run. The current binaries restore the backup, and they word
-        // this reason differently.
+        // The reason for a missed scheduled run has been reworded since the recording, so expect the new wording. This
+        // text is not read from old data: the current binaries write it when they restore the backup.
         for previous in recorded.iter_mut().filter(|previous| previous["question"] == "the backup: baton bookings") {
             for booking in previous["answer"]["stdout"].as_array_mut().expect("a list of bookings") {
                 if booking["missed"] == "the cluster has begun anew: see what was done meanwhile" {
@@ -72,7 +72,8 @@ fn current_binaries_resume_installations_recorded_by_earlier_releases() {
                 }
             }
         }
-        // Responses are compared in recorded order. Requests that the recording lacks are still sent, but not compared.
+        // The requests are sent in the order in which they were recorded. A request that has no recorded response is
+        // still sent, but its response is not checked.
         let mut recorded = recorded.iter().peekable();
         let mut installation =
             RecordedInstallation::open(release.unpacked(), BatonBinaries::locate().expect("the programs are built"));

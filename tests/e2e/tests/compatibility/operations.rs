@@ -1,7 +1,8 @@
-//! Records and checks the data of the features that Baton added in feature levels 2 to 6: scheduled runs, drills,
-//! outages, readiness, notifications, access rules, revocations and the audit trail.
+//! Records and checks the data of features that were added after the first release (feature levels 2 to 6). These are
+//! scheduled runs, drills, downtime measurement, runbook readiness checks, notifications, access rules, certificate
+//! revocation and the audit trail.
 //!
-//! A recording may be opened many years after it was made, so any run that is still scheduled is due in 2100 or later.
+//! A recording may be opened many years after it was made, so its pending scheduled runs are due in 2100 or later.
 
 use std::{fs, process::Command, time::Duration};
 
@@ -20,17 +21,17 @@ use crate::{
 const DUE: (&str, u64) = ("2100-01-01 00:00", 4_102_444_800);
 /// The key of the alert about the missed scheduled run of the group `stall`.
 const MISSED_RUN_ALERT: &str = "stall/booking";
-/// The timeout for slow waits. Runbook readiness needs two checks a minute apart, and a warning notification is sent
-/// only after a minute.
+/// The timeout for waits that take minutes. A runbook's readiness is known only after two checks a minute apart, and
+/// the notification of a warning is delayed by a minute.
 const SLOW_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Whether the recording includes data from feature levels 2 to 6, such as scheduled runs and notifications. The first
-/// release had none.
+/// Whether the recording includes the features that this module tests, such as scheduled runs and notifications. The
+/// first release had none of them.
 pub fn is_recorded(installation: &RecordedInstallation) -> bool {
     installation.root().join("groups/kiosk.yaml").exists()
 }
 
-/// Uses each feature of feature levels 2 to 6 once, so that the recording contains its data. Requires running
+/// Uses each feature that this module tests once, so that the recording contains its data. Requires running
 /// coordinators and agents.
 pub fn record(installation: &RecordedInstallation) {
     installation.succeed(&["apply", "../groups/notices.yaml", "-r", "alerts are sent"]);
@@ -86,7 +87,7 @@ pub fn record(installation: &RecordedInstallation) {
     installation.succeed(&["remove", "attic", "--yes", "-r", "it is switched off"]);
 }
 
-/// Saves the audit trail and its head, as an auditor would.
+/// Saves the audit trail and its latest digest (`baton audit head`), as an auditor would.
 pub fn export_audit_trail(installation: &RecordedInstallation) {
     let directory = installation.cluster.directory();
     fs::write(directory.join("audit.head"), installation.succeed(&["audit", "head"]).stdout).expect("written");
@@ -130,7 +131,8 @@ pub fn prepare(installation: &RecordedInstallation) {
     fs::write(installation.cluster.directory().join("pager.up"), "").expect("written");
 }
 
-/// Checks that the recorded data of feature levels 2 to 6 can be read, while no agent is connected.
+/// Checks that the recorded scheduled runs, drills, access rules and related data can be read. No agent is connected at
+/// this point.
 pub fn check_stored(installation: &RecordedInstallation, observe: ResponseComparisonCallback<'_>) {
     for line in [
         "status depot",
@@ -167,8 +169,9 @@ pub fn check_stored(installation: &RecordedInstallation, observe: ResponseCompar
     observe(ResponseComparisonMode::Value, "the pending notification".to_owned(), &|| delivered.clone());
 }
 
-/// Checks that the current audit trail export continues the export recorded from the release. Set `may_lack_start`
-/// after a restore, because an older backup may not contain the audit trail.
+/// Checks that the current audit trail is a continuation of the one that the earlier release exported. Set
+/// `may_lack_start` after restoring a backup: an older backup may have no audit trail, so the earliest entries may be
+/// missing.
 pub fn check_audit_trail(installation: &RecordedInstallation, may_lack_start: bool) {
     let read = |name: &str| fs::read_to_string(installation.cluster.directory().join(name)).expect("a recorded file");
     let (head, recorded) = (read("audit.head"), read("audit.jsonl"));
@@ -180,7 +183,8 @@ pub fn check_audit_trail(installation: &RecordedInstallation, may_lack_start: bo
     installation.succeed(&["audit", "verify", "audit-today.jsonl", "--head", head.trim()]);
 }
 
-/// Checks that the recorded data of feature levels 2 to 6 can be modified, while all agents are connected.
+/// Checks that the recorded scheduled runs, drills, access rules and related data can be modified. All agents are
+/// connected at this point.
 pub fn check_changes(installation: &RecordedInstallation, observe: ResponseComparisonCallback<'_>) {
     assert_eq!(notifications(installation, "journal").len(), 1, "a delivered notification is not sent again");
     for line in [
@@ -198,14 +202,16 @@ pub fn check_changes(installation: &RecordedInstallation, observe: ResponseCompa
     ] {
         check_command(installation, ResponseComparisonMode::Mutation, line, observe);
     }
-    // A removed group that is defined again keeps its counters.
+    // The group `attic` was removed and has now been defined again. Its epoch and revision must continue from their old
+    // values.
     observe(ResponseComparisonMode::Value, "the counters of attic".to_owned(), &|| {
         let view = installation.document(&["status", "attic"])["stdout"].take();
         json!({ "epoch": view["epoch"], "revision": view["revision"] })
     });
 }
 
-/// A scheduled run starts only if the current planner produces the same plan as the release did.
+/// A scheduled run is started only if its plan is unchanged. The current planner must therefore produce the same plan
+/// as the earlier release did.
 #[test]
 fn run_scheduled_by_earlier_release_starts_when_due() {
     for release in RecordedRelease::recorded() {

@@ -21,8 +21,8 @@ use crate::{
     replay::{ResponseComparisonCallback, replay_requests},
 };
 
-/// The validity in days of the CA and of its certificates, which must outlast the recording. The second value is the
-/// longest that a 100-year CA can sign.
+/// The validity in days of the CA, and of the certificates that it issues. Both must last as long as the recording is
+/// in use. The second is a day shorter, because a certificate cannot outlive its CA.
 const VALIDITY_DAYS: [&str; 2] = ["36500", "36499"];
 /// The hosts of an availability group. The recorder fakes their agents.
 const SERVERS: [&str; 3] = ["sql1", "sql2", "sql3"];
@@ -50,8 +50,8 @@ fn record_release_for_compatibility_tests() {
     run_scenario(&mut installation);
     recovery::record_restored_cluster(&mut installation);
     for host in HOSTS {
-        // Blank the secret that holds the runbooks' output directory. The path is specific to this machine, and is
-        // rewritten whenever the recording is opened.
+        // Clear the secret that tells the runbooks their output directory. The path is valid only on this machine, and
+        // is set again whenever the recording is opened.
         fs::write(installation.cluster.agent_directory(host).join("secrets/folder"), "").expect("written");
     }
     let packed = release.archive();
@@ -198,7 +198,7 @@ fn run_scenario(installation: &mut RecordedInstallation) {
     fs::write(installation.file("db2", "serves"), "").expect("written");
     shop(installation, "db2 has stopped it", &|view| view["alerts"].is_array());
 
-    // Record one switchover that uses every operator command for a run, and another that is aborted.
+    // Record a switchover that an operator confirms and a second operator approves. Then record one that is aborted.
     let switchover = ["switchover", "shop", "--yes", "-r", "the site is painted", "-i", "greeting=welcome", "--to"];
     assert_exit_code(installation, 3, &[&switchover[..], &["b"]].concat());
     assert_exit_code(installation, 3, &["confirm", "shop-1", "-r", "the shop is empty", "--watch"]);
@@ -233,8 +233,8 @@ fn run_scenario(installation: &mut RecordedInstallation) {
     installation.cluster.kill_coordinator(1);
     installation.cluster.kill_coordinator(2);
 
-    // Restart only the primary's agent. It gets no lease renewal and stops the service, but cannot report that to any
-    // coordinator yet.
+    // With all coordinators down, restart the primary's agent. It cannot renew its lease, so it stops the service. Its
+    // report of that stop is still unsent when the recording is made.
     installation.cluster.start_agent(&installation.registry, "db2").expect("started");
     eventually("db2 has stopped the service", || {
         if installation.file("db2", "serves").exists() {
@@ -245,7 +245,8 @@ fn run_scenario(installation: &mut RecordedInstallation) {
     });
     runtime.block_on(installation.cluster.stop_agent("db2"));
     for host in HOSTS {
-        // Simulate a power failure: wherever the recording is opened, the machine appears to have rebooted.
+        // Simulate a power failure by changing the stored boot ID. Any machine that opens the recording then appears to
+        // have rebooted.
         fs::write(installation.cluster.agent_directory(host).join("state/boot-id"), "another life of the machine\n")
             .expect("written");
     }

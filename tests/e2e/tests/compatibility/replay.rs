@@ -1,7 +1,9 @@
-//! The fixed sequence of actions and requests that is run against a recorded installation. The earlier release ran it
-//! at recording time. The tests run it with the current binaries and compare the responses.
+//! A fixed sequence of actions and requests to run against a recorded installation. When a release is recorded, its
+//! binaries run the sequence and their responses are saved. The tests run it with the current binaries and compare the
+//! responses.
 //!
-//! The sequence does not depend on timing: before each request, it waits for the state that the response needs.
+//! The responses do not depend on timing, because each request is sent only after the installation has reached the
+//! expected state.
 
 use std::fs;
 
@@ -113,8 +115,8 @@ fn check_open_tasks_resume(installation: &mut RecordedInstallation, observe: Res
             if actual == expected { Ok(()) } else { Err(view.to_string()) }
         });
     };
-    // Start the agents one at a time. After a run has halted, the leader does not resend a host's tasks, and an agent
-    // with a lease would wait for them.
+    // Start db1's agent last, because its interrupted task halts the run. After a halt, the leader does not resend
+    // tasks, and an agent that holds a lease would keep waiting for them.
     for host in ["db2", "app1"] {
         installation.cluster.start_agent(&installation.registry, host).expect("started");
     }
@@ -122,8 +124,8 @@ fn check_open_tasks_resume(installation: &mut RecordedInstallation, observe: Res
     installation.cluster.start_agent(&installation.registry, "db1").expect("started");
     state(installation, 1, "unknown");
     installation.cluster.wait_for_agents(&HOSTS, WAIT_TIMEOUT).expect("the agents connect");
-    // Check the two interrupted tasks. The task whose effect the agent can verify must complete exactly once. The task
-    // whose effect it cannot verify must not be restarted.
+    // Check the two interrupted tasks. For the task on app1, the agent can verify the effect, so it must complete
+    // exactly once. For the task on db1 it cannot, so that task must not be restarted.
     assert_eq!(
         (installation.lines("app1", "sweep.begun"), installation.lines("app1", "sweep.done")),
         (1, 1),
@@ -138,7 +140,8 @@ fn check_open_tasks_resume(installation: &mut RecordedInstallation, observe: Res
 fn check_cli_commands(installation: &RecordedInstallation, observe: ResponseComparisonCallback<'_>) {
     eventually("db2 holds the lease and its service is healthy", || {
         let view = installation.document(&["status", "shop"])["stdout"].take();
-        // The host appears to have rebooted, so start the service manually once it holds the lease.
+        // The recording simulates a reboot, so the service is not running. Start it manually as soon as db2 holds the
+        // lease.
         if view["lease"]["holders"]["db2"].is_string() && !installation.file("db2", "serves").exists() {
             fs::write(installation.file("db2", "serves"), "").expect("written");
         }
@@ -298,8 +301,8 @@ fn check_switchover(installation: &RecordedInstallation, observe: ResponseCompar
         "--identity operators/second approve shop-4 --watch",
         observe,
     );
-    // Make the agent stop a stray service, and check that this raises a new alert. The agent numbers such
-    // interventions, and must continue from the last number in its recorded journal.
+    // Start the service where it must not run, and check that the agent stops it and raises a new alert. The agent
+    // numbers these reports, and must continue from the last number in its recorded journal.
     let alerts = |host: &str| {
         let view = installation.document(&["status", "shop"])["stdout"].take();
         view["alerts"].as_array().into_iter().flatten().filter(|alert| alert["host"] == host).count()

@@ -63,12 +63,12 @@ async fn message_broker_crash_triggers_automatic_failover() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn automatic_failover_requires_all_data_mover_agents_down() {
+async fn automatic_failover_starts_only_when_all_data_mover_agents_are_down() {
     let (directory, mut reporter) = (driver::temp_dir(), ScenarioReporter::new("teradata-data-mover"));
     let (lab, client) = start_lab_with_client(directory.path(), &mut reporter).await;
     let before = command::newest_run(&lab.cluster, NAME).expect("runs");
     lab.data_mover.inject_fault(DataMoverSite::Primary, DataMoverComponentToKill::OneAgent).expect("an agent died");
-    // Keep writing for several times the failover delay, to confirm that no failover starts.
+    // Let the client write for several times the delay that would trigger a failover. Then check that none has started.
     client.wait_for_accepted_jobs("dm1", 300, EVENT_TIMEOUT).await.expect("dm1 keeps serving");
     assert_eq!(
         command::newest_run(&lab.cluster, NAME).expect("runs"),

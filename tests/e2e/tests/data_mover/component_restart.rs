@@ -9,11 +9,11 @@ use crate::driver::{self, DataMoverGroupOptions, FirstStepDispatch, drive};
 const SYNCHRONIZATION: &str = "8";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn component_that_dies_mid_run_is_restarted_before_success() {
+async fn service_that_dies_during_run_is_restarted_before_run_succeeds() {
     let directory = driver::temp_dir();
     let mut lab = driver::build(directory.path(), &DataMoverGroupOptions::manual()).await;
     let mut died = 0;
-    // Kill the bundled DSA service, which no step checks between its start and the final checks.
+    // Kill the Data Mover's DSA service. No step checks it again until the run's final health checks.
     let at = async |lab: &mut DataMoverInstallation, order: &FirstStepDispatch| {
         if died == 0 && order.step == SYNCHRONIZATION {
             assert!(lab.data_mover.fleet.kill("dm1", DSA).expect("a signal"));

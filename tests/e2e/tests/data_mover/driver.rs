@@ -30,8 +30,8 @@ pub async fn build(directory: &Path, setting: &DataMoverGroupOptions) -> DataMov
         .expect("build the test environment")
 }
 
-/// Starts a run and drives it to success. `on_order` is called when each step is first dispatched. Returns the
-/// dispatched steps.
+/// Starts a run and drives it to success. `on_order` is called the first time that each step is dispatched to an agent.
+/// Returns the dispatched steps.
 pub async fn drive(
     lab: &mut DataMoverInstallation,
     arguments: &[&str],

@@ -1,5 +1,5 @@
-//! Tests the split-brain checker itself. If both sites are activated manually, the checker must detect that from the
-//! jobs that the client recorded.
+//! Tests the split-brain checker itself. The test activates both sites by hand. The checker must detect this from the
+//! client's record of acknowledged jobs.
 
 use std::{fs, time::Duration};
 

@@ -65,14 +65,15 @@ async fn failed_switchback_keeps_every_database_dump() {
     let (mut lab, client) = start_lab_with_client(directory.path(), &DataMoverGroupOptions::manual()).await;
     write_unreplicated_jobs(&lab, &client).await;
     drive(&mut lab, &["failover", NAME, ACCEPT_DATA_LOSS], async |_, _| {}).await;
-    // Restore the replication connection. The old repository's unreplicated jobs stay lost, because no subscription
-    // fetches them.
+    // Restore the replication connection. The jobs that exist only on dm1 are still lost, because no subscription
+    // copies them to dm2.
     lab.data_mover.restore_replication().await.expect("restore replication");
     client.wait_for_accepted_jobs("dm2", 5, EVENT_TIMEOUT).await.expect("dm2 serves");
     let lost = missing(&lab, &client, DataMoverSite::Secondary).await;
     assert!(lost.len() >= 10, "{lost:?}");
 
-    // Create an extra table, which copying the database does not remove, so that the copy will not match its source.
+    // Create an extra table in the database that the switchback will copy into. The copy leaves this table in place, so
+    // the result will not match its source.
     let primary_db = lab.data_mover.repository(DataMoverSite::Primary).endpoint();
     primary_db
         .run("add a table", "create table stranger(name text); insert into stranger values ('left by somebody')")

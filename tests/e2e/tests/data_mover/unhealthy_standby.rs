@@ -223,7 +223,7 @@ async fn unhealthy_secondary_is_promoted_only_with_accepted_data_loss() {
         check_case(&lab, defect, assessment, reason).await.unwrap_or_else(|error| panic!("{defect:?}: {error:#}"));
     }
 
-    // Inject several faults at once, to show with a single failover that no precheck halts the run for any of them.
+    // Inject several faults at once. A single failover then shows that none of them makes a precheck halt the run.
     let session = lab.data_mover.administrator(DataMoverSite::Secondary).connect().await.expect("a session");
     execute(&lab, DataMoverSite::Secondary, "drop table audit").await.expect("left by an earlier case");
     for defect in

@@ -128,8 +128,8 @@ fn agent_with_full_disk_reports_error_and_repeats_no_task() {
     disk.fill();
     let run = world.start_run(&["run", "shop", "many"]);
     let file = state.join("journal.redb").display().to_string();
-    // Two outcomes are valid. If a journal write fails first, the agent exits. If writing a task's output fails first,
-    // the task fails. Either error must suggest a fix.
+    // Two outcomes are valid, depending on which write hits the full disk first. If it is a journal write, the agent
+    // exits. If it is a task's output, the task fails. In both cases the error must suggest a fix.
     let ended = eventually("the agent ends, or the run halts", || match target.exit_status(&mut world) {
         Some(_) => Ok(true),
         None if world.summary(&run).is_ok_and(|summary| summary["phase"] == "halted") => Ok(false),

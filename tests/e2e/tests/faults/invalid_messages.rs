@@ -30,8 +30,8 @@ use super::{assert_recovered, finish_run, start_gated_run};
 
 /// Longer than any message that a coordinator accepts.
 const TOO_LONG: usize = 17 * 1024 * 1024;
-/// A JSON nesting depth that is just within the parser's limit. The same value would be nested more deeply inside a
-/// Raft log entry.
+/// A JSON nesting depth that is just within the parser's limit. A Raft log entry would add more levels around such a
+/// value, and could then exceed the limit.
 const MAX_JSON_DEPTH: usize = 120;
 
 /// A codec that passes session messages through as raw bytes, valid or not.
@@ -92,8 +92,8 @@ async fn raw_session(channel: Channel, messages: Vec<Bytes>) -> Status {
             Err(status) => break status,
         }
     };
-    // Close the client's sending half only after the session has ended. This proves that the coordinator closed the
-    // session.
+    // Keep the client's request stream open until the session has ended. This proves that the coordinator closed the
+    // session, and not the client.
     drop(up);
     ended
 }
@@ -269,8 +269,8 @@ async fn unsolicited_or_extreme_agent_messages_are_ignored() {
     tokio::time::timeout(WAIT_TIMEOUT, answered).await.expect("the heartbeat is answered");
     let view = world.show(&fixture.run);
     assert!(!view.to_string().contains("forged"), "{view}");
-    // Close the session, then check that every coordinator is still running. This shows that no unreadable Raft entry
-    // was written.
+    // Close the session, then check that every coordinator is still running. A coordinator exits on an unreadable Raft
+    // log entry, so this shows that none was written.
     drop((up, down));
     tokio::task::block_in_place(|| assert_unaffected(fixture));
 }

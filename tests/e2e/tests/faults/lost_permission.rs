@@ -60,7 +60,8 @@ fn task_fails_while_agent_state_directory_is_read_only() {
     }
     let (mut world, run) = start_gated_run();
     let target = ProcessUnderTest::Agent("db2");
-    // The agent can still write its open files, but cannot create a directory for the next task.
+    // Make the agent's state directory read-only. The agent can still write to its open files, but cannot create a
+    // directory for the next task.
     let read_only = ReadOnlyMount::over(&world.cluster.agent_directory("db2").join("state"));
     world.release("first");
     let view = world.wait_for_run(&run, "is halted", |view| view["phase"] == "halted");

@@ -64,9 +64,9 @@ impl Drop for ProcessThrottle {
     }
 }
 
-/// How long the throttled process runs between pauses. Each pause is 99 times as long. With 15 ms slices, the process
-/// misses heartbeat deadlines. With 1 ms slices, its heartbeats are on time, but all its work takes a hundred times as
-/// long.
+/// How long the throttled process runs between pauses. Each pause is 99 times as long as this time slice. With 15 ms
+/// slices, the process misses heartbeat deadlines. With 1 ms slices, its heartbeats are on time, but all its work takes
+/// a hundred times as long.
 const TIME_SLICES: [Duration; 2] = [Duration::from_millis(15), Duration::from_millis(1)];
 
 fn check_throttled_coordinator(is_leader: bool, awake: Duration) {

@@ -41,13 +41,13 @@ impl HorizonTestEnvironment {
         appliances.find(|appliance| appliance.name == name).expect("an appliance of this lab").clone()
     }
 
-    /// Runs SQL statements in the appliance's `fdb` database.
+    /// Runs SQL statements in the `fdb` database of the named Horizon server (appliance).
     pub async fn sql(&self, appliance: &str, statements: &str) {
         let endpoint = self.installation.world.superuser(&self.appliance(appliance), ApplianceDatabase::Fdb);
         endpoint.run("the test's statements", statements).await.expect("the SQL statements succeed");
     }
 
-    /// Opens a connection to the appliance's `fdb` database.
+    /// Opens a connection to the `fdb` database of the named Horizon server (appliance).
     pub async fn connect(&self, appliance: &str) -> tokio_postgres::Client {
         let endpoint = self.installation.world.superuser(&self.appliance(appliance), ApplianceDatabase::Fdb);
         endpoint.connect().await.expect("a session")
@@ -103,7 +103,7 @@ impl HorizonTestEnvironment {
         output
     }
 
-    /// How often services were stopped, according to the appliances' own scripts.
+    /// Returns how many times a Horizon service was stopped, as recorded by the service scripts on all Horizon servers.
     pub fn service_stops(&self) -> usize {
         let world = &self.installation.world;
         let effects = world.appliances().iter().flat_map(|appliance| world.effects(appliance).expect("its journal"));

@@ -1,4 +1,4 @@
-//! Tests Horizon DaaS with an unhealthy standby, on real PostgreSQL and Slony-I. They cover the reported status,
+//! Tests Horizon DaaS with an unhealthy standby, on real PostgreSQL and Slony-I. The tests cover the reported status,
 //! refused runs, rollback and rejoin.
 
 mod lab;

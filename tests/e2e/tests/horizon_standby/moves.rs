@@ -24,7 +24,7 @@ async fn create_table_outside_the_set(lab: &HorizonTestEnvironment) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rows_outside_slony_set_survive_failover_and_rejoin() {
+async fn rows_not_replicated_by_slony_are_recoverable_after_failover_and_rejoin() {
     let mut lab = HorizonTestEnvironment::build(false).await;
     create_table_outside_the_set(&lab).await;
     lab.wait_for_standby(PROVIDER, "b", "not_ready", "table fdb.public.upgrade");
@@ -101,11 +101,11 @@ async fn switchover_prechecks_pass_on_healthy_pair_under_write_load() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tenant_promotion_requires_current_service_provider_primary() {
+async fn promoting_tenant_requires_naming_current_primary_of_service_provider() {
     let mut lab = HorizonTestEnvironment::build(true).await;
     lab.wait_for_standby(PROVIDER, "b", "ready", "replicating");
     lab.wait_for_standby(TENANT, "b", "ready", "replicating");
-    // After this switchover, the `appliance` table still names sp-a as the primary.
+    // This switchover makes sp-b the service provider's primary, but Horizon's `appliance` table still names sp-a.
     lab.run(&["switchover", PROVIDER]);
     lab.crash("ta-a");
     for wrong in ["provider=sp-a", "provider=ta-b"] {
@@ -118,7 +118,7 @@ async fn tenant_promotion_requires_current_service_provider_primary() {
     lab.run(&["run", TENANT, "promote", "-i", "provider=sp-b"]);
     assert_eq!(lab.count("sp-b", "appliance where name = 'ta-b' and capabilities & 192 = 192").await, 1);
 
-    // After a failover of the service provider, its former primary returns as a second Slony origin.
+    // Fail over the service provider pair, then boot its old primary. That server comes back as a second Slony origin.
     lab.wait_for_standby(PROVIDER, "a", "ready", "replicating");
     lab.crash("sp-b");
     lab.run(&["failover", PROVIDER, "-i", "permanent=true"]);

@@ -17,14 +17,14 @@ const STANDBY: &str = "sp-b";
 
 #[derive(Debug, Clone, Copy)]
 enum SlonySubscriberFault {
-    /// A fault caused by SQL. Holds the appliances to run it on, the SQL that injects the fault, and the SQL that
+    /// A fault caused by SQL. The fields are the servers to run it on, the SQL that injects the fault, and the SQL that
     /// reverts it.
     Sql(&'static [&'static str], &'static str, &'static str),
     SlonStopped(&'static str),
     SlonFrozen,
     /// A session on the standby locks a table that has changes to apply.
     TableLocked,
-    /// The standby has a row whose key the primary then inserts.
+    /// A row is inserted on the standby, and the primary then inserts a row with the same key.
     ConflictingRow,
     ServerStopped,
     /// SQL to run on the standby. Only the `rejoin` runbook can repair the damage.

@@ -30,7 +30,8 @@ steps:
     on: host:db2
     exec.run: { argv: [/bin/sh, -c, 'echo noted >\"$0/note\"', \"${vars.files}\"], repeatable: true }
 ";
-/// How many times each event happens during the test.
+/// The number of process restarts during the test. The next two constants are the numbers of leader changes and of
+/// resource measurements.
 const RESTARTS: u32 = 36;
 const LEADER_CHANGES: u32 = 60;
 const READINGS: u32 = 300;

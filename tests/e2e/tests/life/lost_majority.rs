@@ -15,7 +15,7 @@ use crate::{
 const LOST: [usize; 2] = [0, 1];
 
 #[test]
-fn force_quorum_command_fences_returning_coordinators() {
+fn lost_coordinators_are_fenced_when_they_return_after_force_quorum() {
     let (mut world, first) = build_lab();
     until("c1 is the leader, and the audit trail is enabled", || {
         // The transfer is refused if c1 is already the leader.

@@ -26,8 +26,8 @@ mod endurance;
 mod lost_majority;
 mod replaced;
 
-/// The test service counts as stopped once it has written nothing for this long. A shorter gap could be just a stall on
-/// a busy machine.
+/// The test service counts as stopped once it has written nothing for this long. A shorter silence could be just a
+/// stall on a busy machine.
 const STOPPED_AFTER: Duration = Duration::from_secs(1);
 
 /// The host that currently runs the primary-only service, and the epoch in which it was started.
@@ -51,8 +51,8 @@ fn name(coordinator: usize) -> String {
     format!("c{}", coordinator + 1)
 }
 
-/// Retries a `baton` command until it succeeds, and returns its output. A newly started coordinator takes a moment to
-/// announce itself, and agents take a heartbeat to notice dead coordinators.
+/// Retries a `baton` command until it succeeds, and returns its output. Retries are needed because a new coordinator
+/// takes a moment to announce itself, and agents need one heartbeat interval to notice dead coordinators.
 fn retry_until_accepted(world: &NetworkNamespaceLab, args: &[&str]) -> String {
     let all = [args, &["--reason", "a test"]].concat();
     until(&args.join(" "), || {
@@ -65,7 +65,8 @@ fn retry_until_accepted(world: &NetworkNamespaceLab, args: &[&str]) -> String {
     .or_panic()
 }
 
-/// Defines an idle group. Tests use it as a marker, to check later whether this change survived a recovery.
+/// Defines an unused group as a marker. Tests later check that it still exists, to see whether the write survived a
+/// recovery.
 fn define(world: &NetworkNamespaceLab, group: &str) {
     let hosts = HOSTS.map(|host| format!("  {host}: {{ address: {} }}\n", address(host))).concat();
     let members = "  a: { hosts: { service: h1 } }\n  b: { hosts: { service: h2 } }\n";
@@ -98,8 +99,8 @@ fn fail_over_by_partition(
     before: ActivePrimary,
     during_failover: impl FnOnce(&mut NetworkNamespaceLab),
 ) -> ActivePrimary {
-    // Re-enable automatic failover after the previous one, and wait until nothing blocks it. Anything that blocks it
-    // now would also block it after the partition.
+    // An earlier automatic failover blocks further ones, so re-arm it. Retry until nothing else blocks it, because the
+    // same obstacle would still be there after the partition.
     until("automatic failover can act", || {
         let armed = world.cluster.json(&["auto", "rearm", GROUP, "--reason", "the next one"])?;
         ensure!(armed["cannot_act"].is_null(), "{armed}");
@@ -142,7 +143,8 @@ fn resume_after_recovery(world: &NetworkNamespaceLab) -> ActivePrimary {
     ActivePrimary { host: "h1", epoch: world.until_active("h1").or_panic() }
 }
 
-/// Adds these coordinators with empty disks, so that all three are voters. Their old data is kept as `data-before`.
+/// Restarts these coordinators with empty disks and adds them to the cluster, so that it has three voters again. Their
+/// old data directories are kept as `data-before`.
 fn rejoin_with_empty_disks(world: &mut NetworkNamespaceLab, coordinators: [usize; 2]) {
     for coordinator in coordinators {
         world.cluster.kill_coordinator(coordinator);
@@ -158,14 +160,14 @@ fn move_data_aside(directory: &Path) {
     fs::rename(directory.join("data"), directory.join("data-before")).expect("renamed");
 }
 
-/// Returns how many task orders these coordinators have sent, according to their logs.
+/// Returns how many tasks these coordinators have sent to agents, according to their logs.
 fn count_orders(world: &NetworkNamespaceLab, coordinators: [usize; 2]) -> usize {
     let logs = coordinators.map(|coordinator| fs::read_to_string(world.cluster.coordinator_log(coordinator)));
     logs.into_iter().map(|log| log.expect("a log").matches("order dispatched task=").count()).sum()
 }
 
-/// Runs `baton-coordinator` and returns its output. It runs in this coordinator's network namespace, because outside it
-/// the peers' addresses belong to unrelated hosts.
+/// Runs `baton-coordinator` in the given coordinator's network namespace, and returns its output. Outside that
+/// namespace, the peers' addresses would belong to unrelated hosts.
 fn run_coordinator_binary(world: &NetworkNamespaceLab, coordinator: usize, arguments: &[&str]) -> String {
     let program = BatonBinaries::locate().expect("the programs are built").coordinator;
     let mut command = Command::new("nsenter");

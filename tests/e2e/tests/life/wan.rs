@@ -19,7 +19,7 @@ const WAN_LINK: WanLinkProfile = WanLinkProfile { latency: Duration::from_millis
 /// Raft timings for WAN links. The election timeout is ten network round trips, as the manual recommends.
 const WAN_TIMINGS: &str = "[raft]\nheartbeat_ms = 250\nelection_min_ms = 800\nelection_max_ms = 1600\n\n\
                      [delivery]\nheartbeat_ms = 1000\nunreachable_after_ms = 4000\n";
-/// How many times each WAN link goes down. The following constants set the downtime and the uptime in between.
+/// How many times each WAN link goes down. The next two constants set how long it stays down and up each time.
 const FLAP_COUNT: usize = 8;
 const LINK_DOWN_TIME: Duration = Duration::from_millis(700);
 const LINK_UP_TIME: Duration = Duration::from_millis(1_300);

@@ -239,8 +239,8 @@ fn random_faults_cause_no_split_brain_or_repeated_automatic_failover() {
             world.diagnostics()
         );
         stable = next;
-        // Usually re-enable automatic failover. Otherwise the next fault tests a group whose automatic failover is
-        // still disabled.
+        // If the last failover has disabled automatic failover, re-enable it 60 % of the time. In the other cases, the
+        // next fault hits a group with automatic failover disabled.
         if stable.limited && rng.random_bool(0.6) {
             world.until_settled().or_panic();
             if rng.random_bool(0.5) {

@@ -42,7 +42,8 @@ fn health_endpoints_never_report_two_primaries() {
     for coordinator in COORDINATORS {
         world.network.cut("h1", coordinator).or_panic();
     }
-    // h2 is queried before h1, so reporting h2 as primary too early would show up as two primaries.
+    // `primaries` asks about the new primary h2 before the old primary h1. If a coordinator reported h2 too early, both
+    // hosts would therefore appear in its result.
     let mut rounds_without_primary = 0;
     until("every coordinator reports h2 as primary", || {
         let found: Vec<Vec<&str>> = COORDINATORS.iter().map(|coordinator| primaries(&world, coordinator)).collect();
@@ -62,7 +63,7 @@ fn health_endpoints_never_report_two_primaries() {
 
     world.network.heal().or_panic();
     world.until_settled().or_panic();
-    // Isolate the leader, which still considers itself the leader.
+    // Isolate the leader. It will not know at first that it has lost leadership.
     let leader = world.leader().or_panic();
     until("the leader reports h2 as primary", || {
         let found = primaries(&world, leader);

@@ -6,14 +6,15 @@ use baton_lab::namespaces::{network::COORDINATORS, world::until};
 
 use crate::{UnwrapWithErrorChain, build_namespace_lab, long_sessions, was_ordered};
 
-/// Regression test. After a partition, the leader's session with the host can stay open slightly longer than the other
-/// coordinators' sessions. A task sent in that interval must not block the failover.
+/// Regression test. After a host is partitioned, the leader may notice slightly later than the other coordinators, and
+/// still send it a task. That task must not block the failover.
 #[test]
 fn task_in_flight_to_partitioned_host_does_not_block_failover() {
     let mut world = build_namespace_lab(&long_sessions("500ms"));
     let epoch = world.until_active("h1").or_panic();
     let leader = world.leader().or_panic();
-    // Wait out the grace period that suppresses automatic failover after the run that started the component.
+    // Automatic failover is suppressed for a grace period after each run. A run has just started the service, so wait
+    // for that period to end.
     world.until_served("h1", epoch, Duration::from_secs(2)).or_panic();
     world.network.cut_one_way(leader, "h1").or_panic();
     assert!(world.kill_component("h1"));

@@ -62,7 +62,7 @@ fn task_sent_by_isolated_leader_runs_only_once() {
     let mut world = build_namespace_lab(&long_lease_options());
     let epoch = world.until_active("h1").or_panic();
     let leader = world.leader().or_panic();
-    // Block the leader's messages to the primary, so that a task order stays queued in the connection.
+    // Block the leader's messages to the primary, so that a task sent to it stays queued in the connection.
     world.network.cut_one_way(leader, "h1").or_panic();
     let run = world.cluster.baton(&["run", "svc", "note", "--yes", "--detach", "--reason", "a test"]).expect("baton");
     assert!(run.status.success(), "{run:?}");

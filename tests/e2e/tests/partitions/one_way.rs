@@ -85,7 +85,8 @@ fn asymmetric_coordinator_partitions_cause_no_split_brain() {
     }
     another_leads(&world, leader);
     heal_and_assert_consistent(&mut world);
-    // Each coordinator receives from only one of the others.
+    // Block one direction of each link between coordinators, forming a ring. Each coordinator then receives from only
+    // one of the other two.
     for (at, one) in COORDINATORS.iter().enumerate() {
         world.network.cut_one_way(one, COORDINATORS[(at + 1) % 3]).or_panic();
     }

@@ -25,7 +25,8 @@ fn isolated_primary_stops_before_standby_starts() {
         world.network.heal().or_panic();
         let status = world.until_settled().or_panic();
         assert!(status["automatic"]["limited"].is_object(), "{status}");
-        // Alternate between switching back and re-arming automatic failover on the new primary.
+        // Re-enable automatic failover, alternating between two ways: switch back to the old primary, or run `auto
+        // rearm` and keep the new one.
         if run % 2 == 0 {
             world.run("switchback", &["--to", member(primary)]).or_panic();
         } else {
@@ -50,7 +51,7 @@ fn isolated_primary_stops_before_standby_starts() {
 }
 
 #[test]
-fn isolated_new_primary_stops_without_second_automatic_failover() {
+fn isolating_new_primary_stops_it_but_triggers_no_second_failover() {
     let mut world = build_default_lab();
     let epoch = world.until_active("h1").or_panic();
     for coordinator in COORDINATORS {

@@ -1,10 +1,10 @@
 //! Tests a primary whose agent is paused for longer than its lease, and then resumes.
 //!
-//! Baton guarantees that the resumed agent executes no stale task. The standby starts only after the lease has expired.
-//! To stop the old primary's service by then, the host needs a running agent or a watchdog.
+//! Baton guarantees that the resumed agent executes no stale task, and that the standby starts only after the lease has
+//! expired. The old primary's service stops in time only if its host has a running agent or a watchdog.
 //!
-//! On a host with a paused agent and no watchdog, nothing notices the expiry and the service keeps running. That case
-//! is outside the guarantees, unless the service itself rejects an old epoch.
+//! With a paused agent and no watchdog, the host does not notice the expiry and the service keeps running. Baton cannot
+//! prevent split brain in that case, unless the service itself rejects an old epoch.
 
 use std::time::Duration;
 
@@ -35,10 +35,11 @@ fn watchdog_resets_host_with_hung_agent_before_standby_starts() {
 fn resumed_agent_ignores_stale_task_after_failover() {
     let world = build_namespace_lab(&long_sessions("3s"));
     let epoch = world.until_active("h1").or_panic();
-    // Wait out the grace period that suppresses automatic failover after the run that started the component.
+    // Automatic failover is suppressed for a grace period after each run. A run has just started the service, so wait
+    // for that period to end.
     world.until_served("h1", epoch, Duration::from_secs(2)).or_panic();
-    // Kill the component and let the agent report it. Then pause the agent, so that the failover's first task order
-    // stays queued in its connection.
+    // Kill the service and let the agent report it. Then pause the agent, so that the failover's first task stays
+    // queued in the agent's connection.
     assert!(world.kill_component("h1"));
     until("the component is reported as failed", || {
         let status = world.status()?;
@@ -82,8 +83,8 @@ fn task_resent_to_paused_agent_runs_only_once() {
         Ok(())
     })
     .or_panic();
-    // The lease expired during the pause, so the resumed agent must stop the service. The agent cannot know that no
-    // other host has taken over.
+    // The lease expired during the pause, so the resumed agent must stop the service. No other host has taken over, but
+    // the agent cannot know that.
     until("the component is stopped", || {
         ensure!(world.active().is_empty(), "{:?}", world.active());
         Ok(())

@@ -149,7 +149,8 @@ fn crash_atlanta(chat: &mut PersistentChatLab) -> Result<()> {
     chat.crash(&[ATLANTA.database(), one, two]).map(drop)
 }
 
-/// The failover either succeeds once data loss is accepted, or is refused with a remedy.
+/// Checks a forced failover to a faulty secondary. It must succeed once data loss is accepted. If the case has a
+/// `remedy`, it must instead be refused with that suggested fix.
 async fn check_forced_failover(
     (defect, assessment, reason, remedy): (LogShippingSecondaryFault, &str, &str, Option<&str>),
 ) {
@@ -236,14 +237,16 @@ async fn failback_backs_up_diverged_database_only_once() -> Result<()> {
     crash_atlanta(&mut chat)?;
     assert_succeeds(&chat, &reporter, &start_run(&chat, &reporter, &FAILOVER)?);
 
-    // Write enough in Atlanta that its next log backup ends beyond Dallas' transaction log.
+    // Boot the old primary in Atlanta and write more rows there. Its next log backup then ends at a later LSN than the
+    // log of the new primary in Dallas.
     chat.boot(ATLANTA).await?;
     lost.extend(write_rows(&chat, ATLANTA, 1000, 40).await?);
     chat.run_job(ATLANTA, LogShippingJobType::Backup)?;
     let stale = chat.backups_on_share()?.pop_last().context("a log backup")?;
     assert!(wait_for_alert(&chat, "drift")?.contains("TWO ACTIVE"));
 
-    // Make the first failback attempt fail during the outage, after it has replaced the `mgc` database in Atlanta.
+    // Make the first failback attempt fail while the service is down, after it has replaced the chat database `mgc` in
+    // Atlanta.
     let what = StatementFaultKind::Refuse { number: 3201, text: None };
     let (instance, statement) = (Some(ATLANTA.instance()), "RESTORE LOG".to_owned());
     chat.control().add_fault(StatementFault { instance, statement, times: None, what })?;
@@ -268,7 +271,7 @@ async fn failback_backs_up_diverged_database_only_once() -> Result<()> {
         Ok(())
     })?;
 
-    // Files that the two attempts left on the share must not block the next failover.
+    // The two failback attempts left files on the backup share. These files must not block the next failover.
     crash_atlanta(&mut chat)?;
     assert_succeeds(&chat, &reporter, &start_run(&chat, &reporter, &FAILOVER)?);
     assert!(kept.is_subset(&chat.rows(DALLAS)?));
@@ -276,7 +279,7 @@ async fn failback_backs_up_diverged_database_only_once() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn using_recovered_secondary_or_discarding_database_requires_explicit_input() -> Result<()> {
+async fn risky_failover_and_failback_steps_require_explicit_operator_input() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let mut chat = build(directory.path(), false).await;
     let reporter = ScenarioReporter::new(GROUP);
@@ -300,7 +303,8 @@ async fn using_recovered_secondary_or_discarding_database_requires_explicit_inpu
     assert_refused(&chat, &FAILBACK, &[], &["-i discard_old_database=true"]);
     assert_refused(&chat, &FAILBACK, &["-i", "discard_old_database=true"], &["BTN-0170"]);
 
-    // The restore job fails on this file. The run must report that instead of waiting for its timeout.
+    // Add an invalid backup file, which makes the restore job fail. The run must report the failure instead of waiting
+    // for its timeout.
     let obstacle = chat.copy_destination(DALLAS).join("mgc_0.trn");
     fs::write(&obstacle, "not a backup")?;
     let run = start_run(&chat, &reporter, &[&FAILBACK[..], &["-i", "discard_old_database=true", ACCEPT]].concat())?;

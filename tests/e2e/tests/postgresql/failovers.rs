@@ -9,35 +9,36 @@ use rand::RngExt as _;
 
 use crate::pair::{PostgresPairFixture, PrimaryChangeRound, round_count, run_scenario};
 
-/// How long to wait after a run before injecting a failure. The test group ignores failures for 3 s after a run.
+/// How long to wait after a run before injecting a failure. Automatic failover in the test group ignores failures for 3
+/// s after a run.
 pub const GRACE: Duration = Duration::from_secs(4);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum SynchronousPrimaryFault {
+enum PrimaryFaultWithSyncReplication {
     /// The server is killed, but its host stays up.
     Killed,
-    /// The host loses power, and comes back without its server.
+    /// The host loses power. When it boots again, PostgreSQL is not started.
     HostLost,
     /// Like `HostLost`, while the standby is unresponsive.
     StandbyFrozen,
     /// The primary's disk has no space left for WAL.
     DiskFull,
-    /// The host returns, and an operator starts its server, writes to it and shuts it down cleanly.
+    /// The host is lost. When it returns, an operator starts PostgreSQL on it, writes to it and shuts it down cleanly.
     Diverged,
     /// The WAL that the old primary needs to rejoin is gone, because its replication slot was lost.
     SlotLost,
-    /// The host boots and starts its server as a primary, before the agent runs.
+    /// The host is lost. When it boots again, PostgreSQL starts as a primary before the agent runs.
     Rebooted,
 }
 
-const ALL: [SynchronousPrimaryFault; 7] = [
-    SynchronousPrimaryFault::Killed,
-    SynchronousPrimaryFault::HostLost,
-    SynchronousPrimaryFault::StandbyFrozen,
-    SynchronousPrimaryFault::DiskFull,
-    SynchronousPrimaryFault::Diverged,
-    SynchronousPrimaryFault::SlotLost,
-    SynchronousPrimaryFault::Rebooted,
+const ALL: [PrimaryFaultWithSyncReplication; 7] = [
+    PrimaryFaultWithSyncReplication::Killed,
+    PrimaryFaultWithSyncReplication::HostLost,
+    PrimaryFaultWithSyncReplication::StandbyFrozen,
+    PrimaryFaultWithSyncReplication::DiskFull,
+    PrimaryFaultWithSyncReplication::Diverged,
+    PrimaryFaultWithSyncReplication::SlotLost,
+    PrimaryFaultWithSyncReplication::Rebooted,
 ];
 
 /// SQL that writes more WAL than fits on the disk, even if old segments are recycled. It writes to no table, because
@@ -49,29 +50,29 @@ const FILL_WAL_SQL: &str =
 pub const DIVERGENT_WRITES_SQL: &str =
     "SET synchronous_commit = local; CREATE TABLE strays (n int); INSERT INTO strays SELECT generate_series(1, 1000)";
 
-impl SynchronousPrimaryFault {
-    /// Injects the fault and waits for the failover. It is automatic unless the disk is full: the server then keeps
-    /// running, and the operator starts the failover.
+impl PrimaryFaultWithSyncReplication {
+    /// Injects the fault and waits for the failover. Most faults trigger an automatic failover. With a full disk the
+    /// server keeps running, so the operator starts the failover.
     async fn inject(
         self,
         pair: &mut PostgresPairFixture,
         PrimaryChangeRound { old, new, .. }: PrimaryChangeRound,
     ) -> Result<()> {
         match self {
-            SynchronousPrimaryFault::Killed => pair.servers()[old].kill()?,
-            SynchronousPrimaryFault::HostLost
-            | SynchronousPrimaryFault::Diverged
-            | SynchronousPrimaryFault::SlotLost
-            | SynchronousPrimaryFault::Rebooted => pair.lab.crash(old)?,
-            SynchronousPrimaryFault::StandbyFrozen => {
+            PrimaryFaultWithSyncReplication::Killed => pair.servers()[old].kill()?,
+            PrimaryFaultWithSyncReplication::HostLost
+            | PrimaryFaultWithSyncReplication::Diverged
+            | PrimaryFaultWithSyncReplication::SlotLost
+            | PrimaryFaultWithSyncReplication::Rebooted => pair.lab.crash(old)?,
+            PrimaryFaultWithSyncReplication::StandbyFrozen => {
                 pair.servers()[new].freeze();
                 pair.lab.crash(old)?;
-                // The standby answers again before the failover begins, or in the middle of it.
+                // Unfreeze the standby after a random delay, which may end before or during the failover.
                 let seconds = pair.rng.random_range(1..=12);
                 tokio::time::sleep(Duration::from_secs(seconds)).await;
                 pair.servers()[new].thaw();
             }
-            SynchronousPrimaryFault::DiskFull => {
+            PrimaryFaultWithSyncReplication::DiskFull => {
                 pair.disks[old].fill();
                 // The server either reports the full disk or crashes.
                 if let Err(full) = pair.servers()[old].run(FILL_WAL_SQL).await {
@@ -83,27 +84,27 @@ impl SynchronousPrimaryFault {
         pair.wait_for_primary(new, None)
     }
 
-    /// Repairs the injected fault, up to and including the restart of the old primary's agent.
+    /// Repairs the injected fault and, if the old primary's host was lost, restarts its agent.
     async fn repair(
         self,
         pair: &mut PostgresPairFixture,
         PrimaryChangeRound { old, new, .. }: PrimaryChangeRound,
     ) -> Result<()> {
         match self {
-            SynchronousPrimaryFault::Killed => return Ok(()),
-            SynchronousPrimaryFault::DiskFull => {
+            PrimaryFaultWithSyncReplication::Killed => return Ok(()),
+            PrimaryFaultWithSyncReplication::DiskFull => {
                 pair.disks[old].free();
                 return Ok(());
             }
-            SynchronousPrimaryFault::HostLost | SynchronousPrimaryFault::StandbyFrozen => {}
-            SynchronousPrimaryFault::Diverged => {
+            PrimaryFaultWithSyncReplication::HostLost | PrimaryFaultWithSyncReplication::StandbyFrozen => {}
+            PrimaryFaultWithSyncReplication::Diverged => {
                 let server = &pair.servers()[old];
                 server.boot()?;
                 server.run(DIVERGENT_WRITES_SQL).await?;
                 server.run_init_script("stop")?;
             }
-            SynchronousPrimaryFault::SlotLost => lose_slot(pair, new).await?,
-            SynchronousPrimaryFault::Rebooted => pair.servers()[old].boot()?,
+            PrimaryFaultWithSyncReplication::SlotLost => lose_slot(pair, new).await?,
+            PrimaryFaultWithSyncReplication::Rebooted => pair.servers()[old].boot()?,
         }
         pair.lab.boot(old)
     }
@@ -144,10 +145,10 @@ async fn lose_slot(pair: &PostgresPairFixture, primary: usize) -> Result<()> {
     Ok(())
 }
 
-async fn run_round(pair: &mut PostgresPairFixture, fault: SynchronousPrimaryFault) -> Result<String> {
+async fn run_round(pair: &mut PostgresPairFixture, fault: PrimaryFaultWithSyncReplication) -> Result<String> {
     let (round, writer) = pair.begin_round().await?;
     let PrimaryChangeRound { old, .. } = round;
-    // The previous round's rejoin has turned synchronous replication back on.
+    // Wait until synchronous replication is on again. The rejoin in the previous round should have turned it back on.
     let is_synchronous_sql = "SELECT current_setting('synchronous_standby_names') <> ''";
     pair.wait_for_sql(old, is_synchronous_sql)
         .await

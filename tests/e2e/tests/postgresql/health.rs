@@ -209,7 +209,7 @@ impl PostgresTestCluster {
         self.wait_for_status("new primary", |group| group["primary"] == member(server) && group["open_run"].is_null())
     }
 
-    /// Waits until the alert `orders/KEY` is open, or until it is not.
+    /// Waits until the alert `orders/KEY` is open if `is_open` is true, or closed otherwise.
     fn wait_for_alert(&self, key: &str, is_open: bool) -> Result<()> {
         let key = format!("\"{NAME}/{key}\"");
         poll_until(TIMEOUT, &format!("alert {key} with open = {is_open}"), || {

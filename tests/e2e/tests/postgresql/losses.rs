@@ -26,7 +26,7 @@ use crate::{
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum AsynchronousPrimaryFault {
+enum PrimaryFaultWithAsyncReplication {
     /// The server is killed, but its host stays up.
     Killed,
     /// The primary's host is lost. `was_sampled` is true if Baton sampled the primary's replication status after the
@@ -71,8 +71,8 @@ fn refresh_samples(pair: &PostgresPairFixture) -> Result<()> {
     pair.lab.cluster.json(&["plan", NAME, "force"]).map(drop)
 }
 
-/// Crashes the old primary's host and accepts the plan's data-loss estimate. Fails if more WAL is lost. Returns the
-/// time after which commits may be lost according to the estimate.
+/// Crashes the old primary's host and forces a failover, accepting the plan's data-loss estimate. Fails if more WAL is
+/// lost than estimated. Returns the time up to which the estimate says that all commits are safe.
 async fn lose_host(
     pair: &mut PostgresPairFixture,
     PrimaryChangeRound { old, new, .. }: PrimaryChangeRound,
@@ -106,10 +106,11 @@ async fn lose_host(
     Ok(safe_until)
 }
 
-async fn run_round(pair: &mut PostgresPairFixture, fault: AsynchronousPrimaryFault) -> Result<String> {
-    // Disable automatic failover when the host will be lost. Otherwise an automatic run would start, lack proof that no
-    // data is lost, and block the operator's forced failover.
-    pair.lab.apply(if fault == AsynchronousPrimaryFault::Killed { "on" } else { "observe" }, "the long test")?;
+async fn run_round(pair: &mut PostgresPairFixture, fault: PrimaryFaultWithAsyncReplication) -> Result<String> {
+    // Disable automatic failover in rounds that lose the host. An automatic run would start but could not prove that no
+    // data is lost, and it would block the operator's forced failover.
+    pair.lab
+        .apply(if fault == PrimaryFaultWithAsyncReplication::Killed { "on" } else { "observe" }, "the long test")?;
     let (round, writer) = pair.begin_round().await?;
     let PrimaryChangeRound { old, new, .. } = round;
     tokio::time::sleep(GRACE).await;
@@ -118,12 +119,12 @@ async fn run_round(pair: &mut PostgresPairFixture, fault: AsynchronousPrimaryFau
     refresh_samples(pair)?;
     let sent = write_unsent(pair, &writer, round).await?;
     let safe_until = match fault {
-        AsynchronousPrimaryFault::Killed => {
+        PrimaryFaultWithAsyncReplication::Killed => {
             pair.servers()[old].kill()?;
             pair.wait_for_primary(new, None)?;
             None
         }
-        AsynchronousPrimaryFault::HostLost { was_sampled } => Some(lose_host(pair, round, was_sampled).await?),
+        PrimaryFaultWithAsyncReplication::HostLost { was_sampled } => Some(lose_host(pair, round, was_sampled).await?),
     };
     writer.wait_for_ack(new, round.begun, GRACE * 10).await?;
     let lost: BTreeSet<i64> = writer.lost(new).await?.into_iter().collect();
@@ -147,9 +148,9 @@ async fn run_round(pair: &mut PostgresPairFixture, fault: AsynchronousPrimaryFau
 fn asynchronous_failover_loses_only_unreplicated_writes() {
     run_scenario(async |pair: &mut PostgresPairFixture| {
         let all = [
-            AsynchronousPrimaryFault::Killed,
-            AsynchronousPrimaryFault::HostLost { was_sampled: true },
-            AsynchronousPrimaryFault::HostLost { was_sampled: false },
+            PrimaryFaultWithAsyncReplication::Killed,
+            PrimaryFaultWithAsyncReplication::HostLost { was_sampled: true },
+            PrimaryFaultWithAsyncReplication::HostLost { was_sampled: false },
         ];
         let rounds = pair.choose_faults(all, round_count("BATON_FAILOVERS").div_ceil(4).max(all.len()));
         for (index, fault) in rounds.into_iter().enumerate() {
@@ -179,13 +180,14 @@ async fn lose_both_hosts(pair: &mut PostgresPairFixture) -> Result<()> {
     pair.lab.crash(old)?;
     pair.servers()[new].boot()?;
     pair.lab.boot(new)?;
-    // The override lets the run start, but the runbook still requires proof that no data is lost.
+    // `--override` lets the run start despite the standby check. The runbook must still fail, because it cannot prove
+    // that no data is lost.
     let failover = ["failover", NAME, "--yes", "--override", "standby=test", "--reason", "the host is lost again"];
     let mut output = String::new();
     poll_until(GRACE * 30, "failover that is rolled back without a proof", || {
         let group = command::group(&pair.lab.cluster, NAME)?;
         ensure!(group["primary"] == MEMBERS[old], "{} is primary; {output}", group["primary"]);
-        // Repeat the failover command while no run is open, because it may be refused at first.
+        // The failover command may be refused at first, so repeat it whenever no run is in progress.
         if group["open_run"].is_null() {
             output = pair.run_cli(&failover)?.1;
         }
@@ -207,6 +209,6 @@ async fn lose_both_hosts(pair: &mut PostgresPairFixture) -> Result<()> {
 }
 
 #[test]
-fn failover_does_not_trust_synchronous_status_from_before_last_promotion() {
+fn failover_ignores_synchronous_replication_status_recorded_before_last_promotion() {
     run_scenario(async |pair: &mut PostgresPairFixture| lose_both_hosts(pair).await.context("both hosts lost power"));
 }

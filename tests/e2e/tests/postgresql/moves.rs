@@ -40,7 +40,8 @@ impl SwitchoverTargetFault {
                 let server = &pair.servers()[standby];
                 server.run("ALTER SYSTEM SET primary_slot_name = 'lost'").await?;
                 server.run("SELECT pg_reload_conf()").await?;
-                // Streaming stops once the standby has requested the slot and been refused.
+                // Wait until streaming stops. That happens once the standby has requested the missing slot and the
+                // primary has refused.
                 let is_alone = "SELECT count(*) = 0 FROM pg_stat_wal_receiver WHERE status = 'streaming'";
                 pair.wait_for_sql(standby, is_alone).await?;
             }

@@ -1,7 +1,7 @@
 //! A test fixture with two PostgreSQL servers managed by Baton, each on its own disk, and a simulated operator.
 //!
-//! Whether a test passes depends only on the writes that the clients recorded, not on Baton's reports. The operator
-//! follows the manual: it fixes the cause, retries or aborts a halted run, and repeats a refused command.
+//! Whether a test passes depends only on the writes that the clients recorded, not on Baton's reports. The simulated
+//! operator follows the manual: it repairs the fault, retries or aborts a halted run, and repeats a refused command.
 
 use std::{
     cell::Cell,
@@ -27,7 +27,8 @@ use baton_system_tests::{
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use serde_json::Value;
 
-/// The timeout for every wait. A failover from a lost host takes ten seconds, and a base backup less.
+/// The timeout for every wait. For comparison, a failover from a lost host takes ten seconds, and a base backup takes
+/// less.
 const TIMEOUT: Duration = Duration::from_secs(240);
 const REASON: &str = "the long test";
 /// The size of each server's disk. Data and WAL need a third of it, and a base backup another third.
@@ -36,7 +37,7 @@ const DISK_SIZE_MIB: u32 = 1_536;
 const WARM_UP: Duration = Duration::from_millis(300);
 /// If a standby is not streaming within this time, the fixture runs the `rejoin` runbook for it.
 const STREAMING_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often a halted run is retried before it is aborted.
+/// How many times a halted run is retried before it is aborted.
 const RETRIES: u32 = 3;
 /// How many lines of a command's output an error message includes.
 const OUTPUT_TAIL_LINES: usize = 6;
@@ -51,7 +52,7 @@ pub struct PostgresPairFixture {
     acknowledged: BTreeSet<i64>,
     /// Seeded from `BATON_SEED`, so that a run can be replayed.
     pub rng: StdRng,
-    /// How often the open run was retried.
+    /// How many times the current run has been retried.
     retried: Cell<u32>,
 }
 
@@ -139,7 +140,8 @@ impl PostgresPairFixture {
         Ok((output.status.success(), format!("baton {}: {}: {last}", args.join(" "), output.status)))
     }
 
-    /// Returns the group's status if it has no open run. A halted run is retried, and aborted if that does not help.
+    /// Returns the group's status, or an error if a run is still unfinished. If that run is halted, retries it first,
+    /// or aborts it once the retries are used up.
     fn idle_group(&self) -> Result<Value> {
         let group = command::group(&self.lab.cluster, NAME)?;
         let open = &group["open_run"];
@@ -171,8 +173,8 @@ impl PostgresPairFixture {
         Ok(())
     }
 
-    /// Waits until `new` is primary and no run is open. `args` is the command that moves the role, unless the failover
-    /// is automatic.
+    /// Waits until `new` is primary and no run is in progress. `args` is the switchover or failover command, which is
+    /// repeated until then. Pass `None` to wait for an automatic failover.
     pub fn wait_for_primary(&self, new: usize, args: Option<&[&str]>) -> Result<()> {
         let is_there = || self.idle_group().map(|group| group["primary"] == MEMBERS[new]);
         poll_until(TIMEOUT, &format!("primary on {}", HOSTS[new]), || {
@@ -243,8 +245,8 @@ impl PostgresPairFixture {
         self.verify_writes_from(new, first).await?;
         self.remove_old_data_directories()?;
         // Switch to a new WAL segment so that the disk does not fill up. Each promotion copies the current segment, and
-        // PostgreSQL keeps the copies until it recycles that segment. The test clients write too little to trigger that
-        // on their own.
+        // PostgreSQL keeps the copies until it recycles that segment. The test clients write too little WAL to finish a
+        // segment on their own.
         self.servers()[new].run("SELECT pg_switch_wal()").await?;
         Ok(outage.duration)
     }

@@ -28,8 +28,8 @@ const COLUMNS: &str =
 const UNSUPPORTED_VERSION_CODE: &str = "BTN-0830";
 const REMEDY: &str = "pg_upgrade";
 
-/// Runs each operation on the server pair. For each one that succeeds, adds an entry to `cells`, which is this
-/// version's row in the results table.
+/// Runs the switchover, failovers and rejoins on the server pair. Each operation that succeeds adds an entry to
+/// `cells`, this version's row in the results table.
 async fn run_all_operations(pair: &mut PostgresPairFixture, cells: &mut Vec<String>) -> Result<()> {
     let (round, writer) = pair.begin_round().await?;
     let PrimaryChangeRound { old, new, .. } = round;
@@ -62,13 +62,14 @@ async fn run_all_operations(pair: &mut PostgresPairFixture, cells: &mut Vec<Stri
     server.run_init_script("stop")?;
     pair.lab.boot(old)?;
     pair.rejoin(old)?;
-    // Replication was synchronous, so nothing was lost although data loss was accepted.
+    // Expect no lost writes. The rejoin ran with `--accept-data-loss`, but replication was synchronous.
     pair.verify_round(round, writer, &BTreeSet::new()).await?;
     cells.push(rejoin_method(pair)?);
     Ok(())
 }
 
-/// Returns how the last server rejoined, according to the action's summary.
+/// Returns the method that the latest rejoin used, according to its task summary: no change, a rewind or a new base
+/// backup.
 fn rejoin_method(pair: &PostgresPairFixture) -> Result<String> {
     let run = command::newest_run(&pair.lab.cluster, NAME)?.context("there was a run")?;
     let view = pair.lab.cluster.json(&["show", &run])?;

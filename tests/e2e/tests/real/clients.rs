@@ -46,7 +46,8 @@ impl WritingClients {
                     keep_running()
                 };
                 while keep_running() {
-                    // An unacknowledged write does not count, whatever the error.
+                    // Ignore the error. Only acknowledged writes are recorded, so it does not matter why a write
+                    // failed.
                     drop(protocol.write(address(host), &on_acknowledged));
                     thread::sleep(WRITE_INTERVAL);
                 }

@@ -14,7 +14,7 @@ use baton_lab::namespaces::{
 
 use crate::service::PackagedService;
 
-/// Lease settings that are longer than any delay that an agent sees on a busy machine.
+/// A lease that is long enough not to expire when a busy machine delays the agent.
 const LEASE: &str = "{ lasts: 6s, stop_within: 5s }";
 const AUTOMATIC: &str = "for: 2s, grace: 3s, cooldown: 1s, runbook: failover";
 

@@ -32,13 +32,13 @@ pub fn install(
     let mut host = VirtualHost::make(Some(network.file(name)))?;
     host.write("/etc/hostname", &format!("{name}\n"))?;
     host.write("/etc/hosts", &format!("127.0.0.1 localhost {name}\n"))?;
-    // The machine may have PostgreSQL servers of its own, which must not appear here.
+    // Hide any PostgreSQL servers of the real machine from the virtual host.
     host.create_opaque_dir("/etc/postgresql")?;
     host.create_opaque_dir("/var/lib/postgresql")?;
     host.share(program, "/usr/bin/baton-agent")?;
     host.write(&format!("/etc/systemd/system/{AGENT}"), UNIT)?;
     let coordinators = COORDINATORS.map(|node| format!("{}:{PORT}", address(node)));
-    // The watchdog device belongs to the real machine, so it is not used.
+    // Turn the watchdog off, because its device belongs to the real machine.
     let configuration = format!(
         "identity = \"/etc/baton/identity\"\ncoordinators = {coordinators:?}\nstate = \"/var/lib/baton-agent\"\n\
          policy = \"/etc/baton/policy.toml\"\n[log]\nfile = \"{LOG}\"\n[watchdog]\nmode = \"off\"\n"

@@ -11,7 +11,8 @@ pub enum RoleChangeScenario {
     Planned,
     /// A switchover during which the old primary's agent is killed.
     AgentKilled,
-    /// The primary's host loses power. It boots with all enabled units once the other host is serving.
+    /// The primary's host loses power. Once the other host is serving, the old primary boots again and starts all its
+    /// enabled systemd units.
     PowerCut,
     /// The primary's host is unreachable for all coordinators, but not for clients.
     NetworkCut,
@@ -27,7 +28,8 @@ const ALL: [RoleChangeScenario; 5] = [
     RoleChangeScenario::ServerKilled,
 ];
 
-/// Returns `count` moves. The first two are fixed so that even short runs include a reboot. The rest are random.
+/// Returns `count` scenarios. The first two are always a switchover and a power failure, so that even a short test
+/// includes a reboot. The rest are random.
 pub fn choose_moves(seed: u64, count: usize) -> Vec<RoleChangeScenario> {
     let mut rng = StdRng::seed_from_u64(seed);
     let random_moves = std::iter::repeat_with(|| ALL[rng.random_range(0..ALL.len())]);
@@ -35,7 +37,8 @@ pub fn choose_moves(seed: u64, count: usize) -> Vec<RoleChangeScenario> {
 }
 
 impl VirtualHostTestEnvironment {
-    /// Moves a service, then repairs the injected fault. `server` is the unit that owns the service's processes.
+    /// Moves a service to the other host, then repairs the injected fault. `server` is the systemd unit that owns the
+    /// service's processes.
     pub fn move_service(&mut self, step: RoleChangeScenario, service: &PackagedService, server: &str) -> Result<()> {
         let (old, to) = (self.current_host(service), member(self.other_host(service)));
         let switchover = ["switchover", service.name, "--to", to, "--yes", "--reason", "a test"];

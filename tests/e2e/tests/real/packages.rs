@@ -62,7 +62,7 @@ const MARIADB_TABLE: &str = "create database trial; create table trial.written (
                              create user trial@'%' identified by ''; grant all on trial.* to trial@'%'";
 const REDIS: &str = "\nbind 0.0.0.0\nprotected-mode no\nsave \"\"\n";
 
-/// Installs a client on the machine itself, and only downloads the servers' packages.
+/// Installs the client package on the real machine. The server packages are only downloaded, not installed.
 fn fetch() -> Result<()> {
     let print_line = |line: &str| println!("{line}");
     tokio::runtime::Runtime::new()?.block_on(async {
@@ -95,8 +95,8 @@ fn packaged_services_fail_over_without_split_brain() {
     if !virtual_host::is_supported() {
         return;
     }
-    // Fetch the packages before creating the virtual hosts. Their file systems are overlays on the test machine's,
-    // which must not change afterwards.
+    // Fetch the packages before creating the virtual hosts. Their file systems are overlays on the real machine's file
+    // system, which must not change while they exist.
     fetch().expect("packages of Debian");
     let Some(world) = VirtualHostTestEnvironment::build(&SERVICES.map(|service| service.unit)) else { return };
     world.run_scenario(|world| {

@@ -36,7 +36,8 @@ autovacuum = off
 /// A pg_hba.conf rule that trusts all clients in the test network.
 const HBA_RULE: &str = "host all all 10.77.0.0/24 trust\n";
 
-/// Creates a server as an administrator would, and leaves it enabled as the package does.
+/// Creates a PostgreSQL cluster as an administrator would. Its systemd unit stays enabled, as it is after installing
+/// the Debian package.
 fn prepare(host: &VirtualHost) -> Result<()> {
     let make = ["pg_createcluster", "--port=5432", "15", "main", "--", "--no-sync", "--wal-segsize=1"];
     host.run(240, &make)?;

@@ -14,7 +14,7 @@ pub struct AcknowledgedWrite {
 
 /// A period in which only one host accepted a service's writes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct HostWritePeriod {
+pub struct PeriodAsPrimary {
     pub host: &'static str,
     pub first_ns: u64,
     pub last_ns: u64,
@@ -22,10 +22,10 @@ pub struct HostWritePeriod {
 }
 
 /// Returns the successive periods in which each host accepted a service's writes. `Err` on split brain.
-pub fn primary_periods(service: &str, writes: &[AcknowledgedWrite]) -> Result<Vec<HostWritePeriod>, String> {
+pub fn primary_periods(service: &str, writes: &[AcknowledgedWrite]) -> Result<Vec<PeriodAsPrimary>, String> {
     let mut writes: Vec<&AcknowledgedWrite> = writes.iter().filter(|write| write.service == service).collect();
     writes.sort_by_key(|write| write.begun_ns);
-    let mut periods: Vec<HostWritePeriod> = Vec::new();
+    let mut periods: Vec<PeriodAsPrimary> = Vec::new();
     for write in writes {
         match periods.last_mut() {
             Some(period) if period.host == write.host => {
@@ -41,7 +41,7 @@ pub fn primary_periods(service: &str, writes: &[AcknowledgedWrite]) -> Result<Ve
             }
             _ => {
                 let AcknowledgedWrite { host, begun_ns, ended_ns, .. } = *write;
-                periods.push(HostWritePeriod { host, first_ns: begun_ns, last_ns: ended_ns, writes: 1 });
+                periods.push(PeriodAsPrimary { host, first_ns: begun_ns, last_ns: ended_ns, writes: 1 });
             }
         }
     }
@@ -49,7 +49,7 @@ pub fn primary_periods(service: &str, writes: &[AcknowledgedWrite]) -> Result<Ve
 }
 
 /// Returns the longest gap between two consecutive periods.
-pub fn longest_gap(periods: &[HostWritePeriod]) -> Duration {
+pub fn longest_gap(periods: &[PeriodAsPrimary]) -> Duration {
     let gaps = periods.windows(2).map(|pair| pair[1].first_ns - pair[0].last_ns);
     Duration::from_nanos(gaps.max().unwrap_or(0))
 }
@@ -73,8 +73,8 @@ fn unordered_writes_are_grouped_into_consecutive_primary_periods() {
 fn overlapping_writes_on_two_hosts_are_reported_as_split_brain() {
     let during = [write("h1", 0, 5), write("h1", 10, 20), write("h2", 20, 21)];
     assert!(primary_periods("db", &during).expect_err("the writes overlap").contains("at once, for 0ns"));
-    // The first write on h1 is still in progress when h2 accepts a write, even though a later write on h1 has already
-    // finished.
+    // Here h1 has a long write that is still in progress when h2 accepts a write. A later, shorter write on h1 has
+    // already finished, and must not hide the overlap.
     let spanned = [write("h1", 0, 100), write("h1", 10, 11), write("h2", 40, 50)];
     assert!(primary_periods("db", &spanned).expect_err("the writes overlap").contains("at once, for 60ns"));
 }

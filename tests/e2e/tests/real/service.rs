@@ -76,7 +76,8 @@ async fn write_rows(address: Ipv4Addr, on_acknowledged: &dyn Fn(u64) -> bool) ->
     let mut server = tokio_postgres::Config::new();
     server.host(address.to_string()).port(5432).user("postgres").dbname("postgres");
     let (client, connection) = timeout(WRITE_TIMEOUT, server.connect(NoTls)).await.context("no connection")??;
-    // This task ends when the client is dropped or the server goes away. In the second case the client gets the error.
+    // The connection task ends when the client is dropped or the server disconnects. If the server disconnects, the
+    // client's query returns the error.
     tokio::spawn(connection);
     let run = async |sql: &str| Ok::<_, anyhow::Error>(timeout(WRITE_TIMEOUT, client.batch_execute(sql)).await??);
     run("create table if not exists written (at bigint)").await?;

@@ -76,7 +76,8 @@ impl PackageTestHost {
         serde_json::from_str(&output).with_context(|| format!("baton {command}: {output}"))
     }
 
-    /// Applies the worker's group file with the given `lease` line, which may be empty.
+    /// Applies the group file of the test service `worker`, with its `lease:` line replaced by `lease`. An empty string
+    /// removes the lease.
     fn apply(&self, lease: &str) -> Result<()> {
         let file = group::write(&self.0.path("/root/files"), &SERVICE, "off")?;
         let text = fs::read_to_string(&file)?;
@@ -178,7 +179,7 @@ fn find_package(directory: &Path, name: &str) -> Result<PathBuf> {
     bail!("there is no package {name} in {}", directory.display())
 }
 
-/// Boots a host with this system, and puts both revisions of the packages into root's home.
+/// Boots a host with `system` as its root file system. Both revisions of Baton's packages are placed in `/root`.
 fn boot(system: &Path, packages: &Path) -> Result<PackageTestHost> {
     let mut host = VirtualHost::with_root(system.to_owned(), None)?;
     host.write("/etc/systemd/system/worker.service", WORKER)?;

@@ -28,15 +28,15 @@ use crate::{
     clients::WritingClients,
     group::{self, member},
     host,
-    record::{self, HostWritePeriod},
+    record::{self, PeriodAsPrimary},
     service::PackagedService,
 };
 
 /// Long enough for any wait on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(240);
 const DELIVERY_CONFIG: &str = "[delivery]\nheartbeat_ms = 500\nunreachable_after_ms = 3000\n";
-/// How many writes must be acknowledged after one role change before the next begins. This ensures that the service
-/// works and that the coordinators know which host holds its lease.
+/// How many writes must be acknowledged between two role changes. The wait shows that the service works, and gives the
+/// coordinators time to learn which host holds its lease.
 const WRITES_BETWEEN: usize = 30;
 /// How many lines of each log a failed test prints.
 const LOG_TAIL_LINES: usize = 80;
@@ -113,7 +113,7 @@ impl VirtualHostTestEnvironment {
         // failover.
         self.apply(service, "off")?;
         self.run_cli(&["run", service.name, "start", "--yes", "--reason", "the first day"])?;
-        // The package may have started the service on both hosts.
+        // Wait until the service runs on the first host only. Installing its package may have started it on both hosts.
         self.wait_until_stable(service, HOSTS[0])?;
         self.clients.start(&self.network, service)?;
         self.host_history.insert(service.name, vec![HOSTS[0]]);
@@ -175,7 +175,7 @@ impl VirtualHostTestEnvironment {
     /// Waits until the other host has acknowledged a write, after a move has begun.
     pub fn wait_until_moved(&mut self, service: &PackagedService) -> Result<()> {
         let to = self.other_host(service);
-        let is_there = |periods: &[HostWritePeriod]| periods.last().is_some_and(|period| period.host == to);
+        let is_there = |periods: &[PeriodAsPrimary]| periods.last().is_some_and(|period| period.host == to);
         self.wait_for_writes(service, &format!("write to {} accepted by {to}", service.name), is_there)?;
         self.host_history.entry(service.name).or_default().push(to);
         Ok(())
@@ -208,7 +208,7 @@ impl VirtualHostTestEnvironment {
 
     /// Waits until the service's host has acknowledged more writes. Fails if another host acknowledges one meanwhile.
     fn wait_for_more_writes(&self, service: &PackagedService) -> Result<()> {
-        let count = |periods: &[HostWritePeriod]| periods.iter().map(|period| period.writes).sum::<usize>();
+        let count = |periods: &[PeriodAsPrimary]| periods.iter().map(|period| period.writes).sum::<usize>();
         let enough = count(&self.primary_periods(service)?) + WRITES_BETWEEN;
         let periods =
             self.wait_for_writes(service, &format!("more writes to {}", service.name), |now| count(now) >= enough)?;
@@ -227,8 +227,8 @@ impl VirtualHostTestEnvironment {
         &self,
         service: &PackagedService,
         description: &str,
-        condition: impl Fn(&[HostWritePeriod]) -> bool,
-    ) -> Result<Vec<HostWritePeriod>> {
+        condition: impl Fn(&[PeriodAsPrimary]) -> bool,
+    ) -> Result<Vec<PeriodAsPrimary>> {
         poll_until(TIMEOUT, description, || match self.primary_periods(service) {
             Ok(periods) => {
                 ensure!(condition(&periods), "writes were accepted by {periods:?}");
@@ -239,7 +239,7 @@ impl VirtualHostTestEnvironment {
     }
 
     /// Returns the successive periods in which each host accepted the service's writes. Fails on split brain.
-    pub fn primary_periods(&self, service: &PackagedService) -> Result<Vec<HostWritePeriod>> {
+    pub fn primary_periods(&self, service: &PackagedService) -> Result<Vec<PeriodAsPrimary>> {
         record::primary_periods(service.name, &self.clients.writes()).map_err(|error| anyhow!(error))
     }
 

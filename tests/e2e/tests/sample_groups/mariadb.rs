@@ -50,8 +50,8 @@ fn assert_moves_are_refused(db: &MariaDbPair, primary: usize, assessment: &str, 
 
 /// Kills the primary. The automatic failover must raise an alert instead of starting a run.
 fn assert_no_automatic_failover(db: &mut MariaDbPair, primary: usize) {
-    // Wait for `max_lag` plus two sampling intervals before killing the primary, because lag counts only while the
-    // primary is up.
+    // Keep the primary running for `max_lag` plus two sampling intervals before killing it. Baton can detect that the
+    // replica lags only while the primary is up.
     let seen = || db.group.status()["members"][primary]["replication"]["seen"].as_u64().expect("a sample");
     if db.group.status()["members"][1 - primary]["replication"]["assessment"] != "not_ready" {
         let enough = seen() + 5000;
@@ -73,8 +73,8 @@ fn force_failover_and_rejoin(db: &mut MariaDbPair, old: usize) {
     assert_exit(&db.group.rejoin(old), 0);
 }
 
-/// Checks that a forced failover is refused with `remedy` in the error message, and that it succeeds after `repair` has
-/// run.
+/// Checks that a forced failover is refused with `remedy` in the error message. Then calls `repair`, and checks that
+/// the forced failover now succeeds.
 fn check_case_with_remedy(db: &mut MariaDbPair, assessment: &str, remedy: &str, repair: impl FnOnce(&mut MariaDbPair)) {
     let primary = db.group.primary();
     assert_moves_are_refused(db, primary, assessment, "");
@@ -177,7 +177,8 @@ fn mariadb_rejoin_preserves_unreplicated_writes_when_retried() {
     assert_exit(&db.group.failover_accepting_loss(), 0);
     db.restart(old);
 
-    // This row is too large for the returning server, so the restore fails halfway.
+    // Insert a row that exceeds the old primary's `max_allowed_packet`, so that the restore during its rejoin fails
+    // halfway.
     db.sql(new, "CREATE TABLE shop.blobs (data LONGTEXT); INSERT INTO shop.blobs VALUES (REPEAT('x', 2000000))");
     db.sql(old, "SET GLOBAL max_allowed_packet = 1048576");
     let failed = db.group.rejoin(old);
@@ -199,7 +200,8 @@ fn mariadb_rejoin_preserves_unreplicated_writes_when_retried() {
 
 fn failed_switchover_rolls_back(db: &MariaDbPair) {
     let (primary, _) = roles(db);
-    // The replica never reaches this GTID, so the step fails after the primary has become read-only.
+    // Make the switchover wait for a GTID that the replica never reaches. That step then fails after the primary has
+    // become read-only.
     db.apply(&[("'${last.output}', 30", "'0-1-999999' /* ${last.output} */, 0.1")]);
     db.group.wait_until_healthy();
     assert_exit(&db.group.switchover(), 1);

@@ -21,8 +21,8 @@ fn start_server(group: &ExampleGroupFixture, member: usize) -> TestChildProcess 
         group.address(member)
     );
     let configuration = group.world.write(&format!("redis{member}.conf"), &settings);
-    // Create the `redis-server` symlink by hand. On Debian it points to `redis-check-rdb`, and installing the
-    // redis-server package would start a service on this machine.
+    // Create the `redis-server` symlink by hand, because installing the redis-server package would start a service on
+    // this machine. On Debian, `redis-server` is only a symlink to `redis-check-rdb`.
     let program = directory.join("redis-server");
     if !program.exists() {
         std::os::unix::fs::symlink("/usr/bin/redis-check-rdb", &program).expect("a link");

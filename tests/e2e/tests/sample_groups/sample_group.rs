@@ -45,7 +45,8 @@ impl ExampleGroupFixture {
         format!("{network}.{}", member + 1)
     }
 
-    /// Applies the group and these runbooks, with this machine's addresses and these replacements.
+    /// Applies the sample's group file and the named runbooks. The files are first edited to use this machine's
+    /// addresses, and each text pair in `replacements` is substituted.
     pub fn apply(&self, runbooks: &[&str], replacements: &[(&str, &str)]) {
         for file in ["group"].iter().chain(runbooks).map(|name| format!("{name}.yaml")) {
             let text = self.shipped(&file).replace("10.0.0.11", &self.address(0));
@@ -98,8 +99,8 @@ impl ExampleGroupFixture {
         self.wait_for_assessment(1 - self.primary(), "ready", "");
         eventually("the group has no alert", || {
             let alerts = self.status()["matters"].take();
-            // Some alerts are expected to linger: runbook readiness is rechecked only once a minute, and the alert
-            // about a component stopped by an agent stays open.
+            // Ignore two alerts that linger. The runbook readiness alert is rechecked only once a minute. The alert
+            // that an agent has stopped a service stays open.
             let is_current = |alert: &Value| {
                 alert["key"].as_str().is_some_and(|key| !key.contains("/ready") && !key.contains("/stopped"))
             };

@@ -149,7 +149,7 @@ fn switchover_is_refused_when_dry_run_predicts_later_step_failure() {
 }
 
 #[test]
-fn skipped_host_raises_alert_until_its_missed_steps_run() {
+fn host_skipped_by_run_raises_alert_until_its_steps_are_executed() {
     let switchover = runbook("switchover", "", &[STOP, TRANSFER, START, EDIT]);
     let mut world = start_installation("", &[("switchover", &switchover)]);
     world.write("app.conf", "host = db1\n");
@@ -166,7 +166,7 @@ fn skipped_host_raises_alert_until_its_missed_steps_run() {
 }
 
 #[test]
-fn catching_up_skipped_destructive_step_requires_accepting_data_loss() {
+fn running_skipped_destructive_step_later_requires_accepting_data_loss() {
     let restore = RESTORE.replace("TARGET", "host:db2\n    saved_to: yesterday's backup");
     let mut world = start_installation("", &[("restore", &runbook("restore", "", &[&restore]))]);
     world.cluster.kill_agent("db2");
@@ -184,7 +184,7 @@ fn catching_up_skipped_destructive_step_requires_accepting_data_loss() {
 }
 
 #[test]
-fn overwriting_application_host_data_requires_backup_or_accepted_loss() {
+fn overwriting_data_on_app_host_requires_backup_or_accepting_data_loss() {
     let unsaved = runbook("unsaved", "", &[&RESTORE.replace("TARGET", "app")]);
     let saved = runbook("saved", "", &[&RESTORE.replace("TARGET", "app\n    saved_to: /backup")]);
     let world = start_installation("", &[("unsaved", &unsaved), ("saved", &saved)]);
@@ -232,7 +232,7 @@ fn run_is_refused_if_later_step_needs_missing_executable() {
 }
 
 #[test]
-fn standby_reporting_neither_lag_nor_position_is_not_ready() {
+fn standby_with_unknown_lag_and_log_position_is_not_ready() {
     let position = "position: \"fields.position == '0' ? null : fields.position\"\n    lag: \"null\"";
     let switchover = runbook("switchover", "", &[STOP, TRANSFER, START]);
     let world =
@@ -242,7 +242,7 @@ fn standby_reporting_neither_lag_nor_position_is_not_ready() {
 }
 
 #[test]
-fn failover_to_previously_down_standby_requires_accepting_data_loss() {
+fn failover_to_standby_that_was_offline_requires_accepting_data_loss() {
     let sample = format!("{SAMPLE}    connected: fields.role == 'standby'\n    max_lag: 2s\n");
     let failover = runbook("failover", "kind: forced\n", &[STOP, TRANSFER, START]);
     let world = start_installation(&sample, &[("failover", &failover)]);

@@ -13,7 +13,8 @@ fn retry_until_success(world: &TestInstallation, args: &[&str]) -> String {
     })
 }
 
-/// Takes a backup, loses every coordinator's disk, and restores the backup on c1. Returns the trail before the backup.
+/// Takes a backup, wipes every coordinator's disk, and restores the backup on c1. Returns the audit trail as it was
+/// before the backup.
 fn restore_on_first_coordinator(world: &mut TestInstallation) -> String {
     let group = "group: shop\nprimary: a\nmembers:\n  a: { hosts: { database: db1 } }\n  b: { hosts: { database: db2 } }\n\
                  hosts: { db1: { address: 127.0.0.1 }, db2: { address: 127.0.0.1 } }\n";

@@ -16,7 +16,8 @@ use serde_json::Value;
 use crate::clocks::make_leader;
 
 const MOVE: (&str, &str) = ("move", "runbook: move\nsteps:\n  - role.transfer: {}\n");
-/// Each process's identity directory, and the name under which `baton ca` writes its replacement.
+/// Pairs of directories for each process: the one that holds its current identity, and the one to which `baton ca`
+/// writes its new identity.
 const IDENTITIES: [(&str, &str); 5] = [
     ("c1/identity", "coordinator-c1"),
     ("c2/identity", "coordinator-c2"),
@@ -123,8 +124,8 @@ fn lost_ca_key_recovery_keeps_cluster_available() {
 fn coordinator_with_untrusted_certificate_is_reported() {
     let world = TestInstallation::start(&["db1"]);
     make_leader(&world, 0);
-    // Wait until all connections are established before replacing c3's certificate. Existing connections keep working
-    // with an untrusted certificate. Without them, Baton would report c3 as unreachable instead.
+    // Wait until all connections are established before giving c3 an untrusted certificate. Existing connections keep
+    // working afterwards. If there were none, Baton would report c3 as unreachable instead of untrusted.
     world.wait_for_agents(&["db1"]);
     let address = world.cluster.coordinator_address(2).ip();
     shell(&world, "baton ca init other");

@@ -16,7 +16,8 @@ enum BatonProcessToKill {
     Leader,
     /// The agent is killed during a task and restarted immediately. The command that it started is still blocked.
     Agent,
-    /// The agent is killed during a task. The command takes effect before the agent is restarted.
+    /// The agent is killed during a task. The task's command keeps running, and takes effect before the agent is
+    /// restarted.
     AgentLate,
     Everything,
 }
@@ -154,7 +155,8 @@ impl SwitchoverCrashTest<'_> {
         }
     }
 
-    /// A killed leader is not restarted until the run has ended, because two of three coordinators are enough.
+    /// Restarts the killed processes, except for a killed leader. It stays down until the run has ended, because two of
+    /// three coordinators are enough.
     fn restart(&mut self, hosts: &[&str]) {
         let world = &mut *self.world;
         let (cluster, registry) = (&mut world.cluster, &world.registry);

@@ -44,7 +44,8 @@ fn agent_with_lost_journal_does_not_repeat_completed_task() {
     let run = world.start_run(&["run", "shop", "work"]);
     world.wait_for_gate("first", 1);
     world.cluster.kill_agent("app1");
-    // The command that the agent started keeps running and takes effect, but the journal that recorded it is lost.
+    // Let the killed agent's command finish and take effect. Then delete the agent's journal, which is its only record
+    // of that command.
     world.release("first");
     eventually("the orphaned command takes effect", || {
         if world.effects("first") == 1 { Ok(()) } else { Err(String::new()) }

@@ -1,5 +1,5 @@
-//! Tests a group member that a run has marked as detached. The member must appear as detached in `baton status`, even
-//! after all coordinators restart, and cannot become primary until it has rejoined.
+//! Tests a group member that a run has marked as detached, that is, in need of a rejoin. The member must appear as
+//! detached in `baton status`, even after all coordinators restart. It cannot become primary until it has rejoined.
 
 use baton_system_tests::{
     TestInstallation, WAIT_TIMEOUT,
@@ -24,7 +24,7 @@ steps:
 ";
 
 #[test]
-fn detached_member_cannot_become_primary_until_rejoined() {
+fn member_detached_from_replication_cannot_become_primary_until_rejoined() {
     let mut world = TestInstallation::start(&HOSTS);
     define(&world, &[("switchover", SWITCHOVER), ("rejoin", REJOIN)]);
     let output = world.baton(&["switchover", "shop", "--to", "b", "--yes"]);

@@ -114,7 +114,7 @@ async fn graceful_leader_shutdown_transfers_leadership() {
     world.wait_for_gate("second", 1);
     world.cluster.start_coordinator(&world.registry, leader).expect("started");
     world.wait_for_agents(&HOSTS);
-    // Transfer leadership on request while a command is running.
+    // Transfer leadership with `baton cluster transfer` while a step's command is running.
     let to = format!("c{}", leader + 1);
     eventually("the leadership moves", || {
         let output = world.baton(&["cluster", "transfer", "--to", &to]);
@@ -138,7 +138,7 @@ fn followers_redirect_clients_to_leader() {
         let address = world.cluster.coordinator_address(number).to_string();
         let run = world.baton(&["--coordinator", &address, "run", "shop", "work", "--yes"]);
         assert_eq!(run.code, 0, "{number}: {run:?}");
-        // Poll for the redirect, because leadership may have moved to another coordinator in the meantime.
+        // Poll until this coordinator names the current leader, because leadership may have moved in the meantime.
         eventually("the leader is named", || {
             let status = world.baton(&["--coordinator", &address, "status", "-o", "json"]).document();
             let leader = format!("c{}", world.cluster.leader().map_err(|error| format!("{error:#}"))? + 1);

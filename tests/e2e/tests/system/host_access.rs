@@ -1,4 +1,4 @@
-//! An access file that limits an admin to some groups also keeps that admin off the hosts of other groups.
+//! Tests that an admin whom the access file limits to some groups cannot run anything on the hosts of other groups.
 
 use std::{fs, time::SystemTime};
 
@@ -62,7 +62,7 @@ fn restricted_admin_cannot_use_hosts_of_other_groups() {
 }
 
 #[test]
-fn host_used_by_restricted_admin_cannot_join_another_group() {
+fn host_in_restricted_admins_group_cannot_be_added_to_another_group() {
     let world = TestInstallation::start(&["db1"]);
     set_access(&world, TEAM);
     assert_succeeds(run_as(&world, "team", &["apply", &group_file(&world, "test-shop", "db1")]));
@@ -73,7 +73,7 @@ fn host_used_by_restricted_admin_cannot_join_another_group() {
 }
 
 #[test]
-fn host_shared_between_groups_blocks_only_restricted_users() {
+fn only_restricted_users_are_denied_hosts_shared_between_groups() {
     let world = TestInstallation::start(&["db1"]);
     let [shop, copy] = ["shop", "test-shop"].map(|group| group_file(&world, group, "db1"));
     assert_succeeds(run_as(&world, "ana", &["apply", &shop, &copy]));

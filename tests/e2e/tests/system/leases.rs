@@ -81,7 +81,8 @@ fn marking_reachable_standby_as_lost_requires_override_flag() {
 }
 
 /// Regression test. In a group with a lease, a restarted agent does not start tasks that it received before the
-/// restart, so the leader must send them again. The leader used not to, and the step waited until its timeout.
+/// restart, so the leader must send them again. The bug was that the leader did not resend them, and the step waited
+/// until its timeout.
 #[test]
 fn restarted_agent_resumes_task_of_halted_run() {
     let mut world = TestInstallation::start(&HOSTS);

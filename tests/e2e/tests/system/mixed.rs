@@ -54,8 +54,8 @@ fn crash_and_restart_leader(world: &mut TestInstallation, turn: &mut u32) {
     wait_for_rejoin(world, leader);
 }
 
-/// Waits until the leader lists the older coordinators that prevent a feature level upgrade. An older leader does not
-/// report feature levels.
+/// Waits until the leader lists the coordinators that still run the older version, and so keep the cluster from
+/// enabling newer features. The leader must be upgraded already, because an older one does not report this.
 fn wait_for_outdated_members(world: &TestInstallation, older: &[usize]) {
     eventually("the older coordinators are listed", || {
         let response = members(world);
@@ -77,7 +77,7 @@ fn assert_no_unknown_entries(world: &TestInstallation) {
 }
 
 #[test]
-fn feature_level_rises_only_after_last_coordinator_upgrade() {
+fn new_cluster_features_are_enabled_only_after_last_coordinator_is_upgraded() {
     let older = older_binaries().expect("BATON_OTHER_PROGRAMS names a directory with an older version's binaries");
     let newer = current_binaries();
     // Start with the older servers but the newer CLI, because the older CLI would drop JSON fields that it does not
@@ -102,7 +102,7 @@ fn feature_level_rises_only_after_last_coordinator_upgrade() {
     crash_and_restart_leader(&mut world, turn);
     transfer_leadership(&world, 1);
     wait_for_outdated_members(&world, &[2]);
-    // Make the older coordinator the leader of the newer ones.
+    // Make the only coordinator that still runs the older version the leader.
     transfer_leadership(&world, 2);
     assert_cluster_works(&world, turn);
     crash_and_restart_leader(&mut world, turn);
@@ -110,8 +110,8 @@ fn feature_level_rises_only_after_last_coordinator_upgrade() {
     wait_for_outdated_members(&world, &[2]);
     assert_no_unknown_entries(&world);
 
-    // The feature level must still rise if the leader crashes before it has polled its peers' versions, or before it
-    // has logged the new level.
+    // Upgrade the last coordinator and crash the leader. The cluster must still enable the newer features, even if the
+    // leader had not yet polled its peers' versions or logged the new feature level.
     restart_with_binaries(&mut world, ProcessUnderTest::Coordinator(2), &newer);
     wait_for_rejoin(&world, 2);
     crash_and_restart_leader(&mut world, turn);

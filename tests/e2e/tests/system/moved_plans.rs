@@ -43,7 +43,7 @@ fn second_run_on_busy_group_is_refused() {
     assert_eq!(next.code, 0, "the group is free again: {next:?}");
 }
 
-/// Requests a plan, calls `meanwhile`, and then starts that plan.
+/// Requests a plan, calls `meanwhile`, and then tries to start a run from that plan.
 async fn start_after(
     world: &TestInstallation,
     request: pb::PlanRequest,

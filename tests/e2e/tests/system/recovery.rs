@@ -11,15 +11,15 @@ mod site;
 const ALL: [&str; 3] = ["c1", "c2", "c3"];
 
 #[test]
-fn switchover_survives_replacement_of_last_original_coordinator() {
+fn coordinator_that_forced_quorum_can_later_be_replaced() {
     let mut site = RecoveryTestCluster::start();
     site.switch_over();
     site.lose_disks(&["c1", "c2"]);
     site.follow_manual_section("The majority is gone");
     site.assert_healthy_on_b();
 
-    // The Raft snapshot that the new coordinators received lists c3 as the only voter. Check that c3 can still be
-    // replaced.
+    // The new coordinators received a Raft snapshot that lists c3 as the only voter. Check that c3 can still be
+    // replaced despite that snapshot.
     site.operator("baton switchover shop --reason test");
     site.switch_over();
     site.lose_disks(&["c3"]);
@@ -32,7 +32,7 @@ fn switchover_survives_replacement_of_last_original_coordinator() {
 }
 
 #[test]
-fn restored_cluster_uses_higher_generation_than_agents_have_seen() {
+fn restored_cluster_uses_higher_cluster_generation_than_agents_have_seen() {
     let mut site = RecoveryTestCluster::start();
     site.operator("baton cluster backup last.baton");
     site.switch_over();
@@ -47,7 +47,7 @@ fn restored_cluster_uses_higher_generation_than_agents_have_seen() {
 }
 
 #[test]
-fn cluster_rebuilt_without_backup_reports_conflict_with_agents() {
+fn cluster_rebuilt_without_backup_alerts_that_agents_have_newer_state() {
     let mut site = RecoveryTestCluster::start();
     site.switch_over();
     site.lose_disks(&ALL);
@@ -110,7 +110,7 @@ fn confirm_primary_fails_when_agents_report_a_different_primary() {
 }
 
 #[test]
-fn restored_coordinator_requires_manual_recovery_if_original_cluster_was_running() {
+fn coordinator_restored_alongside_running_cluster_requires_manual_recovery() {
     let mut site = RecoveryTestCluster::start();
     site.operator("baton cluster backup last.baton");
     site.switch_over();
@@ -142,8 +142,8 @@ fn restored_coordinator_does_not_take_over_from_healthy_quorum() {
     let mut site = RecoveryTestCluster::start();
     site.operator("baton cluster backup last.baton");
     site.switch_over();
-    // Replace c2 and c3 with c4 and c5. The configuration file of c1 lists only c2 and c3, so the restored c1 does not
-    // know the running coordinators.
+    // Replace c2 and c3 with c4 and c5. The configuration file of c1 still lists c2 and c3 as its peers, so after a
+    // restore c1 knows none of the running coordinators.
     for (old, new) in [("c2", "c4"), ("c3", "c5")] {
         site.world.cluster.add_coordinator(&site.world.registry).expect("one more");
         site.operator(&format!("baton cluster replace {old} {new} --reason test"));
@@ -168,8 +168,9 @@ fn restored_coordinator_does_not_take_over_from_healthy_quorum() {
     assert_eq!(site.serving(), ["db2"]);
 }
 
-/// Coordinators c1 and c2 commit a switchover. Then the disk of c2 is reverted, and c2 and c3 elect a leader in the
-/// same Raft term. Raft itself cannot detect that their log now differs from the log of c1.
+/// Coordinators c1 and c2 commit a switchover. Then the disk of c2 is reverted to an earlier copy, and c2 and c3 elect
+/// a leader in the Raft term that c1 has already used. Their log now differs from the log of c1, and Raft itself cannot
+/// detect that.
 #[test]
 fn coordinator_with_diverged_raft_log_raises_alert() {
     let mut site = RecoveryTestCluster::start();
@@ -183,7 +184,8 @@ fn coordinator_with_diverged_raft_log_raises_alert() {
     site.switch_over();
     let lost_term = term(&site).as_u64();
     site.kill(&["c1"]);
-    // Retry until the same Raft term is reused, because an election can take more than one term.
+    // Retry until c2 and c3 elect a leader in exactly the term of the lost switchover. An election can take more than
+    // one term, and so skip that one.
     eventually("the term is used twice", || {
         site.revert(&["c2", "c3"]);
         site.start_coordinators(&["c2", "c3"]);

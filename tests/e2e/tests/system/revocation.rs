@@ -35,7 +35,8 @@ fn assert_succeeds(command: &mut Command) -> CommandOutput {
     output
 }
 
-/// Issues a certificate for the operator `eva`, with the CA's clock shifted or set according to `offset`.
+/// Issues a certificate for the operator `eva` while libfaketime changes the CA's clock. `offset` is a shift such as
+/// `+1m`, or an absolute time.
 fn issue(world: &TestInstallation, out: &str, offset: &str) -> PathBuf {
     assert_succeeds(
         ca_command(world, &["ca", "operator", "eva", "--role", "admin", "--out", out])
@@ -73,8 +74,8 @@ fn certificate_revocation_works_when_leader_clock_is_behind() {
     let mut world = TestInstallation::start(&[]);
     let _leftovers = restart_with_clock(&mut world, 1, "-10m");
     make_leader(&world, 1);
-    // Timestamps in the Raft log never decrease, even if the leader's clock is behind. Date the certificate one minute
-    // ahead, so that it is clearly newer than the last log entry.
+    // Date the certificate one minute ahead, so that it is clearly newer than the last Raft log entry. The leader's
+    // slow clock is not enough for that, because timestamps in the log never decrease.
     let stolen = issue(&world, "stolen", "+1m");
     expect_accepted(&world, &stolen);
     revoke(&world, "operator/eva");
@@ -130,7 +131,8 @@ fn offline_ca_needs_revocation_id_to_reissue_certificate() {
     assert!(refused.stderr.contains(&format!("--after-revocation {id}")), "{refused:?}");
     issue_offline(&["--after-revocation", &id]);
     expect_accepted(&world, &identity);
-    // A renewed certificate keeps the revocation ID of the one that it replaces.
+    // Renew the certificate without `--after-revocation`. The new certificate must inherit the revocation ID from the
+    // old one, and still be accepted.
     issue_offline(&[]);
     expect_accepted(&world, &identity);
 }
@@ -187,7 +189,7 @@ fn revoking_with_an_outdated_revocation_id_is_rejected() {
 }
 
 #[test]
-fn repeating_revocation_after_restore_keeps_replacement_certificate_valid() {
+fn repeated_revocation_after_backup_restore_does_not_revoke_reissued_certificate() {
     let mut world = TestInstallation::start(&["db1"]);
     let backup = world.path("backup.baton").display().to_string();
     assert_succeeds(&mut world.cluster.command(&["cluster", "backup", &backup]));
@@ -213,8 +215,8 @@ fn repeating_revocation_after_restore_keeps_replacement_certificate_valid() {
     world.cluster.start_agent(&world.registry, "db1").expect("the agent starts");
     world.wait_for_agents(&["db1"]);
 
-    // The restored coordinator has never seen the replacement certificate of operator eva. It therefore accepts a
-    // revocation without `--id`, and only prints a warning.
+    // Revoke operator eva again, without the ID of the original revocation. The restored coordinator has never seen
+    // eva's replacement certificate, so it accepts the command and only prints a warning.
     let warned = revoke_again(&world, "operator/eva", &[]);
     assert!(warned.code == 0 && warned.stderr.contains("--id"), "{warned:?}");
     let shown = assert_succeeds(&mut ca_command(&world, &["ca", "show", "operator-eva"])).stdout;
@@ -223,7 +225,8 @@ fn repeating_revocation_after_restore_keeps_replacement_certificate_valid() {
     expect_accepted(&world, &replacement);
     expect_revoked(&world, &stolen);
 
-    // Simulate the theft of a replacement certificate, here of operator bob. Revoking it requires `--anyway`.
+    // Suppose that operator bob's certificate was issued after an earlier revocation, and was then stolen too. Revoking
+    // such a certificate requires `--anyway`.
     assert_succeeds(&mut ca_command(
         &world,
         &["ca", "operator", "bob", "--role", "admin", "--after-revocation", "0000000a"],

@@ -147,7 +147,8 @@ fn approval_step_requires_second_operator() {
 #[test]
 fn task_outcome_is_unknown_until_crashed_agent_returns() {
     let mut world = TestInstallation::start(&HOSTS);
-    // Without `creates`, the agent cannot check whether the command has run.
+    // Remove the step's `creates` option, which names a file that the command creates. Without it, the agent cannot
+    // check whether the command has run.
     let blind = gate("app", "work").split(", creates").next().expect("a step").to_owned() + " }\n    timeout: 10s\n";
     define(&world, &[("work", &format!("runbook: work\nsteps:\n  - name: Blind\n    {blind}"))]);
     let run = world.start_run(&["run", "shop", "work"]);
@@ -159,7 +160,8 @@ fn task_outcome_is_unknown_until_crashed_agent_returns() {
     assert_eq!((&task["state"], &task["fault"]["code"]), (&"unknown".into(), &"BTN-0121".into()), "{view}");
     assert!(task["fault"]["remedy"].as_str().expect("a remedy").contains(&format!("baton retry {run}")), "{view}");
     assert_eq!(world.baton(&["watch", &run]).code, 3);
-    // The restarted agent does not rerun the task automatically. It first checks the host's state.
+    // The restarted agent must not rerun the task automatically. The operator decides what to do, and here skips the
+    // step.
     world.cluster.start_agent(&world.registry, "app1").expect("started");
     world.wait_for_agents(&["app1"]);
     let skipped = world.baton(&["skip", &run, "--reason", "looked: not done"]);

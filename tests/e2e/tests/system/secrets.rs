@@ -104,8 +104,8 @@ fn secret_never_appears_in_logs_state_files_or_cli_output() {
     for step in ["1", "2", "5"] {
         run_cli(&world, &["output", "shop-1", step, "app1"], 0);
     }
-    // A dry run shows no diff while the files are in the desired state. After they are edited, the diff would contain
-    // the secret value.
+    // Plan twice, because a dry run shows no diff while the file is in the desired state. After the edit it shows a
+    // diff, which would contain the secret unless it is redacted.
     run_cli(&world, &["plan", "shop", "use"], 0);
     world.write("target.properties", "# mine\ndb.password=else\n");
     run_cli(&world, &["plan", "shop", "use"], 0);

@@ -45,8 +45,7 @@ fn new_leader_waits_for_task_dispatched_by_previous_leader() {
     let leader = world.cluster.leader().expect("a leader");
     world.cluster.kill_coordinator(leader);
     world.cluster.wait_for_leader(WAIT_TIMEOUT).expect("another leader");
-    // Control case: the new leader does skip a step in the group `ghosts`, whose unreachable host never received the
-    // task.
+    // As a control, start a run whose unreachable host never received the task. The new leader must skip that step.
     let nothing = world.start_run(&["run", "ghosts", "nothing"]);
     let view = world.wait_for_end(&nothing, "succeeded");
     assert_eq!(view["steps"][0]["tasks"][0]["state"], "skipped", "{}", format_run(&view));

@@ -61,7 +61,7 @@ fn abort_command_cancels_task_of_frozen_agent() {
     assert_eq!(view["over"], false, "an abort must wait for the host's report: {view}");
     assert!(world.cluster.signal_agent("app1", Signal::CONT));
     let view = world.wait_for_end(&run, "aborted");
-    // Release the command that was interrupted midway. It must never take effect, because the run was aborted.
+    // Unblock the aborted run's command, which was interrupted midway. It must never take effect.
     world.release("first");
     let next = world.start_run(&["run", "shop", "work"]);
     world.wait_for_gate("second", 1);

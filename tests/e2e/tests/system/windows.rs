@@ -30,7 +30,8 @@ fn define(world: &TestInstallation, window: &str) {
         "windows:\n  later: {{ from: \"{}\", to: \"{}\", time_zone: Etc/UTC }}\n  present: {{ from: \"{}\", to: \"{}\", time_zone: Europe/Berlin }}\n",
         hours_from_now(3),
         hours_from_now(4),
-        // Berlin time is one or two hours ahead of UTC, so this start time is already in the past.
+        // This is the current UTC time, but the window reads it as Berlin time, which is one or two hours ahead. The
+        // window has therefore already opened.
         hours_from_now(0),
         hours_from_now(4),
     );

@@ -1,12 +1,12 @@
 //! Simulates the Persistent Chat cmdlets of Lync Server and Skype for Business Server.
 //!
-//! These behaviours are documented in office-docs-powershell: the cmdlet names, parameters and values; the active
-//! servers are one collection with its own identity; Lync Server 2013 shows the mirror only for some databases;
-//! omitting the instance name selects the default instance; all cmdlets query the Central Management store. There is no
-//! `Get-CsPersistentChatActiveServer`.
+//! The cmdlet names, parameters and values follow Microsoft's documentation (office-docs-powershell), which also states
+//! the following. The active servers form a single collection with its own `Identity`. Lync Server 2013 shows the
+//! mirror only for some databases. Omitting the instance name selects the default instance. All cmdlets query the
+//! Central Management store. There is no `Get-CsPersistentChatActiveServer`.
 //!
-//! These behaviours are assumptions: `Get-CsService` shows the active servers (`hides_active_servers` turns this off);
-//! a pool's mirror is the mirror of its current database; the wording of most errors.
+//! Three things are assumptions. `Get-CsService` shows the active servers, unless `hides_active_servers` is set. A
+//! pool's mirror is the mirror of its current database. The wording of most errors is a guess.
 
 use serde_json::{Value, json};
 
@@ -40,7 +40,8 @@ const TYPES: CmdletParameterType = CmdletParameterType::OneOf(&[
 /// Database types that `Get-CsDatabaseMirrorState` accepts on Lync Server 2013, per its documentation.
 const TYPES_OF_LYNC: CmdletParameterType =
     CmdletParameterType::OneOf(&["App", "Archiving", "CMS", "Monitoring", "Provision", "User"]);
-/// Documented identities of the active server collection in Lync Server 2013 and Skype for Business Server.
+/// The `Identity` values that name the list of active chat servers, as documented for Lync Server 2013 and Skype for
+/// Business Server.
 const COLLECTION: &[&str] = &["global", "PChatServerCollection"];
 const SHOULD_PROCESS_PARAMETERS: &[(&str, CmdletParameterType)] =
     &[("Confirm", CmdletParameterType::Switch), ("WhatIf", CmdletParameterType::Switch)];
@@ -275,8 +276,8 @@ fn find_pool<'a>(state: &'a LyncTopologyState, identity: &str, call: &CmdletCall
     })
 }
 
-/// Returns the pool that holds the deployment's only list of active servers. The `Identity` parameter is optional; if
-/// given, it must name that list and not a pool.
+/// Returns the chat pool that stores the list of active servers. A deployment has only one such list. If the optional
+/// `Identity` parameter is given, it must name that list and not a pool.
 fn collection<'a>(
     state: &'a mut LyncTopologyState,
     identity: Option<&str>,
@@ -322,7 +323,8 @@ fn command_not_found(cmdlet: &str) -> CmdletError {
     (message, "CommandNotFoundException,Microsoft.PowerShell.Commands.GetCommandCommand".to_owned())
 }
 
-/// Converts items as a PowerShell pipeline does: null, a single value, or an array.
+/// Converts items to a PowerShell pipeline result: null for no items, the item itself for one, and an array for
+/// several.
 fn pipeline_output(items: impl Iterator<Item = Value>) -> Value {
     let mut items: Vec<Value> = items.collect();
     match items.len() {

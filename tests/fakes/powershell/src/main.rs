@@ -1,11 +1,11 @@
 //! `baton-pwsh`: accepts PowerShell's command line and simulates one cmdlet of the Lync management shell.
 //!
-//! It is **not** PowerShell, and shares no code with the product's script builder. It verifies that the right cmdlets
-//! are called with the right parameters, and that the product handles every failure mode of the real ones. It cannot
-//! verify that the script works on a real PowerShell.
+//! It is **not** PowerShell, and shares no code with Baton's script builder. It verifies that Baton calls the right
+//! cmdlets with the right parameters, and handles every way in which the real cmdlets can fail. It cannot verify that
+//! the script works on a real PowerShell.
 //!
-//! State is stored next to the invoked path of the program: `lync.json` (see [`world`]). `lync-faults.json` lists the
-//! pending faults (see [`fault`]), and `lync-calls.jsonl` logs the calls.
+//! Its files are in the directory of the path by which it was invoked. `lync.json` holds the state (see [`world`]),
+//! `lync-faults.json` lists the pending faults (see [`fault`]), and `lync-calls.jsonl` logs the calls.
 
 use std::{io::Write, path::Path, process::ExitCode};
 

@@ -1,8 +1,8 @@
 //! Parses the PowerShell script that Baton sends. The script must match the template `expected.ps1` exactly, except for
 //! one base64 data literal.
 //!
-//! Accepting any script would verify nothing about the one Baton sends. `expected.ps1` is a deliberate copy, so that a
-//! change to the product's script must be reviewed here too.
+//! The match is strict because a parser that accepted any script would not test Baton's. `expected.ps1` is deliberately
+//! a separate copy, so that a change to Baton's script must be reviewed here too.
 
 use std::collections::BTreeMap;
 

@@ -94,7 +94,8 @@ fn run(cmdlet: &str, parameters: Value) -> Value {
     json!({ "run": { "cmdlet": cmdlet, "parameters": parameters } })
 }
 
-/// Builds parameters that set the pool's state and then read it back.
+/// Returns `exec.powershell` parameters that set the chat pool's state to `FailedOver`, and read the state back to
+/// verify it.
 fn fail_over() -> Value {
     json!({
         "run": {
@@ -111,7 +112,7 @@ fn message(failure: &ActionFailure) -> String {
 }
 
 #[tokio::test]
-async fn dry_run_reports_desired_state_after_cmdlet_has_run() {
+async fn dry_run_reports_no_change_after_cmdlet_has_run() {
     let fixture = FakePowerShellFixture::new();
     let action = fixture.action(fail_over());
     let DryRunObservation::Differs { change } = fixture.observe(&*action).await.expect("observed") else {
@@ -234,7 +235,7 @@ async fn invalid_cmdlet_calls_fail_with_powershell_error_text() {
 }
 
 #[tokio::test]
-async fn non_terminating_error_fails_task_that_has_no_verification_cmdlet() {
+async fn non_terminating_error_fails_task_if_result_cannot_be_verified() {
     let fixture = FakePowerShellFixture::new();
     fixture.faults(json!([{ "cmdlet": "Set-CsPersistentChatState", "fault": { "is": "non_terminating", "message": "a store is late" } }]));
     let mut parameters = fail_over();
@@ -312,7 +313,7 @@ async fn special_characters_in_parameters_arrive_unchanged() {
 }
 
 #[tokio::test]
-async fn invalid_expect_expression_error_includes_cmdlet_result() {
+async fn error_for_invalid_expect_expression_includes_cmdlet_result() {
     let fixture = FakePowerShellFixture::new();
     let mut parameters = fail_over();
     parameters["expect"] = json!("result.Pool == 'x'");

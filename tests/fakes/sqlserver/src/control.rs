@@ -6,7 +6,7 @@
 use crate::directory::{SimulationStateDirectory, SimulationStateError};
 use crate::interface::SqlValue;
 use crate::world::cluster::WsfcCluster;
-use crate::world::database::{AvailabilityGroupMembership, DatabaseSynchronizationState, ReplicationTimestamps};
+use crate::world::database::{AvailabilityDatabaseState, DatabaseSynchronizationState, ReplicationTimestamps};
 use crate::world::fault::{ClientConnectionMode, InjectedStatementFault};
 use crate::world::group::{
     AvailabilityGroup, AvailabilityGroupClusterType, AvailabilityGroupConfig, AvailabilityGroupListener,
@@ -15,7 +15,7 @@ use crate::world::group::{
 };
 use crate::world::server::{SqlLoginAccount, SqlServerInstance};
 use crate::world::{
-    InstanceProcessState, ProcessStates, SimulationState, SimulationTimings, UnconfirmedSqlServerBehavior,
+    InstanceProcessState, ProcessStates, SimulationState, SimulationTimings, SqlServerBehaviorAssumptions,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -34,7 +34,7 @@ pub use shipping::{LogShippingJobType, LogShippingSpec, run_job};
 pub struct SqlServerSimulationBuilder {
     pub seed: u64,
     pub options: SimulationTimings,
-    pub doubts: UnconfirmedSqlServerBehavior,
+    pub doubts: SqlServerBehaviorAssumptions,
     pub instances: Vec<SqlServerInstanceSpec>,
     pub groups: Vec<AvailabilityGroupSpec>,
     pub shipping: Vec<LogShippingSpec>,
@@ -45,7 +45,7 @@ impl Default for SqlServerSimulationBuilder {
         SqlServerSimulationBuilder {
             seed: 1,
             options: SimulationTimings::default(),
-            doubts: UnconfirmedSqlServerBehavior::default(),
+            doubts: SqlServerBehaviorAssumptions::default(),
             instances: Vec::new(),
             groups: Vec::new(),
             shipping: Vec::new(),
@@ -99,7 +99,8 @@ pub struct AvailabilityReplicaSpec {
     pub instance: String,
     pub availability: ReplicaAvailabilityMode,
     pub failover: ReplicaFailoverMode,
-    /// Connections allowed as a secondary: 0 none, 1 read-intent only, 2 all.
+    /// Which client connections the replica accepts while it is a secondary: 0 for none, 1 for read-intent only, 2 for
+    /// all.
     pub secondary_allow: u8,
     pub session_timeout_seconds: i32,
     pub routing_list: Vec<String>,
@@ -152,7 +153,7 @@ impl SqlServerSimulationBuilder {
     }
 
     #[must_use]
-    pub fn doubts(mut self, doubts: UnconfirmedSqlServerBehavior) -> SqlServerSimulationBuilder {
+    pub fn doubts(mut self, doubts: SqlServerBehaviorAssumptions) -> SqlServerSimulationBuilder {
         self.doubts = doubts;
         self
     }
@@ -286,7 +287,7 @@ fn add_group(world: &mut SimulationState, plan: &AvailabilityGroupSpec) {
         let database = world.database_mut(&primary, name).expect("the database was just created");
         database.last_full_backup = Some(database.end);
         database.log_backed_up_to = Some(database.end);
-        database.hadr = Some(AvailabilityGroupMembership {
+        database.hadr = Some(AvailabilityDatabaseState {
             group: plan.name.clone(),
             database: database_id,
             movement: DatabaseSynchronizationState::NotSynchronizing,
@@ -339,7 +340,7 @@ pub struct ReceivedSqlRequest {
     pub login: String,
     pub application: String,
     pub text: String,
-    /// The request's parameter values. The first value is the parameter declaration list.
+    /// The request's parameter values. The first one is the string that declares the parameters, such as `@P1 int`.
     pub values: Vec<String>,
 }
 
@@ -425,7 +426,8 @@ impl SqlServerSimulationController {
         .map(|_| ())
     }
 
-    /// Sets the rate of log records written to a database on every instance where it is writable.
+    /// Sets a simulated write load on a database, in log records per second. It applies on every instance where the
+    /// database is writable.
     pub fn set_load(&self, database: &str, records_per_second: u32) -> Result<(), SimulationStateError> {
         self.change(|world| {
             world.options.load.insert(database.to_owned(), records_per_second);
@@ -454,8 +456,8 @@ impl SqlServerSimulationController {
             .collect())
     }
 
-    /// Returns the rows of a table on one instance. Rows count once their transaction log is on disk, even if the
-    /// instance has not replayed that log yet.
+    /// Returns the rows of a table on one instance. A row is included once its log record is on disk, even if the
+    /// instance has not replayed that record yet.
     pub fn rows(
         &self,
         instance: &str,

@@ -1,5 +1,5 @@
-//! The state directory that all instances of a simulation share: the state file, its lock, and the processes' liveness
-//! files. No other code touches these files.
+//! The state directory that all instances of a simulation share. It holds the state file, its lock, and one file per
+//! process that shows whether the process is alive. No other code touches these files.
 //!
 //! Changed state is written to a temporary file and renamed, so a process killed at any point leaves a complete file.
 //! Every change requires the lock. A process that takes the lock always reads the file, but decodes it only if the
@@ -141,8 +141,8 @@ impl SimulationStateDirectory {
         self.update(&[], world).map(drop)
     }
 
-    /// Saves the simulation state and returns its new encoding. `before` is the encoding that it was loaded from. If
-    /// only the clock changed, only the clock is written.
+    /// Saves the simulation state and returns its encoded bytes. `before` holds the encoded bytes as they were loaded.
+    /// If only the clock has changed since then, only the clock is written.
     ///
     /// There is no fsync, because the state has to survive only process crashes.
     pub fn update(&self, before: &[u8], world: &SimulationState) -> Result<Vec<u8>, SimulationStateError> {
@@ -153,7 +153,8 @@ impl SimulationStateDirectory {
         };
         let clock = world.clock.to_le_bytes();
         if bytes == before {
-            // Write in place: killing the process cannot tear an eight-byte write.
+            // Only the clock has changed, so overwrite it in place. This is safe, because killing the process cannot
+            // leave an eight-byte write half done.
             let written =
                 OpenOptions::new().write(true).open(&path).and_then(|file| file.write_all_at(&clock, CLOCK_OFFSET));
             written.map_err(Self::io_error("write", &path))?;
@@ -184,7 +185,7 @@ impl SimulationStateDirectory {
             .write(true)
             .open(&path)
             .map_err(Self::io_error("open", &path))?;
-        // Another process briefly holds the lock while it checks liveness, so retry.
+        // Retry, because another process may hold the lock briefly while it checks whether this instance is alive.
         for _ in 0..200 {
             if file.try_lock().is_ok() {
                 let liveness = ProcessLivenessFile { file };
@@ -196,7 +197,7 @@ impl SimulationStateDirectory {
         Err(SimulationStateError::Running { name: instance.to_owned(), path: self.path.clone() })
     }
 
-    /// Returns the process state of each instance. `own` is the calling instance.
+    /// Returns the process state of each instance. `own` names the caller's instance, which always counts as running.
     pub fn alive(&self, world: &SimulationState, own: Option<&str>) -> ProcessStates {
         let hung_after = Duration::from_millis(u64::try_from(world.options.hung_after_ms).unwrap_or(3000));
         let mut alive = BTreeMap::new();

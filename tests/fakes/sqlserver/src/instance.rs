@@ -9,7 +9,7 @@ use crate::interface::{
 };
 use crate::sql::batch::{SqlBatchExecutor, SqlBatchProgress, SqlExecutionContext};
 use crate::sql::run::check_database_access;
-use crate::sql::session::SqlSessionTable;
+use crate::sql::session::SqlSessionRegistry;
 use crate::world::fault::ClientConnectionMode;
 use crate::world::{ProcessStates, SimulationState, SqlError};
 use std::collections::BTreeMap;
@@ -60,7 +60,7 @@ pub struct SimulatedSqlServerProcess {
 
 #[derive(Default)]
 struct SqlServerProcessState {
-    sessions: SqlSessionTable,
+    sessions: SqlSessionRegistry,
     disconnect_tokens: BTreeMap<SqlSessionId, CancellationToken>,
     /// The simulation state as last read or written, with its encoding. `None` after a failed change, which forces a
     /// reload.
@@ -75,7 +75,7 @@ struct LockedSimulationState<'a> {
 }
 
 impl SimulatedSqlServerProcess {
-    /// Starts the instance: its replicas resolve their roles and its databases recover.
+    /// Starts the instance. Its availability replicas then determine their roles, and its databases run recovery.
     pub fn start(
         directory: &Path,
         name: &str,
@@ -280,7 +280,8 @@ fn check_login(world: &SimulationState, instance: &str, login: &SqlLoginRequest)
     Ok(requested.to_owned())
 }
 
-/// Read-only routing: redirects from the primary to the first readable, connected secondary in its routing list.
+/// Returns the redirect for read-only routing. The primary sends the client to the first secondary in its routing list
+/// that is readable and connected.
 fn read_only_route(
     world: &SimulationState,
     instance: &str,

@@ -155,8 +155,9 @@ pub trait SqlBackend: Send + Sync + 'static {
     /// The instance name, as returned by `@@SERVERNAME`.
     fn name(&self) -> &str;
     async fn log_in(&self, login: SqlLoginRequest) -> SqlLoginResult;
-    /// Streams the response and returns when the request has finished. `cancelled` is the client's attention signal. If
-    /// `answers` is closed, the client has disconnected, and the statement ends as it would on a real server.
+    /// Executes a request, streams the response to `answers`, and returns when the request has finished. `cancelled`
+    /// fires when the client cancels the request (TDS attention). If `answers` is closed, the client has disconnected,
+    /// and the statement ends as it would on a real server.
     async fn execute(
         &self,
         spid: SqlSessionId,

@@ -1,8 +1,8 @@
 //! The simulation model: the complete state of all SQL Server instances, and the rules that change it.
 //!
-//! The model is deterministic, so tests can step it and every instance process computes the same result. It uses no
-//! clock, no files, and no randomness except its seed. The caller supplies the time and the process states. Only
-//! `advance` and the functions that statements call modify it.
+//! The model is deterministic, so tests can run it step by step and every instance process computes the same result. It
+//! uses no clock, no files, and no randomness except its seed. The caller supplies the time and the process states. The
+//! state is modified only by `advance` and by the functions that implement SQL statements.
 
 pub mod lsn;
 pub mod log;
@@ -26,7 +26,7 @@ pub mod movement;
 pub mod access;
 
 pub use error::SqlError;
-pub use options::{SimulationTimings, UnconfirmedSqlServerBehavior};
+pub use options::{SimulationTimings, SqlServerBehaviorAssumptions};
 
 use cluster::WsfcCluster;
 use database::SimulatedDatabase;
@@ -39,8 +39,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SimulationState {
-    /// The time up to which the simulation has advanced, in Unix milliseconds. It is stored separately in the state
-    /// file, because it is often the only change.
+    /// The time up to which the simulation has advanced, in Unix milliseconds. The state file stores it apart from the
+    /// other fields, because often nothing else has changed.
     #[serde(skip)]
     pub clock: i64,
     /// The state of the random number generator, which is the simulation's only source of randomness.
@@ -48,7 +48,7 @@ pub struct SimulationState {
     /// The next row id, shared by all tables.
     pub next_row: u64,
     pub options: SimulationTimings,
-    pub doubts: UnconfirmedSqlServerBehavior,
+    pub doubts: SqlServerBehaviorAssumptions,
     /// The instances, keyed by `@@SERVERNAME`.
     pub servers: BTreeMap<String, SqlServerInstance>,
     /// The availability groups, keyed by name.
@@ -97,7 +97,7 @@ impl SimulationState {
             seed,
             next_row: 1,
             options: SimulationTimings::default(),
-            doubts: UnconfirmedSqlServerBehavior::default(),
+            doubts: SqlServerBehaviorAssumptions::default(),
             servers: BTreeMap::new(),
             groups: BTreeMap::new(),
             logs: BTreeMap::new(),
@@ -165,7 +165,7 @@ impl SimulationState {
         self.servers.get_mut(instance)?.databases.get_mut(&name.to_lowercase())
     }
 
-    /// An instance's copy of an availability database, if it has joined the group.
+    /// Returns the copy of database `name` on `instance`, if that copy has joined the availability group `group`.
     pub fn copy(&self, instance: &str, group: &str, name: &str) -> Option<&SimulatedDatabase> {
         self.database(instance, name).filter(|entry| entry.hadr.as_ref().is_some_and(|hadr| hadr.group == group))
     }

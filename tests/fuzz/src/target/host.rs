@@ -59,7 +59,8 @@ fn property_files() -> Vec<Vec<u8>> {
 fn properties(case: &[u8]) -> u64 {
     let document = PropertiesDocument::parse(case);
     assert_eq!(document.to_bytes(), case, "an unedited document is preserved byte for byte");
-    // Test with a key and a value taken from the fuzz input, and also with ordinary ones.
+    // Set several properties in the document. One has its key and value cut from the fuzz input, and the others have
+    // ordinary keys.
     let third = text(&case[..case.len() / 3]);
     let (key, value) = third.split_at(third.char_indices().nth(third.chars().count() / 2).map_or(0, |(at, _)| at));
     for (key, value) in [(key, value), ("db.host", "10.0.0.2"), ("list", third.as_str())] {

@@ -82,7 +82,8 @@ fn run(case: &[u8]) -> u64 {
     }
     let mut simulator = InProcessSqlServerSimulator::new(initial_simulation());
     let outcome = simulator.execute("S1", &text);
-    // The fuzzer tells results apart by their SQL Server error numbers.
+    // Include the SQL Server error numbers in the result's hash, so that the fuzzer treats a new error as new
+    // behaviour.
     let errors = outcome.errors().into_iter().map(|number| u64::try_from(number).unwrap_or(0));
     combine_shapes(errors.chain([u64::from(outcome.succeeded()), outcome.rows().len().min(5) as u64]))
 }

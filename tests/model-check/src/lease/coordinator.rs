@@ -1,15 +1,15 @@
-//! Models a coordinator that is the leader or believes it is: the role assignments it sends, how long it renews leases,
-//! and when it considers a lease expired.
+//! Models a coordinator that is the leader or believes it is. The model covers which role assignments it sends, how
+//! long it keeps renewing leases, and when it considers a lease expired.
 //!
-//! It stands in for `leader/lease_renewal.rs`, `leader/assigner.rs` and `leader/old_primary.rs`, which need real
-//! sessions and clocks. The real engine decides how long a host may rely on a renewal, and which unreachable hosts
+//! It replaces `leader/lease_renewal.rs`, `leader/assigner.rs` and `leader/old_primary.rs`, which need real sessions
+//! and clocks. Baton's real engine still decides how long a renewed lease stays valid, and which unreachable hosts
 //! count as fenced after lease expiry.
 
 use baton_model::ids::Epoch;
 
 use super::{
     DisabledLeaseSafeguard,
-    host::{ModelLeaseReport, SentRoleAssignment, ms},
+    host::{ModelLeaseReport, RoleAssignmentMessage, ms},
     record::{LeaseModelCommittedState, ModelHostRole},
 };
 use crate::orders::message::LeaderIdentity;
@@ -19,8 +19,8 @@ pub struct LeaseModelCoordinator {
     pub id: LeaderIdentity,
     /// The interned id of the committed state that this coordinator has applied.
     pub view: u32,
-    /// The time until which a host may rely on a lease renewal from an earlier leader. It is reset to zero once that
-    /// time has passed.
+    /// The time until which a lease renewed by an earlier leader may still be valid. It is reset to zero once that time
+    /// has passed.
     inherited_until_ms: u64,
     pub connections: [LeaseModelHostConnection; 2],
 }
@@ -32,15 +32,15 @@ pub struct LeaseModelHostConnection {
     pub session: bool,
     /// The host has acknowledged the leader term in this session.
     pub acknowledged: bool,
-    /// The last role assignment sent to the host: its role, its epoch, and whether the component is exclusive.
+    /// The last role assignment sent to the host: the role, the epoch, and whether the service is primary-only.
     last_assignment: Option<(ModelHostRole, Epoch, bool)>,
-    /// The lease report from the host's last heartbeat in this session.
+    /// The lease status that the host reported in its last heartbeat of this session.
     pub lease_report: Option<ModelLeaseReport>,
-    /// The time until which the host may rely on this coordinator's lease renewals. It is reset to zero once that time
-    /// has passed.
+    /// The time until which a lease renewed by this coordinator may still be valid on the host. It is reset to zero
+    /// once that time has passed.
     promised_until_ms: u64,
-    /// Set if the host reported that a component is still running although it should have stopped. Holds the epoch of
-    /// that report, and the log index at which the role transfer began to wait.
+    /// Set if the host reported that its service is still running although it should have stopped. Holds the epoch of
+    /// that report, and the Raft log index at which the role transfer began to wait for lease expiry.
     still_running: Option<(Epoch, u64)>,
     pub beat: HeartbeatState,
 }
@@ -93,7 +93,7 @@ impl LeaseModelCoordinator {
         record: &LeaseModelCommittedState,
         host: usize,
         now: u8,
-    ) -> Option<SentRoleAssignment> {
+    ) -> Option<RoleAssignmentMessage> {
         let connection = &mut self.connections[host];
         let ((role, epoch), strict) = (record.role(host), record.is_strict());
         if !connection.session || !connection.acknowledged || connection.last_assignment == Some((role, epoch, strict))
@@ -104,7 +104,7 @@ impl LeaseModelCoordinator {
         if role == ModelHostRole::Primary {
             self.extend_lease(record, host, now);
         }
-        Some(SentRoleAssignment { leader: self.id, host, index: record.0.index, role, epoch, strict })
+        Some(RoleAssignmentMessage { leader: self.id, host, index: record.0.index, role, epoch, strict })
     }
 
     fn extend_lease(&mut self, record: &LeaseModelCommittedState, host: usize, now: u8) {
@@ -133,7 +133,8 @@ impl LeaseModelCoordinator {
         }
     }
 
-    /// Whether the host may still be running the component that it last reported as running.
+    /// Whether the host has reported, in the current epoch, that its service is still running although it should have
+    /// stopped.
     pub fn may_still_run(&self, record: &LeaseModelCommittedState, host: usize) -> bool {
         let (_, now) = record.role(host);
         self.connections[host].still_running.is_some_and(|(epoch, _)| epoch == now)

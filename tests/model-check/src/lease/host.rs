@@ -1,10 +1,10 @@
-//! Models a host in a group that uses a lease. The host has an agent, the agent's persisted state, and one exclusive
-//! component (a primary-only service).
+//! Models a host in a group that uses a lease. The host has an agent, the agent's persisted state, and one primary-only
+//! service (an exclusive component).
 //!
-//! Baton's real code decides which leader terms and role assignments are accepted, and how they and lease renewals
-//! affect the host. Only two things are simulated. One is the supervisor code in `guard/*`, which stops the component
-//! after a delay and observes that it has stopped. The other is a run that starts the component whenever the agent
-//! allows it.
+//! Baton's real code decides which leader terms and role assignments the host accepts. It also applies them, and the
+//! lease renewals, to the host's state. Only two things are simulated. One is the supervisor code in `guard/*`, which
+//! stops the service after a delay and observes that it has stopped. The other is a run that starts the service
+//! whenever the agent allows it.
 
 use std::sync::Arc;
 
@@ -39,8 +39,8 @@ use crate::{
 const STOP_DELAY_MAX_MS: u64 = 3_000 + LEASE.stop_within.0;
 /// The length of one model tick, which equals the lease duration. Shorter events happen within one tick.
 const TICK_MS: u64 = LEASE.lasts.0;
-/// The text used for every component observation. It is constant because it affects no decision, and different texts
-/// would create extra model states.
+/// The message for every health observation of the service. It affects no decision, so it is constant: different
+/// messages would only create extra model states.
 const NOT_PROBED: &str = "not probed yet";
 /// The initial value of the model's clock, which is deliberately not zero.
 const START_MS: u64 = 100_000;
@@ -58,7 +58,7 @@ pub struct LeaseModelHost {
     state: HostState,
     /// Whether the component is actually running, regardless of what the agent believes.
     pub serves: bool,
-    /// The time at which the still running component became due to be stopped.
+    /// The time since which the service should have been stopped, if it is still running.
     overdue_ms: Option<u64>,
     /// Whether an attempt to stop the component is hanging, so that the component keeps running.
     pub hangs: bool,
@@ -66,13 +66,13 @@ pub struct LeaseModelHost {
 
 /// A role assignment that a coordinator has sent to a host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct SentRoleAssignment {
+pub struct RoleAssignmentMessage {
     pub leader: LeaderIdentity,
     pub host: usize,
     pub index: u64,
     pub role: ModelHostRole,
     pub epoch: Epoch,
-    /// Whether the group file declares the component exclusive.
+    /// Whether the group file declares that the service may run only on the primary.
     pub strict: bool,
 }
 
@@ -80,7 +80,7 @@ pub struct SentRoleAssignment {
 pub enum LeaseModelHostAction {
     /// A coordinator announces its leadership.
     AnnounceLeader(LeaderIdentity),
-    ReceiveAssignment(SentRoleAssignment),
+    ReceiveAssignment(RoleAssignmentMessage),
     /// The host receives the response to the heartbeat that it sent at tick `sent`. The response may renew its lease.
     Renew {
         leader: LeaderIdentity,
@@ -111,7 +111,7 @@ pub struct ModelLeaseReport {
 impl LeaseModelHost {
     /// Creates a host that has received its first role assignment from the first leader. Host `h1` is running the
     /// component and waits for its first lease renewal.
-    pub fn new(number: usize, sent_assignment: SentRoleAssignment) -> Self {
+    pub fn new(number: usize, sent_assignment: RoleAssignmentMessage) -> Self {
         let mut ledger = JournalContents::default();
         let changes = decide::accept_leader(
             &ledger,
@@ -143,7 +143,7 @@ impl LeaseModelHost {
         self.state = HostState::new(assigned, leader, since_ms, ms(now), Moment(0));
     }
 
-    fn receive_assignment(&mut self, sent_assignment: SentRoleAssignment, now: u8) {
+    fn receive_assignment(&mut self, sent_assignment: RoleAssignmentMessage, now: u8) {
         let fence = FencingToken { generation: 1, term: sent_assignment.leader.term, index: sent_assignment.index };
         let assignments = vec![assignment(self.number, sent_assignment)];
         let assigning = RoleAssignmentList { request: 0, fence, assignments, is_complete: true };
@@ -161,7 +161,7 @@ impl LeaseModelHost {
 
     /// Whether the host can never accept this role assignment again, because it has seen a higher leader term or log
     /// index.
-    pub fn is_obsolete(&self, sent_assignment: SentRoleAssignment) -> bool {
+    pub fn is_obsolete(&self, sent_assignment: RoleAssignmentMessage) -> bool {
         self.follows_later_leader(sent_assignment.leader) || sent_assignment.index <= self.ledger.assigned.index
     }
 
@@ -222,14 +222,15 @@ impl LeaseModelHost {
                 );
             }
             LeaseModelHostAction::Crash => {
-                // The restarted agent waits for a first message from a leader before it stops anything.
+                // A restarted agent stops no service until it hears from a leader or times out. Postpone the deadline
+                // for stopping by that timeout.
                 next.overdue_ms = self.overdue_ms.map(|since_ms| since_ms + FIRST_MESSAGE_TIMEOUT.0);
                 next.start_agent(now);
             }
             LeaseModelHostAction::Tick => next.advance(now)?,
         }
         if next.hangs && next.must_stop(now).is_none() {
-            // The component is allowed to run again, so it no longer counts as hung or overdue to stop.
+            // The service is allowed to run again, so clear the hang and the deadline for stopping it.
             (next.hangs, next.overdue_ms) = (false, None);
         }
         next.observe_other_components(now);
@@ -269,7 +270,8 @@ impl LeaseModelHost {
         })
     }
 
-    /// Records that the group's other exclusive component is stopped. That component never runs in this model.
+    /// Records that the group's second primary-only service is stopped, if the group has one. That service never runs
+    /// in this model.
     fn observe_other_components(&mut self, now: u8) {
         if self.ledger.assigned.list.iter().all(|assignment| assignment.components.len() == 1) {
             return;
@@ -315,7 +317,7 @@ impl LeaseModelHost {
     }
 }
 
-fn assignment(host: usize, sent_assignment: SentRoleAssignment) -> RoleAssignment {
+fn assignment(host: usize, sent_assignment: RoleAssignmentMessage) -> RoleAssignment {
     let part = match sent_assignment.role {
         ModelHostRole::Primary => HostRole::Primary,
         ModelHostRole::Yielding => HostRole::Yielding,
@@ -330,8 +332,8 @@ fn assignment(host: usize, sent_assignment: SentRoleAssignment) -> RoleAssignmen
         lease: Some(LEASE),
         components: match sent_assignment.strict {
             true => vec![watched("worker", true)],
-            // The group file does not make `worker` primary-only. Make `engine` primary-only instead, so that the group
-            // still has a lease.
+            // In this group file, the modelled service `worker` may run on any host. Add a primary-only service
+            // `engine`, because a group needs one to have a lease.
             false => vec![watched("engine", true), watched("worker", false)],
         },
         forced: false,

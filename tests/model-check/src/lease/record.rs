@@ -5,7 +5,7 @@ use baton_engine::{
     apply::{LogPosition, apply},
     assign,
     command::{
-        GroupDefinition, GroupLeaseSettings, HostsWithUnchangedLeaseTerms, LogCommand, Proposal, ProposalResult,
+        GroupDefinition, GroupLeaseSettings, HostsWithUnchangedLeaseRequirements, LogCommand, Proposal, ProposalResult,
         TaskSelector,
     },
     due::{self, PendingLeaseExpiryWait},
@@ -25,8 +25,8 @@ use crate::procedure::{self, NOW, group_name, host_name, member, step};
 
 /// The shortest possible lease, so that a few ticks cover it.
 pub const LEASE: Lease = Lease { lasts: TimeSpan::from_secs(4), stop_within: TimeSpan::from_secs(1) };
-/// The text of the model's group file that lets the component run on several hosts. With any other text, the component
-/// may run only on the primary.
+/// The text of the group file in which the service may run on several hosts. The model treats any other text as making
+/// the service primary-only.
 const LENIENT: &str = "group: g # lenient";
 
 /// The committed engine state in the lease model.
@@ -48,8 +48,8 @@ pub enum LeaseModelLogEntry {
     Start { overridden: bool },
     /// Records that this host's lease has expired. A transfer of the primary role is waiting for that expiry.
     End(usize),
-    /// A host reported that it holds the lease. The fields are the host, the lease's epoch and the log index of its
-    /// role assignment.
+    /// Records a host's report that it holds the lease. The fields are the host, the lease's epoch, and the Raft log
+    /// index of the role assignment that the host last received.
     Hold(usize, Epoch, u64),
     /// Records this host's report that a component is still running although it should have stopped.
     StillRunning(usize),
@@ -57,14 +57,14 @@ pub enum LeaseModelLogEntry {
     GiveUp,
     /// An operator retries the transfer.
     Retry,
-    /// Applies a group file that lets the component run only on the primary. If `as_before` is set, the log entry
-    /// states that the file does not change the lease terms of any host.
+    /// Applies a group file that makes the service primary-only. If `as_before` is set, the log entry claims that the
+    /// new file changes nothing about any host's lease.
     Define { as_before: bool },
 }
 
 impl LeaseModelCommittedState {
-    /// Builds the initial state at the cluster feature level `level`. If `lenient` is set, the initial group file does
-    /// not make the component exclusive.
+    /// Builds the initial state. `level` selects which log features the cluster has enabled. If `lenient` is set, the
+    /// initial group file lets the service run on several hosts.
     pub fn initial(level: FeatureLevel, lenient: bool) -> Self {
         let mut record = Self(ReplicatedState::default());
         record.apply(LogCommand::RaiseLevel { level });
@@ -108,8 +108,10 @@ impl LeaseModelCommittedState {
             }
             LeaseModelLogEntry::Define { as_before } => {
                 let defined = self.0.groups[&group_name()].defined;
-                let as_before = as_before
-                    .then(|| HostsWithUnchangedLeaseTerms { defined, hosts: [host_name(0), host_name(1)].into() });
+                let as_before = as_before.then(|| HostsWithUnchangedLeaseRequirements {
+                    defined,
+                    hosts: [host_name(0), host_name(1)].into(),
+                });
                 LogCommand::DefineGroup { group: group_name(), definition: definition(), as_before }
             }
         };
@@ -177,14 +179,14 @@ impl LeaseModelCommittedState {
         self.0.groups[&group_name()].doubted.contains_key(&host_name(host))
     }
 
-    /// Returns the epoch for which the leader renews this host's lease, or `None` if the host is about to lose the
-    /// primary role.
+    /// Returns the epoch for which the leader renews this host's lease. Returns `None` unless the host is the primary
+    /// and is keeping that role.
     pub fn renews(&self, host: usize) -> Option<Epoch> {
         let (role, epoch) = self.role(host);
         (role == ModelHostRole::Primary).then_some(epoch)
     }
 
-    /// Returns how long after a lease renewal a host may still rely on that renewal.
+    /// Returns the longest time for which a lease may stay valid after a renewal.
     pub fn max_lease_validity(&self) -> TimeSpan {
         assign::max_lease_validity(&self.0.groups[&group_name()]).expect("the group has a lease")
     }

@@ -7,24 +7,24 @@ pub enum DisabledDispatchSafeguard {
     Unmodified,
     /// The agent runs tasks without checking their fencing tokens.
     NoFenceCheck,
-    /// The leader sends task orders to agents before the log entry that authorizes them is committed.
+    /// The leader sends tasks to agents before the log entry that authorizes them is committed.
     DispatchBeforeCommit,
     /// When the agent crashes, it forgets the fencing tokens that it has seen and the leader that it had accepted.
     MarksNotPersisted,
     /// An agent crash loses the task journal.
     TasksNotPersisted,
-    /// The leader sends task orders without first announcing its term, and the agent obeys any leader whose term is not
-    /// stale.
+    /// The leader sends tasks without first announcing its term. The agent obeys any leader, unless it has already seen
+    /// a newer term.
     TermNotAnnounced,
     /// The agent acknowledges a new fencing token while tasks with older tokens are still running.
     FenceAcknowledgedEarly,
-    /// The leader dispatches tasks that may later be skipped without first recording the dispatch in the Raft log.
+    /// The leader sends a skippable task without first recording in the Raft log that it was sent.
     OrderedUnrecorded,
 }
 
 /// Whether the agent can observe that an action has already taken effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ActionObservability {
+pub enum ActionEffectDetectability {
     /// The agent can observe the effect. It does not repeat an effect that is already in place, and checks for the
     /// effect before it resumes an interrupted task.
     Observed,
@@ -36,26 +36,26 @@ pub enum ActionObservability {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DispatchModelBounds {
     pub switch: DisabledDispatchSafeguard,
-    pub actions: ActionObservability,
+    pub actions: ActionEffectDetectability,
     /// The number of leader terms: the number of elections plus one.
     pub terms: u64,
-    /// Whether a second coordinator also acts as leader in term 2, as can happen after two force-quorum operations.
-    /// That coordinator commits nothing.
+    /// Whether a second coordinator also acts as leader in term 2. This can happen if `baton cluster force-quorum` is
+    /// run on two coordinators. The second one commits nothing.
     pub twin: bool,
     pub runs: u64,
-    pub budget: DispatchEventBudget,
+    pub budget: DispatchModelEventLimits,
 }
 
 /// Limits how many more events of each kind (crashes, timeouts and so on) may occur, to keep the state space finite.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct DispatchEventBudget {
+pub struct DispatchModelEventLimits {
     /// The number of agent crashes and failed actions that may still occur.
     pub faults: u8,
     /// The number of agent sessions that may still be dropped without a crash.
     pub cuts: u8,
     /// The number of operator commands (abort, skip, retry or resume) that may still be issued.
     pub commands: u8,
-    /// The number of task and fence timeouts that may still occur.
+    /// How many more times a task or a fencing request may time out.
     pub expiries: u8,
     /// The number of tasks that may still be skipped because their host stays unreachable.
     pub skips: u8,

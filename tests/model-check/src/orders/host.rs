@@ -21,7 +21,7 @@ use baton_model::{
 use serde_json::Value;
 
 use super::{
-    ActionObservability, DisabledDispatchSafeguard,
+    ActionEffectDetectability, DisabledDispatchSafeguard,
     message::{CoordinatorMessage, LeaderIdentity, ModelNetworkMessage},
 };
 
@@ -41,7 +41,7 @@ pub struct DispatchModelHost {
     /// Whether the service is really running, regardless of what the agent believes.
     pub serves: bool,
     pub effects: BTreeMap<TaskId, u8>,
-    /// The coordinators that this host has obeyed in each term. Only the invariant check uses this.
+    /// The coordinators that this host has accepted commands from, by leader term. Only the invariant check uses this.
     obeyed: BTreeMap<u64, BTreeSet<&'static str>>,
 }
 
@@ -93,7 +93,7 @@ pub enum ModelHostOutput {
 #[derive(Debug, Clone, Copy)]
 pub struct HostModelSettings {
     pub switch: DisabledDispatchSafeguard,
-    pub actions: ActionObservability,
+    pub actions: ActionEffectDetectability,
 }
 
 impl DispatchModelHost {
@@ -261,8 +261,8 @@ impl DispatchModelHost {
                 outputs.push(ModelHostOutput::Up(ModelNetworkMessage::Finished(task.clone(), report.outcome)))
             }
             TaskOrderDecision::Refuse { fault, .. } => {
-                // Skip errors with these three codes. They say nothing about the task's outcome, so the real
-                // coordinator ignores them.
+                // Do not report these three errors, which mean that the sender's leader term or fencing token was not
+                // accepted. They say nothing about the task's outcome, so the real coordinator ignores them.
                 if !["BTN-0431", "BTN-0432", "BTN-0435"].contains(&fault.code.as_str()) {
                     outputs.push(ModelHostOutput::Up(ModelNetworkMessage::Declined(task.clone())));
                 }

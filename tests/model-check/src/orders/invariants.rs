@@ -11,7 +11,7 @@ use super::record::DispatchModelCommittedState;
 pub struct FencingViolations {
     /// Whether an action started on a host because of a log entry that was never committed.
     pub without_authority: bool,
-    /// Whether an action started or took effect on a host that had already acknowledged a newer fence.
+    /// Whether an action started or took effect on a host that had already acknowledged a newer fencing token.
     pub below_a_fence: bool,
     /// Whether an action started or took effect for a task attempt that was already known to be finished or superseded.
     pub after_finish: bool,

@@ -1,8 +1,8 @@
 //! Models a coordinator that is the leader or believes it is, and the messages it sends.
 //!
-//! Baton's real code (`baton_engine::due`) computes the due task orders and each host's fencing marks. Only
-//! `leader/dispatcher.rs` is modelled. What a coordinator sends depends on its applied state, on which hosts have
-//! acknowledged its term in the current session, and on the task orders already sent in that session. A deposed leader
+//! Baton's real code (`baton_engine::due`) computes which tasks are ready to send, and each host's fencing tokens. Only
+//! `leader/dispatcher.rs` is modelled. What a coordinator sends depends on three things: its applied state, the hosts
+//! that have acknowledged its term in the current session, and the tasks already sent in that session. A deposed leader
 //! keeps its last state and continues to send.
 
 use std::collections::BTreeMap;
@@ -27,10 +27,10 @@ pub struct DispatchModelLeader {
 /// A modelled leader's view of its connection to one host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct DispatchModelHostConnection {
-    /// The session number, taken from the leader announcement that opened the session.
+    /// The session number. The leader sends it in the announcement that opens the session.
     pub request: u8,
     pub acknowledged: bool,
-    /// The interned id of the set of task orders sent in this session.
+    /// The interned id of the set of tasks sent to the host in this session.
     pub sent_orders: u32,
 }
 
@@ -55,8 +55,8 @@ pub fn announcement(
     }
 }
 
-/// Returns the task orders and fences to send to a host that has acknowledged the leader term. If `unrecorded` is set,
-/// this includes orders whose dispatch should first be recorded in the Raft log.
+/// Returns the tasks and fencing requests to send to a host that has acknowledged the leader's term. Some tasks must
+/// wait until their dispatch is recorded in the Raft log. If `unrecorded` is set, they are sent without waiting.
 pub fn orders(
     leader_id: LeaderIdentity,
     record: &DispatchModelCommittedState,

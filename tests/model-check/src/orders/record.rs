@@ -51,9 +51,10 @@ pub enum DispatchModelLogEntry {
 #[derive(Debug, Clone, PartialEq)]
 pub struct DispatchModelCommittedState {
     pub state: ReplicatedState,
-    /// Every task that the log has ever authorized, paired with each log index that authorized it.
+    /// Every task that the Raft log has ever allowed to start, with the index of the entry that allowed it. A task
+    /// appears once for each such entry.
     pub authorized_orders: BTreeSet<(TaskId, u64)>,
-    /// The highest fence that each host has acknowledged, per run.
+    /// The highest fencing token that each host has acknowledged, per run.
     pub fenced: BTreeMap<(RunId, HostName), u64>,
     /// The steps' policy for an unreachable host.
     unreachable: UnreachableHostPolicy,

@@ -1,7 +1,8 @@
-//! Invariant: task outcomes in the Raft log match what happened on the hosts. A task reported as failed or refused had
-//! no effect, and a task reported as successful did have its effect. A task with an unknown outcome may or may not have
-//! had an effect. A service reported as started (or stopped) was running (or down) at some time since its task became
-//! due.
+//! Invariant: task outcomes in the Raft log match what happened on the hosts.
+//!
+//! A failed or refused task had no effect. A successful task did have its effect. A task with an unknown outcome may or
+//! may not have had one. If a task reports that it started a service, the service ran at some time after the task
+//! became due. Likewise, a service reported as stopped was down at some time in that period.
 
 use baton_engine::state::ReplicatedState;
 use baton_model::{ids::TaskId, outcome::TaskOutcome};
@@ -44,7 +45,7 @@ pub fn check(
     }
 }
 
-/// Returns a service action's service, and whether it should be running.
+/// If the action starts or stops a service, returns the service's name and whether it should be running afterwards.
 fn desired_service_state<'a>(action: &str, params: &'a Value) -> Option<(&'a str, bool)> {
     let runs = match action {
         "service.start" | "service.running" => true,
@@ -75,8 +76,8 @@ fn check_service_outcome(
     ))
 }
 
-/// Returns the key under which the simulated host counts the effects of this command or SQL action. Returns `None` for
-/// service actions.
+/// Returns the key that identifies a command or SQL action. The simulated host counts the action's effects under this
+/// key. Returns `None` for actions that start or stop a service.
 fn key<'a>(action: &str, params: &'a Value) -> Option<&'a str> {
     match action {
         "exec.run" => params.get("argv")?.get(1)?.as_str(),
@@ -91,7 +92,7 @@ mod tests {
     use crate::trace::SimulationTrace;
 
     #[test]
-    fn reported_service_start_is_valid_only_if_service_actually_ran() {
+    fn outcome_check_rejects_reported_start_of_service_that_never_ran() {
         let hosts = SimulatedHosts::new(1, &["e1"], SimulationTrace::default());
         let task: TaskId =
             serde_json::from_value(serde_json::json!({ "run": "g-1", "step": "1", "host": "e1", "attempt": 1 }))

@@ -1,5 +1,6 @@
-//! Invariant: a non-idempotent action takes effect at most once per task, and again in a later attempt only if an
-//! operator requested the retry. An action whose effect the agent can observe never takes effect twice.
+//! Invariant: each task of a non-idempotent action takes effect at most once. A later attempt may repeat the effect
+//! only if an operator requested the retry. If the agent can check whether an action has already taken effect, the
+//! action never takes effect twice.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
-//! Invariant (durability): no request that was acknowledged to an operator is lost. The final history must contain each
-//! such request, and the cluster membership must match the acknowledged changes. After a disaster recovery, the
-//! surviving coordinator's history is the one that counts.
+//! Invariant (durability): no request that was acknowledged to an operator is lost. The final Raft log must contain
+//! each such request, and the cluster membership must match the acknowledged changes. After a disaster recovery, the
+//! requests are checked against the surviving coordinator's log.
 
 use baton_engine::state::ReplicatedState;
 

@@ -1,5 +1,5 @@
-//! Invariant: the status command never presents outdated group state as confirmed. State is outdated if the group's
-//! hosts have already acted on a newer epoch or run number.
+//! Invariant: `baton status` never shows an outdated group state unless it marks the group's primary as unconfirmed. A
+//! state is outdated if the group's hosts have already acted on a newer epoch or run number.
 
 use baton_engine::state::ReplicatedState;
 use baton_model::view::GroupView;

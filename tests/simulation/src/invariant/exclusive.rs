@@ -1,5 +1,5 @@
-//! Invariant: in a group with a lease, a primary-only service never runs on the hosts of two members at once. Hosts
-//! that lack a safeguard are temporarily exempt, because Baton makes no guarantee for them.
+//! Invariant: in a group with a lease, a primary-only service never runs on the hosts of two members at once. A host
+//! that lacks a safeguard, such as a watchdog, is temporarily exempt, because Baton makes no guarantee for it.
 
 use super::{InvariantViolation, leave::HostsExemptFromSafetyChecks};
 use crate::{product::EXCLUSIVE, simulated_hosts::SimulatedHosts};

@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_service_stops_are_allowed_outside_tasks() {
+    fn only_change_allowed_without_task_is_stopping_service() {
         let effect = |work| RecordedHostChange { tick: 1, host: "e1".to_owned(), work, task: None };
         let check_operation =
             |work| check(&effect(work), &OrdersByTask::new(), &HostsExemptFromSafetyChecks::default());

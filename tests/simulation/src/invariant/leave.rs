@@ -1,8 +1,8 @@
-//! Temporarily exempts hosts that lack a safeguard from the safety invariants (see docs/reliability.md). A host with
-//! all safeguards is never exempt.
+//! Temporarily exempts a host from the safety invariants if it lacks a safeguard, such as a watchdog (see
+//! docs/reliability.md). A host with all safeguards is never exempt.
 //!
-//! An exemption counts down only while the host's agent is running. It restarts after the agent was down, because
-//! nothing monitored the host during that time.
+//! An exemption counts down only while the host's agent is running. The countdown starts over whenever the agent is
+//! down, because nothing monitors the host during that time.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,8 @@ const DOWNTIME_WEIGHT: u64 = 4;
 /// A safeguard that a host lacks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum MissingHostSafeguard {
-    /// The host has no start condition, so nothing prevented a service from starting outside a runbook run.
+    /// The host has no start condition, the check that blocks a primary-only service without the agent's permission. A
+    /// service could therefore start outside a runbook run.
     StartCondition,
     /// The agent hung, and no watchdog reset the host.
     Watchdog,
@@ -89,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn host_exemption_from_safety_checks_counts_down_while_agent_runs() {
+    fn host_exemption_from_safety_checks_expires_only_while_agent_runs() {
         let mut exemptions = HostsExemptFromSafetyChecks::default();
         exemptions.grant("e1", MissingHostSafeguard::StartCondition);
         // While the agent is not running, the exemption does not count down.
@@ -101,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn repeated_agent_crashes_exempt_only_hosts_without_watchdog() {
+    fn crash_looping_agent_exempts_only_hosts_without_watchdog_from_safety_checks() {
         for has_watchdog in [false, true] {
             let mut exemptions = HostsExemptFromSafetyChecks::default();
             (0..101).for_each(|_| exemptions.record_tick("e1", false, has_watchdog));

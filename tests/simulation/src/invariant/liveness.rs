@@ -9,7 +9,8 @@ use super::InvariantViolation;
 use crate::simulator::TICK_MS;
 
 /// Describes the cluster's unfinished work, or returns `None` if the cluster is idle. `applied` maps each coordinator
-/// to its last applied log index. `members` lists the coordinators that belong to the cluster.
+/// to the index of the last Raft log entry that it applied. `members` lists the coordinators that belong to the
+/// cluster.
 pub fn pending_work(
     state: &ReplicatedState,
     applied: &BTreeMap<String, u64>,

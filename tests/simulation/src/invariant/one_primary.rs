@@ -23,7 +23,8 @@ pub fn check(
             return Some(InvariantViolation::new("one primary", message));
         }
         let Some(previous) = before.groups.get(name) else { continue };
-        // After a disaster recovery, an operator confirms the primary, which also starts an epoch.
+        // Skip the check if the epoch is unchanged, or if a disaster recovery is involved. After a recovery, an
+        // operator confirms the primary, and that starts a new epoch without a run.
         if previous.epoch == group.epoch || previous.unsettled.is_some() || after.begun > before.begun {
             continue;
         }

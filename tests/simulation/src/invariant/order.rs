@@ -28,8 +28,8 @@ pub fn check(effect: &RecordedHostChange, state: &ReplicatedState) -> Option<Inv
     None
 }
 
-/// Whether a step has finished, judging by each host's committed outcome. This deliberately avoids the engine's own
-/// function, which may contain the bug under test.
+/// Whether a step has finished, according to the outcome that each of its hosts reported to the Raft log. This
+/// deliberately avoids the engine's own function, which may contain the bug under test.
 fn is_finished(step: &StepState) -> bool {
     let settled = match step.verdict {
         StepVerdict::Open => false,
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn step_sequence_check_treats_unknown_outcome_as_unfinished() {
+    fn step_with_unknown_task_outcome_counts_as_unfinished() {
         let unknown = step(&[TaskStatus::Ended { outcome: TaskOutcome::Unknown }]);
         assert!(unknown.is_finished() && !is_finished(&unknown));
     }

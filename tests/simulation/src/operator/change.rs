@@ -144,8 +144,8 @@ impl SimulatedOperator {
         });
         let first = serves.unwrap_or(view.primary.as_str());
         let result = self.confirm_primary(view, first).await;
-        // If the coordinators reject that member, try the other one, because the agents may report that it was the last
-        // primary.
+        // If the coordinators reject the first member, try the other one. The agents may have reported that the other
+        // one was the last primary.
         match product::MEMBERS.into_iter().find(|other| *other != first) {
             Some(other)
                 if serves.is_none() && result.as_ref().is_err_and(|failure| failure.fault.code == "BTN-0294") =>

@@ -15,18 +15,19 @@ pub(super) use members::undisturbed;
 
 /// One in this many simulations has a scripted fault sequence.
 const ONE_IN: u64 = 3;
-/// The network latency added in each step of a gradual slowdown, in ticks. A larger step would make the agent's session
-/// time out.
+/// The network latency, in ticks, that each step of a gradual slowdown adds. A larger increase would make the agent's
+/// session time out.
 const DELAY_STEP: u64 = 150;
 /// Ticks between two latency steps.
 const DELAY_STEP_INTERVAL: u64 = 200;
-/// The hosts that scenarios with high network latency may target. They belong only to the group with the longer lease.
-/// With a shorter lease, the agent's session would close before the latency is high enough. Host `w2` is listed twice
-/// so that the initial primary is picked more often.
+/// The hosts whose network a scenario may slow down. These hosts belong only to the group with the longer lease. On a
+/// host with a shorter lease, the agent's session would close before the latency got high enough. Host `w2` is listed
+/// twice so that the initial primary is picked more often.
 const LONG_LEASED: [&str; 3] = ["e2", "w2", "w2"];
 /// Ticks until a new leader is elected and knows that it leads.
 const ELECTION: u64 = 250;
-/// Ticks until an operator's command, which tries the coordinators in turn, reaches the new leader.
+/// The number of ticks that an operator's command needs to reach a new leader. The CLI tries the coordinators one after
+/// another.
 const COMMAND_LATENCY: u64 = 250;
 
 /// The events that a scripted scenario adds to a plan.
@@ -102,8 +103,8 @@ impl ScenarioBuilder {
         );
     }
 
-    /// Scenario: the host that holds a lease and the leader that renewed the lease are both cut off from the network.
-    /// An operator then asks the next leader to transfer the primary role.
+    /// Scenario: a host holds a lease that the current leader renewed. Both are then cut off from the network, and an
+    /// operator asks the next leader to transfer the primary role.
     fn inherited_lease(&mut self) {
         let (group, runbook, host) = self.leased();
         let leader = self.leader();
@@ -163,8 +164,8 @@ impl ScenarioBuilder {
         self.operator_command(0, self.begin - 200, OperatorCommand::Abort { group: group.to_owned() });
     }
 
-    /// Increases the latency from these coordinators to the host in `steps` or `steps + 1` increments. Returns the tick
-    /// at which it peaks.
+    /// Raises the network latency from the coordinators in `from` to `host`, in `steps` or `steps + 1` increments.
+    /// Returns the tick at which the latency peaks.
     fn ramp_up_latency(&mut self, from: &[String], host: &str, steps: u64) -> u64 {
         let (steps, end) = (self.rng.between(steps, steps + 1), self.begin + 3_000);
         let mut at = self.begin + self.rng.between(50, 300);

@@ -14,8 +14,8 @@ pub(super) const HUNG_STOP_TICKS: u64 = 1_000;
 /// transfer of the primary role usually waits for a lease to expire.
 pub(super) const LINGER_TICKS: u64 = 2_000;
 
-/// How a service misbehaves when it is stopped. `Hangs` and `EndsEarly` apply only to stops that the agent initiates
-/// itself, because stops in a runbook run already fail at random.
+/// How a service misbehaves when it is stopped. `Hangs` and `EndsEarly` apply only when the agent stops the service on
+/// its own initiative. Stops in a runbook run already fail at random.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ServiceStopFault {
@@ -23,7 +23,7 @@ pub enum ServiceStopFault {
     Hangs,
     /// The stop reports success, but the service keeps running.
     EndsEarly,
-    /// The service stops, but the host restarts it unless a start condition blocks that.
+    /// The service stops, but the host starts it again, unless the host requires the agent's permission for that.
     ComesBack,
 }
 
@@ -39,8 +39,8 @@ impl SimulatedHosts {
         self.with_host(host, |host| host.lacks_start_condition = true);
     }
 
-    /// Schedules the service to start on its own, `after` ticks from now. The start is blocked if the host has a start
-    /// condition.
+    /// Schedules the service to start on its own, `after` ticks from now. Does nothing if the host starts services only
+    /// with the agent's permission.
     pub fn schedule_unordered_start(&self, host: &str, service: &str, after: u64) {
         let at = self.tick() + after;
         self.with_host(host, |host| {
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn killed_service_restarts_unless_start_condition_blocks_it() {
+    fn killed_service_restarts_only_on_host_that_allows_unsupervised_starts() {
         for starts_freely in [false, true] {
             let hosts = running_host();
             hosts.inject_stop_fault("e1", "solo", ServiceStopFault::ComesBack);

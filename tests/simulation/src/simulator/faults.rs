@@ -11,12 +11,12 @@ use crate::{
 /// The active faults, each with its expiry tick.
 #[derive(Default)]
 pub(super) struct ActiveFaults {
-    ends: Vec<(u64, FaultRevertAction)>,
+    ends: Vec<(u64, FaultToRevert)>,
     /// The number of active faults that partition each link.
     cuts: std::collections::BTreeMap<(NetworkNodeIndex, NetworkNodeIndex), u32>,
 }
 
-enum FaultRevertAction {
+enum FaultToRevert {
     Cut(Vec<(NetworkNodeIndex, NetworkNodeIndex)>),
     Slow(NetworkNodeIndex, NetworkNodeIndex),
     SlowDisk(usize),
@@ -87,13 +87,13 @@ impl Simulator {
             InjectedFault::Slow { from, to, by, ticks } => {
                 let (from, to) = (self.node_index(from), self.node_index(to));
                 self.network.slow(from, to, *by);
-                self.faults.ends.push((self.tick + ticks, FaultRevertAction::Slow(from, to)));
+                self.faults.ends.push((self.tick + ticks, FaultToRevert::Slow(from, to)));
             }
             InjectedFault::Lag { who: name, by, ticks } => {
                 let to = self.node_index(name);
                 for from in (0..self.nodes.len()).filter(|from| *from != to) {
                     self.network.slow(from, to, *by);
-                    self.faults.ends.push((self.tick + ticks, FaultRevertAction::Slow(from, to)));
+                    self.faults.ends.push((self.tick + ticks, FaultToRevert::Slow(from, to)));
                 }
             }
             InjectedFault::Reset { a, b } => self.network.reset(self.node_index(a), self.node_index(b)),
@@ -105,7 +105,7 @@ impl Simulator {
             InjectedFault::SlowDisk { who: name, ms, ticks } => {
                 let at = self.node_index(name);
                 self.nodes[at].disk.set_sync_delay(*ms);
-                self.faults.ends.push((self.tick + ticks, FaultRevertAction::SlowDisk(at)));
+                self.faults.ends.push((self.tick + ticks, FaultToRevert::SlowDisk(at)));
             }
             InjectedFault::LoseDisk { who: name, ticks } => self.lose_disk(self.node_index(name), *ticks),
             InjectedFault::LoseAllDisks { restored, ticks } => self.lose_all_disks(self.node_index(restored), *ticks),
@@ -127,7 +127,7 @@ impl Simulator {
                 if self.nodes[at].machine.powered {
                     self.set_machine_paused(at, true);
                     self.exemptions.grant(host, MissingHostSafeguard::Clock);
-                    self.faults.ends.push((self.tick + ticks, FaultRevertAction::MachinePause(at)));
+                    self.faults.ends.push((self.tick + ticks, FaultToRevert::MachinePause(at)));
                 }
             }
         }
@@ -151,22 +151,22 @@ impl Simulator {
             *self.faults.cuts.entry((*from, *to)).or_default() += 1;
             self.network.cut(*from, *to, true);
         }
-        self.faults.ends.push((self.tick + ticks, FaultRevertAction::Cut(links)));
+        self.faults.ends.push((self.tick + ticks, FaultToRevert::Cut(links)));
     }
 
     pub(super) fn expire_faults(&mut self) {
         let tick = self.tick;
         let (expired, rest) = std::mem::take(&mut self.faults.ends).into_iter().partition(|(at, _)| *at <= tick);
         self.faults.ends = rest;
-        let expired: Vec<(u64, FaultRevertAction)> = expired;
+        let expired: Vec<(u64, FaultToRevert)> = expired;
         for (_, end) in expired {
             self.undo(end);
         }
     }
 
-    fn undo(&mut self, end: FaultRevertAction) {
+    fn undo(&mut self, end: FaultToRevert) {
         match end {
-            FaultRevertAction::Cut(links) => {
+            FaultToRevert::Cut(links) => {
                 for (from, to) in links {
                     let count = self.faults.cuts.entry((from, to)).or_default();
                     *count = count.saturating_sub(1);
@@ -175,9 +175,9 @@ impl Simulator {
                     }
                 }
             }
-            FaultRevertAction::Slow(from, to) => self.network.slow(from, to, 0),
-            FaultRevertAction::SlowDisk(at) => self.nodes[at].disk.set_sync_delay(0),
-            FaultRevertAction::MachinePause(at) => self.set_machine_paused(at, false),
+            FaultToRevert::Slow(from, to) => self.network.slow(from, to, 0),
+            FaultToRevert::SlowDisk(at) => self.nodes[at].disk.set_sync_delay(0),
+            FaultToRevert::MachinePause(at) => self.set_machine_paused(at, false),
         }
     }
 

@@ -13,7 +13,7 @@ use crate::{coordinator, node::SimulatedNodeKind, product, random_streams::Named
 const RESTART_TICKS: u64 = 100;
 /// Ticks until the service manager restarts a crash-looping process.
 const RESTART_BACKOFF_TICKS: u64 = 1_000;
-/// The error code with which a coordinator exits when a disaster recovery has excluded it.
+/// The error code with which a coordinator exits when it finds that a disaster recovery removed it from the cluster.
 const LEFT_BEHIND: &str = "BTN-0166";
 
 impl Simulator {
@@ -64,8 +64,8 @@ impl Simulator {
         self.trace.record(&sim_node.name, format!("loses power for {} ms", ticks * super::TICK_MS));
     }
 
-    /// Cuts the machine's power and replaces its disk with an empty one. A power cut that is scheduled for a later disk
-    /// sync may then interrupt the creation of the new Raft log file.
+    /// Cuts the machine's power and replaces its disk with an empty one. If another power cut is scheduled for a later
+    /// disk sync, it stays in effect. It may hit while the new Raft log file is being created.
     pub(super) fn lose_disk(&mut self, at: usize, ticks: u64) {
         self.stop_keeping_scheduled_cut(at, |simulator| simulator.power_cut(at, ticks));
         self.nodes[at].disk.replace(Vec::new());
@@ -74,8 +74,8 @@ impl Simulator {
         self.trace.record(&self.nodes[at].name, "has lost its disk");
     }
 
-    /// Cuts the power of all coordinators and empties their disks. One receives the last backup and restores it at
-    /// startup.
+    /// Cuts the power of all coordinators and empties their disks. The coordinator `restored` receives the last backup
+    /// and restores it at startup.
     pub(super) fn lose_all_disks(&mut self, restored: usize, ticks: u64) {
         let Some((file, data)) = self.operator_log.backup().zip(self.data_directory(restored)) else { return };
         for at in (0..self.nodes.len()).filter(|at| *at != restored) {
@@ -93,8 +93,8 @@ impl Simulator {
             .expect("the temporary directory is writable");
     }
 
-    /// Stops a coordinator that will restart with a different or empty Raft log. A power cut that is scheduled for a
-    /// later disk sync stays in effect.
+    /// Stops a coordinator by calling `end`, but keeps any power cut that is scheduled for a later disk sync. Used when
+    /// the coordinator will restart with a different or empty Raft log.
     fn stop_keeping_scheduled_cut(&mut self, at: usize, end: impl FnOnce(&mut Self)) {
         let (cut, sync) = (self.nodes[at].cut, self.nodes[at].disk.dies_at());
         end(self);

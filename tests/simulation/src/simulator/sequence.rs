@@ -51,8 +51,8 @@ impl Simulator {
         let members: Vec<String> = self.operator_log.members().into_iter().collect();
         let outsiders: Vec<String> = all_names().filter(|name| !members.contains(name)).collect();
         let pick = |position: usize| members[position % members.len()].clone();
-        // Find the members that are among the three initial coordinators, because operators and agents know only those
-        // addresses.
+        // Find the current members that were also among the three initial coordinators. Operators and agents know the
+        // addresses of only those three.
         let well_known: Vec<&String> = members.iter().filter(|name| NAMES.contains(&name.as_str())).collect();
         let pick_well_known = |position: usize| well_known[position % well_known.len()].clone();
         let mut expected: BTreeSet<String> = members.iter().cloned().collect();
@@ -107,7 +107,8 @@ impl Simulator {
         self.settle(&expected)
     }
 
-    /// Starts a switchover of the group `pair` and a run of the group `ledger`, and then finishes all open runs.
+    /// Starts a switchover of the group `pair` and a runbook run of the group `ledger`, and then finishes all open
+    /// runs.
     fn switch_over(&mut self) -> SequenceResult {
         for (group, runbook) in [("pair", "switchover"), ("ledger", "count")] {
             self.try_command(OperatorCommand::Start { group: group.to_owned(), runbook: runbook.to_owned() })?;
@@ -115,7 +116,7 @@ impl Simulator {
         self.finish_runs()
     }
 
-    /// Finishes all open runs, confirming primaries where required.
+    /// Finishes all open runs. If a group's primary is unconfirmed, the operator confirms it.
     fn finish_runs(&mut self) -> SequenceResult {
         product::GROUPS
             .iter()
@@ -137,8 +138,9 @@ impl Simulator {
         self.settle(&self.operator_log.members())?;
         self.revert(snapshot);
         self.advance(RECONNECT)?;
-        // If the reverted coordinator was the leader, the cluster may not notice the rollback, and the next leader
-        // simply sends it the missing entries. Replace the disk only if the status reports the rollback.
+        // If the coordinator with the reverted disk was the leader, the cluster may not notice the rollback. The next
+        // leader then simply sends it the missing entries. So replace the disk only if `baton status` reports the
+        // rollback.
         let status = self.until_status("a leader answers", |_| true)?;
         if status.cluster.members.iter().any(|member| member.rolled_back) {
             self.replace_disk(name)?;

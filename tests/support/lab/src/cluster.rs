@@ -95,7 +95,7 @@ struct BatonClusterProcess {
     name: String,
     /// The binary to use at the next start.
     program: PathBuf,
-    /// The path of the configuration file, in Unix or Windows form to match the binary in `program`.
+    /// The path of the configuration file. It is a Windows path if `program` is a Windows binary.
     config: PathBuf,
     log: PathBuf,
     machine: Option<String>,
@@ -364,8 +364,8 @@ impl TestBatonCluster {
         Ok(directory)
     }
 
-    /// Returns the directory with an agent's certificate and key. Tests use it to check that an agent's identity is
-    /// rejected where it is not allowed.
+    /// Returns the directory with an agent's certificate and key. Tests use it to check that an agent's certificate is
+    /// rejected for requests that agents may not make.
     pub fn agent_identity(&self, host: &str) -> PathBuf {
         self.directory.join(host).join("identity")
     }
@@ -428,8 +428,8 @@ fn create_private_directory(path: &Path) -> Result<()> {
         .with_context(|| format!("cannot create directory {}", path.display()))
 }
 
-/// Polls until the check succeeds or times out. To limit CPU use, it sleeps at least as long as each attempt took,
-/// because most attempts spawn a process.
+/// Polls until the check succeeds or times out. After each attempt, it sleeps at least as long as the attempt took.
+/// This limits CPU use, because most attempts spawn a process.
 pub fn poll_until<T>(timeout: Duration, description: &str, mut check: impl FnMut() -> Result<T>) -> Result<T> {
     let started = Instant::now();
     loop {

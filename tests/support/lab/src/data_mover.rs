@@ -1,17 +1,20 @@
-//! The simulated product of the `teradata-data-mover` lab: a primary and a secondary server, each with a daemon, a REST
-//! service, an ActiveMQ broker, three agents, a bundled DSA, a service that monitors synchronization, and a real
-//! PostgreSQL as its repository.
+//! Simulates Teradata Data Mover for the `teradata-data-mover` test environment.
 //!
-//! It is independent of Baton, so it can verify Baton's behaviour: the responses to clients show which side was active
-//! when.
+//! There is a primary and a secondary server. Each has a daemon, a REST service, an ActiveMQ broker, three Data Mover
+//! agents, the bundled DSA (Data Stream Architecture) service, and a synchronization monitor. Each stores its jobs in a
+//! real PostgreSQL server, called the repository.
+//!
+//! The simulation is independent of Baton, so it can verify Baton's behaviour: the responses to clients show which
+//! server was active at any time.
 //!
 //! ```text
 //! client ─POST▶ REST ─▶ daemon ─▶ repository ─publication, subscription▶ repository of the other side
 //!                         └─▶ broker ◀─ agents
 //! ```
 //!
-//! From the vendor's User Guide (17.10 to 20.01): repositories are synchronized by PostgreSQL logical replication, which a
-//! service only monitors. The names of the services, publication and subscription are assumed.
+//! According to the vendor's User Guide (17.10 to 20.01), PostgreSQL logical replication keeps the repositories in
+//! sync, and the synchronization monitor only watches it. The names of the services, publication and subscription are
+//! assumed.
 
 pub mod client;
 pub mod component;

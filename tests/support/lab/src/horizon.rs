@@ -1,17 +1,21 @@
-//! The simulated product of the `horizon-daas` lab: appliances with real PostgreSQL 15 servers that replicate with real
-//! Slony-I, and with services, scripts and files like those of VMware Horizon DaaS before 9.0.0.
+//! Simulates VMware Horizon DaaS before 9.0.0 for the `horizon-daas` test environment. Horizon DaaS runs on virtual
+//! machines called appliances. Each simulated appliance has services, scripts and files like the vendor's, and a real
+//! PostgreSQL 15 server that replicates with real Slony-I.
 //!
-//! It is independent of Baton, so it can verify Baton's behaviour: it records effects in its own logs, queries the
-//! servers directly, and kills processes on request.
+//! The simulation is independent of Baton, so it can verify Baton's behaviour: it logs service starts and stops itself,
+//! queries the servers directly, and kills processes on request. It is based on the vendor's page "Database Failover"
+//! and on measurements with Slony-I 2.2.11.
 //!
-//! It is based on the vendor's page "Database Failover" and on measurements with Slony-I 2.2.11.
+//! **From the vendor's page**: the names and the order of the services, databases, files and scripts; the variables
+//! `DB_HOST` and `DB_PASSWORD`; the `capabilities` bits that mark a primary; the result of the query that verifies
+//! replication; the two lines of `application.properties`.
 //!
-//! - **From the vendor's page**: the names of the services, databases, files and scripts, and their order; DB_HOST and DB_PASSWORD; the
-//!   capabilities; the set's verification row; the two lines of `application.properties`.
-//! - **Real**: PostgreSQL 15, Slony-I, its triggers and its slons.
-//! - **Assumed**: the key `db.hosts` and the other contents of the properties files; the ports and the HTTP health checks;
-//!   what `av-setup` does, and that it leaves no record; the slon watchdog and its start script; the other columns of table
-//!   `appliance`. A group configures each of these, and the runbooks check them while the service is still running.
+//! **Real**: PostgreSQL 15, and Slony-I with its triggers and its replication daemons (slons).
+//!
+//! **Assumed**: the key `db.hosts` and the other contents of the properties files; the ports and the HTTP health
+//! checks; what the `av-setup` script does, and that it leaves no record; the watchdog for the slons and its start
+//! script; the other columns of the table `appliance`. Each of these can be set in Baton's group file, and the runbooks
+//! check them while the service is still running.
 //!
 //! ```text
 //! WORLD/processes                  the processes of this environment (see [`crate::processes`])
@@ -20,7 +24,7 @@
 //!   usr/local/xmpms/diagnose/…
 //!   bin/service NAME VERB          its service manager
 //!   etc/  run/  var/log/           the lab's own settings, pid files, logs
-//!   var/effects.log                every effect on the services and slons, recorded independently of Baton
+//!   var/effects.log                every start and stop of a service or slon, logged independently of Baton
 //!   pgdata/                        its database server
 //! ```
 
@@ -39,7 +43,7 @@ pub mod application;
 pub mod power;
 pub mod world;
 
-pub use appliance::{ApplianceDatabase, AppliancePairMember, HorizonAppliance, HorizonOrganization};
+pub use appliance::{ApplianceDatabase, HorizonAppliance, HorizonOrganization, PositionInAppliancePair};
 pub use network::LoopbackAddressRange;
 pub use postgres::PostgresEndpoint;
 pub use world::{HorizonBuildOptions, SimulatedHorizon};
@@ -48,7 +52,7 @@ use std::{net::SocketAddr, path::PathBuf, process::ExitCode};
 
 /// The Slony cluster name, which determines the schema `_slony`.
 pub const CLUSTER: &str = "slony";
-/// The comment of the only Slony replication set, as the vendor's verification query prints it.
+/// The comment on the only Slony replication set. The vendor's query for verifying replication prints it.
 pub const SET_COMMENT: &str = "All tables and Sequences";
 
 /// An error in building or checking a lab environment.

@@ -20,8 +20,8 @@ use tokio::{
 use crate::{
     cluster::{BatonBinaries, TestAgentConfig, TestBatonCluster},
     horizon::{
-        ApplianceDatabase, AppliancePairMember, HorizonAppliance, HorizonBuildOptions, HorizonOrganization,
-        LoopbackAddressRange, SimulatedHorizon, appliance::ApplianceService, application,
+        ApplianceDatabase, HorizonAppliance, HorizonBuildOptions, HorizonOrganization, LoopbackAddressRange,
+        PositionInAppliancePair, SimulatedHorizon, appliance::ApplianceService, application,
     },
     ledger::{CommitLedger, LedgerWriter, LedgerWriterConfig, writer},
     packages::DatabaseBinaries,
@@ -36,11 +36,11 @@ const SHIPPED_RUNBOOKS: &[(&str, &str)] = &[
     ("switchover.yaml", include_str!("../../../../deploy/runbooks/horizon-daas/switchover.yaml")),
 ];
 
-/// The shipped group file for the service provider. The test groups copy its `samples` section (replication status
-/// checks) and its components.
+/// The sample group file for the Horizon DaaS service provider that ships with Baton. The tests copy its `components`
+/// section and its `samples` section (replication status checks).
 const SHIPPED_GROUP: &str = include_str!("../../../../deploy/runbooks/horizon-daas/group-provider.yaml");
 
-/// The shipped program that runs `av-setup` once for each failover.
+/// The wrapper script that ships with Baton and runs the vendor's `av-setup` script only once per failover.
 const AV_SETUP_ONCE: &str = include_str!("../../../../deploy/runbooks/horizon-daas/av-setup-once");
 
 const AGENT_CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -101,7 +101,7 @@ impl HorizonInstallation {
         let installation = Self { cluster, world, ledger, files: directory.join("files") };
         installation.write_files()?;
         for appliance in &appliances {
-            installation.set_primary(appliance.organization, AppliancePairMember::A)?;
+            installation.set_primary(appliance.organization, PositionInAppliancePair::A)?;
         }
         let names: Vec<&str> = appliances.iter().map(|appliance| appliance.name.as_str()).collect();
         installation.cluster.wait_for_agents(&names, AGENT_CONNECT_TIMEOUT)?;
@@ -147,9 +147,9 @@ impl HorizonInstallation {
             HorizonOrganization::Provider => ("desktone-provider", "[fdb]", "fdb", "promote-provider.yaml"),
             HorizonOrganization::Tenant => ("desktone-org1001", "[fdb, edb, avdb]", "avdb", "promote-tenant.yaml"),
         };
-        // The two groups cover different setups. The provider's group runs `av-setup-once`, which lets it resume
-        // automatically after a crash, and checks a console URL that redirects. The tenant's group uses only the
-        // vendor's script, like most installations.
+        // The two groups test different setups. The service provider's group uses the wrapper `av-setup-once`, so its
+        // runs can resume automatically after a crash. It also checks a console URL that redirects. The tenant's group
+        // calls the vendor's `av-setup` script directly, like most installations.
         let own_vars = match organization {
             HorizonOrganization::Provider => {
                 "  av_setup: /usr/local/lib/baton/av-setup-once\n  av_setup_done: /var/lib/baton/av-setup.done\n  \
@@ -158,7 +158,7 @@ impl HorizonInstallation {
             HorizonOrganization::Tenant => "  provider_hosts: [sp-a, sp-b]\n",
         };
         let of = |side| self.world.appliance(organization, side);
-        let (a, b) = (of(AppliancePairMember::A), of(AppliancePairMember::B));
+        let (a, b) = (of(PositionInAppliancePair::A), of(PositionInAppliancePair::B));
         let mut hosts = String::new();
         for appliance in [a, b] {
             hosts += &format!(
@@ -176,7 +176,7 @@ impl HorizonInstallation {
         let mut roles = String::new();
         if organization == HorizonOrganization::Tenant {
             let provider = |side| self.world.appliance(HorizonOrganization::Provider, side);
-            let (one, two) = (provider(AppliancePairMember::A), provider(AppliancePairMember::B));
+            let (one, two) = (provider(PositionInAppliancePair::A), provider(PositionInAppliancePair::B));
             roles = format!("roles:\n  provider: [{}, {}]\n", one.name, two.name);
             for appliance in [one, two] {
                 hosts += &format!("  {}: {{ address: {} }}\n", appliance.name, appliance.address);
@@ -232,7 +232,7 @@ impl HorizonInstallation {
     }
 
     /// Points the clients to an appliance, like a load balancer.
-    pub fn set_primary(&self, organization: HorizonOrganization, side: AppliancePairMember) -> Result<()> {
+    pub fn set_primary(&self, organization: HorizonOrganization, side: PositionInAppliancePair) -> Result<()> {
         let address = self.world.appliance(organization, side).server().to_string();
         fs::write(self.primary_file(organization), address)
             .context("cannot write the primary's address for the clients")
@@ -243,14 +243,15 @@ impl HorizonInstallation {
         fs::write(self.primary_file(organization), "").context("cannot clear the primary's address for the clients")
     }
 
-    /// Redirects the test clients during a switchover to the appliance `side`. They stop writing when dtService stops
-    /// on the old primary, and resume when it responds on the new one.
+    /// Redirects the test clients during a switchover to the appliance `side`. They stop writing when Horizon's main
+    /// service, `dtService`, stops on the old primary. They resume when it responds on the new primary.
     pub fn follow_services(
         &self,
         organization: HorizonOrganization,
-        side: AppliancePairMember,
+        side: PositionInAppliancePair,
     ) -> JoinHandle<Result<()>> {
-        let other = if side == AppliancePairMember::A { AppliancePairMember::B } else { AppliancePairMember::A };
+        let other =
+            if side == PositionInAppliancePair::A { PositionInAppliancePair::B } else { PositionInAppliancePair::A };
         let (old, new) = (self.world.appliance(organization, other), self.world.appliance(organization, side));
         let pid_file = old.path(&format!("/run/{}.pid", ApplianceService::DtService.name()));
         let (health_address, server) = (new.health(ApplianceService::DtService), new.server().to_string());

@@ -1,5 +1,5 @@
-//! Detects lost rows. Clients write continuously and record every commit that a server acknowledged in a ledger, which
-//! is later compared with a server's rows.
+//! Detects lost rows. Test clients write continuously, and record every acknowledged commit in a file called the commit
+//! ledger. The ledger is later compared with a server's rows.
 //!
 //! A commit is recorded only after its acknowledgement. An unacknowledged commit never counts as lost.
 
@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 /// The table that a ledger entry was written to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum CommitLedgerTable {
+pub enum TestWriteTargetTable {
     /// The table whose keys are chosen by the writing client.
     LedgerEntry,
     /// The table whose keys come from a database sequence, which can repeat a value after a failover.
@@ -42,14 +42,15 @@ pub enum CommitOutcome {
 /// One commit recorded in the ledger.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CommitLedgerEntry {
-    /// The replicated database, by the name that the writer was given, such as `sp/fdb`.
+    /// The name of the replicated database in the writing client's configuration, such as `sp/fdb`.
     pub place: String,
     /// The name of the client that wrote the row.
     pub writer: String,
-    /// The writer's attempt number. Unique together with `writer`.
+    /// The sequence number of this write attempt. Each writing client counts its own attempts, so `writer` and `number`
+    /// together are unique.
     pub number: i64,
-    pub table: CommitLedgerTable,
-    /// The key that the database sequence generated. Set only for rows in [`CommitLedgerTable::LedgerSession`].
+    pub table: TestWriteTargetTable,
+    /// The key that the database sequence generated. Set only for rows in [`TestWriteTargetTable::LedgerSession`].
     pub id: Option<i64>,
     pub payload: String,
     /// The server that the row was written to.

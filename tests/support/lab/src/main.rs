@@ -1,5 +1,6 @@
-//! `cargo lab`, or `./baton-lab` in a release archive. Builds a simulated installation, runs its scenario, and reports
-//! whether every check passed. Hidden subcommands implement the simulated products' processes.
+//! The `baton-lab` program. It builds a simulated installation, runs a demo scenario on it, and reports whether every
+//! check passed. Run it with `cargo lab`, or as `./baton-lab` from a release archive. Hidden subcommands implement the
+//! simulated products' processes.
 
 use std::{
     path::{Path, PathBuf},
@@ -28,7 +29,7 @@ struct LabCliArgs {
 
 #[derive(Debug, Subcommand)]
 enum DemoLabSubcommand {
-    /// Avaya POM: SQL Server switchover within one data centre, and back. Installs nothing.
+    /// Avaya POM: SQL Server switchover within one data centre, and back. Needs no extra packages.
     AvayaPom(LabScenarioOptions),
     /// VMware Horizon DaaS: Slony-I on PostgreSQL; failover, promotion, rejoin and planned switchback.
     HorizonDaas {
@@ -40,11 +41,12 @@ enum DemoLabSubcommand {
     },
     /// Genesys Framework: two sites with an asynchronous availability group; forced failover, switchback and reseed.
     GenesysFramework(LabScenarioOptions),
-    /// Lync / Skype Persistent Chat: log shipping between data centres; failover and failback. Installs nothing.
+    /// Lync / Skype Persistent Chat: log shipping between data centres; failover and failback. Needs no extra packages.
     PersistentChat(LabScenarioOptions),
     /// Teradata Data Mover: automatic failover from the primary to the secondary servers, and switchback.
     TeradataDataMover(LabScenarioOptions),
-    /// PostgreSQL streaming replication: switchovers compared with a plain script, a killed server and a lost host.
+    /// PostgreSQL streaming replication: compares switchovers by Baton and by a plain script, then fails over after a
+    /// server crash and after a host failure.
     Postgresql(LabScenarioOptions),
     /// An empty cluster with agents, for your own group files. Runs until Ctrl-C.
     Bare {
@@ -71,7 +73,8 @@ struct LabScenarioOptions {
 }
 
 impl LabScenarioOptions {
-    /// Returns the output mode for displaying runs: `interactive` normally, or quiet with `--json`.
+    /// Returns how much of a runbook run to display. That is the `interactive` argument, unless `--json` selects quiet
+    /// output.
     fn verbosity(&self, interactive: RunOutputVerbosity) -> RunOutputVerbosity {
         if self.json { RunOutputVerbosity::Quiet } else { interactive }
     }
@@ -161,8 +164,8 @@ async fn run_lab<World>(
     let mut reporter = ScenarioReporter::new(name);
     reporter.chapter("Building the lab environment");
     let context = LabBuildContext { directory: &lab_directory.path, helper, binaries };
-    // Listen for Ctrl-C so that all processes can be cleaned up. A running `baton` command gets the signal too, so the
-    // scenario may fail before the signal is seen here.
+    // Listen for Ctrl-C so that all processes can be cleaned up. Ctrl-C also interrupts any running `baton` command, so
+    // the scenario may fail before this task sees the signal.
     let mut interrupted = tokio::spawn(tokio::signal::ctrl_c());
     let result = tokio::select! {
         result = run_scenario(context, &mut reporter) => Some(result),

@@ -1,7 +1,7 @@
-//! A test environment in Linux network namespaces: three coordinators and two hosts, whose connections a test can cut
-//! in either direction.
+//! A test environment in Linux network namespaces. It has three coordinators and two hosts, and a test can cut their
+//! connections in either direction.
 //!
-//! It runs one primary-only service (an exclusive component), which must never run on both hosts at once. The service
+//! It runs one primary-only test service, called the component, which must never run on both hosts at once. The service
 //! and its clients log their activity with the machine's shared monotonic clock. The split-brain checker uses only
 //! these logs, never Baton's own reports.
 
@@ -15,7 +15,7 @@ pub mod network;
 pub mod watchdog;
 pub mod world;
 
-pub use checker::{ComponentRunPeriod, ComponentWriteAck, SplitBrainCheckSummary, check_exclusivity};
+pub use checker::{SplitBrainCheckSummary, TestServiceActivePeriod, WriteAcknowledgedByTestService, check_exclusivity};
 pub use clients::ContinuousWriteClients;
 pub use network::LinuxNamespaceNetwork;
 pub use watchdog::SimulatedWatchdog;

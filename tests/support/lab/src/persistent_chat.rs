@@ -107,7 +107,7 @@ impl PersistentChatSite {
         first
     }
 
-    /// The site's machines that have an agent.
+    /// Returns the names of the site's machines that run a Baton agent.
     pub fn agents(self) -> [String; 2] {
         [self.database(), self.tools()]
     }

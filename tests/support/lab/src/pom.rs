@@ -1,17 +1,16 @@
-//! A simulated Avaya POM deployment with Baton installed: three SQL Server replicas (one in a remote data centre), a
-//! primary POM server and two auxiliary POM servers.
+//! A simulated Avaya POM (Proactive Outreach Manager) deployment with Baton installed. It has three SQL Server replicas
+//! (one in a remote data centre), a primary POM server and two auxiliary POM servers.
 //!
 //! The shipped sample files are used as a customer would use them: only names, addresses and a maintenance window are
 //! filled in.
 //!
-//! These facts come from Avaya's documentation:
-//! - POM Manager has ten services.
-//! - The director, both managers and the rule server run on every POM server.
-//! - The database is reached only through the availability group's listener.
-//! - Data movement stays suspended after a failover.
+//! According to Avaya's documentation, POM Manager has ten services. The director service, both manager services and
+//! the rule server run on every POM server. POM connects to its database only through the availability group's
+//! listener. Data movement stays suspended after a failover.
 //!
 //! The simulation assumes the service names, and that one operating system service starts the others. The auxiliary
-//! servers wait for the primary server's director, so that a test detects a start order that differs from Avaya's.
+//! servers wait for the director service on the primary server, so that a test detects a start order that differs from
+//! Avaya's.
 
 use std::{
     collections::BTreeMap,
@@ -32,7 +31,7 @@ use crate::{
         SqlServerSimulationBuilder,
         control::ServerPermission,
         world::{
-            SimulationTimings, UnconfirmedSqlServerBehavior,
+            SimulationTimings, SqlServerBehaviorAssumptions,
             group::{AvailabilityGroupClusterType, AvailabilityGroupListener},
             server::SqlLoginAccount,
         },
@@ -93,7 +92,8 @@ pub struct AvayaPomLabOptions {
     pub timing: SimulationTimings,
     /// How long each of POM's services takes to start.
     pub warm_up_ms: u64,
-    /// Lines that replace the maintenance window of the sample file. Without them, the window opens in three hours.
+    /// YAML lines that replace the maintenance window in the sample group file. If `None`, the window opens in three
+    /// hours.
     pub window: Option<String>,
 }
 
@@ -258,15 +258,15 @@ fn sql_server_builder(
     options: &AvayaPomLabOptions,
     password: &str,
 ) -> SqlServerSimulationBuilder {
-    let doubts = UnconfirmedSqlServerBehavior {
+    let doubts = SqlServerBehaviorAssumptions {
         planned_failover_suspends_old_primary: options.suspends,
-        ..UnconfirmedSqlServerBehavior::default()
+        ..SqlServerBehaviorAssumptions::default()
     };
     let mut world = SqlServerSimulationBuilder::new().seed(7).options(options.timing.clone()).doubts(doubts);
     for ((_, instance, _), address) in SERVERS.iter().zip(addresses(fleet)) {
         world = world.instance(instance, &address.to_string(), password);
     }
-    // Baton's login has only the permissions listed in the action reference.
+    // Baton's SQL Server login gets only the permissions that the documentation lists for Baton's SQL Server actions.
     let rights = [
         ServerPermission::ViewServerState,
         ServerPermission::ViewAnyDefinition,

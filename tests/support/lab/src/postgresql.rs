@@ -214,8 +214,8 @@ impl PostgresServersWithBaton {
         replace("port: 5432", &format!("port: {}", self.world.servers[0].port))?;
         replace("replicator: repl", "replicator: postgres")?;
         replace("every: 1s", "every: 200ms")?;
-        // Keep `stop_within` short, because it adds to client downtime. Killing a server when its lease expires loses
-        // no data.
+        // Keep `stop_within`, the time that a server gets to stop before it is killed, short. It adds to client
+        // downtime, and killing a server when its lease expires loses no data.
         let lease = format!("lease: {{ lasts: {}s, stop_within: 100ms }}", LEASE.as_secs());
         replace("lease: { lasts: 5s, stop_within: 2s }", &lease)?;
         replace("mode: observe\n", &format!("mode: {mode}\n  grace: 3s\n  cooldown: 1s\n"))?;

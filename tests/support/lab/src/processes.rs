@@ -1,7 +1,8 @@
 //! Tracks and kills the processes of a test environment, including those left behind by a crashed test.
 //!
 //! Killing the wrong process would be dangerous, so this module never selects a process by name or pattern. It signals
-//! only processes that belong to its own registry, and only if the PID has not been reused.
+//! a process only if it belongs to the test environment, as recorded in a registry file, and only if its PID has not
+//! been reused.
 
 pub mod daemon;
 pub mod cleanup;

@@ -58,8 +58,8 @@ impl SqlServerInstances {
         &self.control
     }
 
-    /// The requests to an instance that contain this text, ignoring case and whitespace. Times are in Unix
-    /// milliseconds.
+    /// Returns the SQL requests that an instance received and that contain `needle`, ignoring case and whitespace.
+    /// Their timestamps are in Unix milliseconds.
     pub fn requests_containing(&self, instance: &str, needle: &str) -> Vec<ReceivedSqlRequest> {
         let plain = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ").to_lowercase();
         let needle = plain(needle);

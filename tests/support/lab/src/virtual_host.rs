@@ -1,9 +1,8 @@
-//! A container-like test host: a real systemd running as PID 1 in its own Linux namespaces, on this machine's root file
-//! system or that of another distribution.
+//! A container-like test host: a real systemd running as PID 1 in its own Linux namespaces. It uses the real machine's
+//! root file system, or that of another distribution. Running one needs root and systemd.
 //!
 //! File changes are kept in an in-memory overlay that outlives PID 1, so a test can cut the host's power and boot it
-//! again. It needs root and systemd. The kernel, /sys and /dev are shared with the real machine, so the host must never
-//! configure them.
+//! again. The kernel, /sys and /dev are shared with the real machine, so the test host must never configure them.
 
 use std::{
     fs::{self, Permissions},

@@ -12,8 +12,8 @@ use std::{
 
 use baton_lab::{
     horizon::{
-        self, ApplianceDatabase, AppliancePairMember, HorizonBuildOptions, HorizonOrganization, LoopbackAddressRange,
-        SimulatedHorizon, TestEnvironmentError,
+        self, ApplianceDatabase, HorizonBuildOptions, HorizonOrganization, LoopbackAddressRange,
+        PositionInAppliancePair, SimulatedHorizon, TestEnvironmentError,
         appliance::ApplianceService,
         power::ApplianceBootOptions,
         verification::{self, SlonyRole},
@@ -75,7 +75,7 @@ fn target(
     organization: HorizonOrganization,
     database: ApplianceDatabase,
 ) -> LedgerWriterConfig {
-    let primary = world.appliance(organization, AppliancePairMember::A);
+    let primary = world.appliance(organization, PositionInAppliancePair::A);
     LedgerWriterConfig {
         place: format!("{organization:?}/{database}"),
         writer: format!("{organization:?}-{database}"),
@@ -124,7 +124,7 @@ async fn simulated_horizon_replicates_all_writes_and_leaves_no_processes_behind(
     for appliance in world.appliances() {
         for service in ApplianceService::ALL {
             let body = world.wait_until_ready(appliance, service, EVENT_TIMEOUT).await.unwrap();
-            let primary = world.appliance(appliance.organization, AppliancePairMember::A).server().to_string();
+            let primary = world.appliance(appliance.organization, PositionInAppliancePair::A).server().to_string();
             assert!(body.contains(&primary), "{}: {body}", appliance.name);
             world.service(appliance, service, "start").await.unwrap();
             let verbs: Vec<String> = world
@@ -138,19 +138,19 @@ async fn simulated_horizon_replicates_all_writes_and_leaves_no_processes_behind(
         }
     }
 
-    // Confirm that many processes are running now, so that the check for none after teardown is meaningful.
+    // Many processes must be running now. Otherwise, finding none after the teardown would prove nothing.
     assert!(processes_using(directory.path()).len() > 40);
     world.tear_down().unwrap();
     assert_eq!(processes_using(directory.path()), Vec::<String>::new());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn commit_ledger_reports_rows_lost_in_primary_crash() {
+async fn commit_ledger_detects_rows_lost_when_primary_crashes() {
     let directory = directory();
     let world = SimulatedHorizon::build(provider_only_options(directory.path()).await).await.unwrap();
     let (a, b) = (
-        world.appliance(HorizonOrganization::Provider, AppliancePairMember::A),
-        world.appliance(HorizonOrganization::Provider, AppliancePairMember::B),
+        world.appliance(HorizonOrganization::Provider, PositionInAppliancePair::A),
+        world.appliance(HorizonOrganization::Provider, PositionInAppliancePair::B),
     );
     let pair = world.pairs().remove(0);
     let ledger = CommitLedger::open(&directory.path().join("ledger")).unwrap();
@@ -201,8 +201,8 @@ async fn simulated_horizon_services_use_whichever_database_server_accepts_writes
         HorizonBuildOptions { boot: ApplianceBootOptions::EVERYTHING, ..provider_only_options(directory.path()).await };
     let world = SimulatedHorizon::build(options).await.unwrap();
     let (a, b) = (
-        world.appliance(HorizonOrganization::Provider, AppliancePairMember::A),
-        world.appliance(HorizonOrganization::Provider, AppliancePairMember::B),
+        world.appliance(HorizonOrganization::Provider, PositionInAppliancePair::A),
+        world.appliance(HorizonOrganization::Provider, PositionInAppliancePair::B),
     );
     let fdb = |appliance| world.superuser(appliance, ApplianceDatabase::Fdb);
 
@@ -293,7 +293,8 @@ async fn simulated_horizon_services_use_whichever_database_server_accepts_writes
     until("20 commits on B", async || writer.counts().acknowledged >= before + 20).await;
     writer.stop().await.unwrap();
     let entries = ledger.entries().unwrap();
-    // Use a minimum outage length of zero, because the actual length depends on the speed of the test machine.
+    // Count every gap between commits as an outage, however short. The actual length depends on the speed of the test
+    // machine.
     let outages = ledger::outages(&entries, "Provider/fdb", 0);
     assert!(outages.iter().any(|outage| (outage.from, outage.to) == (a.server(), b.server())), "{outages:?}");
     let on_b = ledger::compare(&entries, "Provider/fdb", &fdb(b)).await.unwrap();
@@ -338,8 +339,8 @@ async fn replication_check_detects_stalled_or_misconfigured_slony() {
     let directory = directory();
     let world = SimulatedHorizon::build(provider_only_options(directory.path()).await).await.unwrap();
     let (a, b) = (
-        world.appliance(HorizonOrganization::Provider, AppliancePairMember::A),
-        world.appliance(HorizonOrganization::Provider, AppliancePairMember::B),
+        world.appliance(HorizonOrganization::Provider, PositionInAppliancePair::A),
+        world.appliance(HorizonOrganization::Provider, PositionInAppliancePair::B),
     );
     let (first, second) = (world.superuser(a, ApplianceDatabase::Fdb), world.superuser(b, ApplianceDatabase::Fdb));
     let findings = async || verification::find_replication_problems(&first, &second).await.unwrap().join("; ");
@@ -375,8 +376,8 @@ async fn replication_check_detects_stalled_or_misconfigured_slony() {
     first.run("drop the table", "drop table forgotten").await.unwrap();
     assert_eq!(findings().await, "");
 
-    // Make the replication set empty and without a subscriber. The vendor's verification query still returns its
-    // expected row in that state.
+    // Set up Slony again, with an empty replication set and no subscriber. The vendor's verification query still
+    // returns its expected row in that state.
     for endpoint in [&second, &first] {
         world.stop_slons(a).unwrap();
         world.stop_slons(b).unwrap();
@@ -432,7 +433,8 @@ async fn processes_of_killed_test_environment_are_cleaned_up() {
     let path = directory.path().join("world/processes");
     let _swept = ProcessCleanupGuard(path.clone());
 
-    // Start a test environment and kill it. It cannot clean up after itself, so its cleanup process must.
+    // Start a test environment in a child process and kill that process. The separate cleanup process must then kill
+    // the environment's processes.
     let mut lab = start_predecessor(directory.path());
     assert!(registry::survivors(&path).unwrap().len() > 8);
     lab.kill().unwrap();

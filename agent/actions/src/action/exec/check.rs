@@ -26,7 +26,7 @@ pub struct CheckCommand {
 
 /// The result of running a read-only check command once.
 pub enum CheckCommandOutcome {
-    /// The result met the expectation. `data` is registered for later steps.
+    /// The result met the expectation. `data` is saved for later runbook steps.
     Expected {
         description: String,
         data: Value,
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn exec_check_registers_output_with_secrets_redacted() {
+    async fn exec_check_redacts_secrets_in_result_data() {
         let mut fixture = ActionTestFixture::new();
         fixture.secrets.insert("db".into(), "hunter2".into());
         let secret = json!({ "pieces": [{ "secret": "db" }] });

@@ -78,8 +78,8 @@ async fn exec_run_checks_expect_expression_and_exit_code() {
     }
 }
 
-/// A client whose password is rejected exits with the same code as one that finds no server. That code therefore cannot
-/// confirm a stop, even if the group file accepts it.
+/// A database client exits with the same code whether its password is rejected or the server is down. That code cannot
+/// prove that the server stopped, even if the configuration lists it as a success.
 #[tokio::test]
 async fn ambiguous_exit_code_does_not_prove_that_service_stopped() {
     let fixture = ActionTestFixture::new();
@@ -242,7 +242,7 @@ async fn dropping_action_future_kills_process_tree() {
 }
 
 #[tokio::test]
-async fn exec_run_checks_creates_and_unless_to_detect_completed_work() {
+async fn exec_run_is_skipped_when_creates_or_unless_condition_holds() {
     let fixture = ActionTestFixture::new();
     let context = fixture.context("1", TIMEOUT);
     let made = fixture.path("made");
@@ -262,8 +262,7 @@ async fn exec_run_checks_creates_and_unless_to_detect_completed_work() {
     assert_eq!((bare.repeatable(), by_path.repeatable(), by_program.repeatable()), (false, true, true));
     let found = by_path.unchanged_data(&context).await.unwrap();
     assert_eq!(found, json!({ "exit_code": 0 }), "later steps read the data even if the command was skipped");
-    // Having a `creates` or `unless` condition does not make the command safe to rerun when the condition cannot be
-    // evaluated.
+    // If `creates` or `unless` cannot be evaluated, the command is not safe to run again.
     assert!(
         !bare.repeatable_without_check()
             && !by_path.repeatable_without_check()

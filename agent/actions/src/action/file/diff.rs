@@ -1,5 +1,5 @@
-//! Renders the diff of an edit. Diffs leave the host, so they omit the task's secrets, old values replaced by a secret,
-//! and the values of password-like keys, even in unchanged lines.
+//! Renders the diff of a file edit. Diffs are sent to other hosts, so three kinds of values are redacted, even in
+//! unchanged lines: the task's secrets, old values that a secret replaces, and values of keys that look like passwords.
 
 use std::path::Path;
 

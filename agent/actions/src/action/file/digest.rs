@@ -35,7 +35,7 @@ pub struct FileDigestAction {
 type FileDigestsByPath = BTreeMap<String, String>;
 
 impl FileDigestAction {
-    /// Fails if the expectation cannot be parsed.
+    /// Creates the action. Fails if the `expect` expression cannot be parsed.
     pub fn new(parameters: &FileDigestParams) -> Result<Self, Fault> {
         let expect = parameters.expect.as_deref().map(Expression::parse).transpose();
         let expect = expect.map_err(|error| expect_error(&error.to_string()))?;
@@ -57,7 +57,11 @@ impl FileDigestAction {
 }
 
 fn expect_error(reason: &str) -> Fault {
-    Fault::new("BTN-0583", format!("invalid \"expect\" in file.digest: {reason}"), "Correct the step's expect.")
+    Fault::new(
+        "BTN-0583",
+        format!("invalid \"expect\" in file.digest: {reason}"),
+        "Correct the step's \"expect\" expression.",
+    )
 }
 
 fn format_digests(files: &FileDigestsByPath) -> String {

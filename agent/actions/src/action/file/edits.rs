@@ -187,7 +187,7 @@ async fn lookup_owner(name: &str, context: &ActionContext) -> Result<FileOwner, 
         Ok(Some(user)) => Ok(FileOwner::Exactly(user.uid, user.gid)),
         Ok(None) => {
             let message = format!("user {name:?} does not exist on this host.");
-            Err(Fault::new("BTN-0516", message, "Correct the step's owner, or create the user."))
+            Err(Fault::new("BTN-0516", message, "Correct the step's \"owner\" parameter, or create the user."))
         }
         Err(error) => {
             let message = format!("cannot look up user {name:?}: {error}.");

@@ -38,7 +38,8 @@ impl<'a> DecodedFile<'a> {
     /// Decodes a file. `declared` is the encoding given in the runbook, which applies if the file has no byte order
     /// mark.
     ///
-    /// The texts in `searched` and `written` may contain non-ASCII characters only if the encoding is known.
+    /// `searched` and `written` are the texts that the edit looks for and inserts. They may contain non-ASCII
+    /// characters only if the file's encoding is known.
     pub fn read(
         path: &str,
         bytes: &'a [u8],

@@ -61,8 +61,11 @@ impl FileLineEdit {
             let numbers = found.iter().take(8).map(|at| (at + 1).to_string()).collect::<Vec<_>>().join(", ");
             return Err(Fault::new(
                 "BTN-0526",
-                format!("the regular expression matches {} lines of {path} instead of one: {numbers}.", found.len()),
-                "Make the expression match one line, or use a step for each.",
+                format!(
+                    "the regular expression matches {} lines of {path} instead of one (lines {numbers}).",
+                    found.len()
+                ),
+                "Make the expression match only one line, or use a separate step for each line.",
             ));
         }
         // Replace the matched line even if the desired line already exists elsewhere in the file, because that other
@@ -141,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn absent_option_removes_lines_that_match_text_or_regex() {
+    fn removing_line_matches_by_exact_text_or_regex() {
         for (line, matching, after) in [
             ("one", Some("^nomatch"), "two\n\ntwo\n"),
             ("one", Some("^two"), "\n"),
@@ -158,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn matching_line_is_replaced_despite_duplicate_in_other_section() {
+    fn matching_line_is_replaced_even_if_new_line_exists_elsewhere() {
         let text = "[a]\nport=1\n[b]\nport=2\n";
         assert_eq!(edit("port=2", Some("^port=1$"), false).apply(text).unwrap().0, "[a]\nport=2\n[b]\nport=2\n");
     }

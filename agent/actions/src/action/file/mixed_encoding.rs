@@ -6,8 +6,8 @@ use regex::bytes::Regex;
 /// The placeholder code point for the undecodable byte 0x00. The last 256 code points of Unicode serve as placeholders
 /// for the 256 byte values.
 const RAW_BYTE_BASE: u32 = 0x10_ff00;
-/// A non-ASCII word that is found in a file counts as evidence of UTF-8 only if it has at least this many bytes. A
-/// single two-byte character could match by chance in another encoding.
+/// Minimum length of a non-ASCII word that counts as evidence that a file uses UTF-8. A single two-byte character could
+/// match by chance in another encoding.
 const UTF8_EVIDENCE_BYTES_MIN: usize = 3;
 
 pub fn decode(bytes: &[u8]) -> String {
@@ -32,9 +32,9 @@ pub fn encode(text: &str) -> Vec<u8> {
     bytes
 }
 
-/// Whether an edit may treat its non-ASCII words as UTF-8 in this mixed-encoding file. There are two safe cases. In the
-/// first, the file already contains one of the words in UTF-8. In the second, the edit only searches for the words, and
-/// the file does not contain them in any encoding.
+/// Whether UTF-8 may be used for an edit's non-ASCII words in a file with mixed encodings. This is safe in two cases.
+/// Either the file already contains one of the words in UTF-8. Or the edit writes no such words, and the words it
+/// searches for are absent in every encoding.
 ///
 /// `text` is the result of [`decode`].
 pub fn can_assume_utf8(bytes: &[u8], text: &str, searched: &[&str], written: &[&str]) -> bool {

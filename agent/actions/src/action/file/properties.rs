@@ -23,8 +23,8 @@ const UTF8_BOM: &[u8] = b"\xef\xbb\xbf";
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PropertiesDocument {
     pieces: Vec<PropertiesFileLine>,
-    /// Whether the file is valid UTF-8. If it is, parsers that read it as Latin-1 and as UTF-8 disagree about its
-    /// non-ASCII characters.
+    /// Whether the file is valid UTF-8. In such a file, a Latin-1 parser and a UTF-8 parser read non-ASCII characters
+    /// differently.
     utf8: bool,
 }
 

@@ -31,8 +31,8 @@ pub fn validate(replace: &FileReplaceParams) -> Result<(), Fault> {
 /// File text with line endings normalized to LF. An LF in a runbook stands for the file's own line ending.
 struct LfNormalizedText<'a> {
     text: Cow<'a, str>,
-    /// For each line start and for the end of the text, the offset in the normalized text and the offset in the
-    /// original. Empty if the two texts are identical.
+    /// Pairs of (offset in the normalized text, offset in the original). There is one pair for each line start and one
+    /// for the end of the text. Empty if the two texts are identical.
     line_offsets: Vec<(usize, usize)>,
     /// The file's own line ending, which is written wherever the runbook's text has an LF.
     end: &'static str,
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn replacement_is_considered_done_when_new_text_count_matches() {
+    fn earlier_replacement_is_inferred_from_occurrences_of_new_text() {
         for (with, count, replacement_count, wanted) in [
             ("mode", None, 1, EarlierReplacementEvidence::Done),
             ("mode", None, 0, EarlierReplacementEvidence::None),

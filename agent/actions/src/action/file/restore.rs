@@ -146,8 +146,8 @@ fn restore(path: &Path, worker: &FileOperationWorker<'_>) -> Result<ActionEffect
     Err(worker::concurrent_write_error(path))
 }
 
-/// Restores the saved original of a file. If `is_unchanged` is true, the file is not checked for concurrent changes
-/// again before the write.
+/// Restores the saved original of a file. The write fails if the file has changed since `current` was read. Setting
+/// `is_unchanged` skips that check.
 fn write_original(
     path: &Path,
     saved: &OriginalFileMetadata,

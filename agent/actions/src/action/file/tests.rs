@@ -280,7 +280,7 @@ async fn file_replace_requires_expected_match_count() {
 }
 
 #[tokio::test]
-async fn file_replace_uses_undo_backups_to_detect_earlier_replacement() {
+async fn file_replace_detects_earlier_replacement_from_saved_originals() {
     let mut fixture = ActionTestFixture::new();
     let path = fixture.file("a", "port=5432 mode port=5432 mode mode");
     let replace = |with: &str| json!({ "path": path, "find": "port=5432", "with": with, "count": 2 });
@@ -307,8 +307,8 @@ async fn file_replace_uses_undo_backups_to_detect_earlier_replacement() {
             "in a dry run: {with:?}"
         );
         fixture.is_dry_run = false;
-        // Without the saved originals, nothing shows that a run made the replacement, so the file's content is reported
-        // as unexpected.
+        // Delete the earlier run's saved files. Nothing now shows that a run made the replacement, so the action
+        // reports unexpected file content.
         std::fs::remove_dir_all(fixture.path("run before")).unwrap();
         assert_eq!(observed(&fixture, with).await, Err("BTN-0525".to_owned()), "{with:?}");
         std::fs::write(&path, before).unwrap();

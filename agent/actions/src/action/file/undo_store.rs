@@ -17,8 +17,8 @@ use crate::action::ActionContext;
 /// The subdirectory of the run's directory that holds the originals.
 const ORIGINALS_DIRECTORY: &str = "files";
 
-/// Metadata of a file as it was before a step changed it. If `written_sha256` equals `original_sha256`, the file was
-/// saved by `file.backup` instead of by an edit.
+/// Metadata of a file as it was before a step changed it. `file.backup` saves a file without changing it, so its
+/// entries have `written_sha256` equal to `original_sha256`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OriginalFileMetadata {
     pub step: String,
@@ -34,7 +34,7 @@ pub struct OriginalFileMetadata {
     pub number: u64,
 }
 
-/// The directory in which a task saves original files for undo, and the step to which those files belong.
+/// Stores copies of the files that a runbook step replaces, so that the step can be undone.
 #[derive(Debug, Clone)]
 pub struct FileUndoStore {
     /// The directory that holds the saved originals. It is `None` in a dry run.
@@ -125,10 +125,9 @@ pub fn save_overwritten(originals: &FileUndoStore, path: &Path, bytes: &[u8]) ->
 
 /// Finds the saved version of `path` to restore.
 ///
-/// An undo step gets the version that the undone step replaced. If there is none, it gets the copy that the run saved
-/// last.
+/// For an undo step, this is the copy saved by the step being undone, or else the run's latest copy.
 ///
-/// A regular step gets the last copy saved by `file.backup`. If there is none, it gets the version from before the run.
+/// For any other step, this is the latest copy saved by `file.backup`, or else the file as it was before the run.
 pub fn find_original(originals: &FileUndoStore, path: &Path) -> Result<Option<(OriginalFileMetadata, Vec<u8>)>, Fault> {
     let directory = originals.directory()?;
     let failed = |error: io::Error| store_error("read the original of", path, &error.to_string());
@@ -157,8 +156,8 @@ pub fn is_known_content(originals: &FileUndoStore, path: &Path, sha256: &str) ->
     Ok(candidates.any(|saved| saved.written_sha256 == sha256 || saved.original_sha256 == sha256))
 }
 
-/// Whether a run of this group has already applied an edit to the file at `path`. `make` computes the edit's result
-/// from a saved original, and that result is compared with what the run wrote.
+/// Whether a run of this failover group has already applied an edit to the file at `path`. `make` applies the edit to a
+/// file's content. The edit was applied if `make` turns a saved original into the content that the run wrote.
 pub fn was_edit_applied(
     originals: &FileUndoStore,
     path: &Path,

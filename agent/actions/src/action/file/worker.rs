@@ -111,7 +111,7 @@ fn write_error(path: &Path, error: &io::Error) -> Fault {
     timeout_error.unwrap_or_else(|| write_refused_error(path, &reason))
 }
 
-/// The error for a write that left the file unchanged.
+/// Builds the error for a write that failed without changing the file.
 pub fn write_refused_error(path: &Path, reason: &str) -> Fault {
     Fault::new(
         "BTN-0522",
@@ -120,7 +120,7 @@ pub fn write_refused_error(path: &Path, reason: &str) -> Fault {
     )
 }
 
-/// The error for a file that another process modifies after every read.
+/// Builds the error for a file that cannot be edited because another process keeps modifying it.
 pub fn concurrent_write_error(path: &Path) -> Fault {
     let message =
         format!("cannot edit {}: another process keeps modifying it; the file was not changed.", path.display());

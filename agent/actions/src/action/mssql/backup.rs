@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use super::{
     chain::{BackupFileContents, BackupSetHeader, BackupSetKind},
     database_copy::{require_database, wait_until_recovered},
-    instance::{SqlServerInstanceSession, StatementSeriesPosition},
+    instance::{MultiStatementProgress, SqlServerInstanceSession},
     sessions::{KilledSessions, kill_for_exclusive_access},
 };
 use crate::{
@@ -158,8 +158,8 @@ impl SqlServerBackupAction {
         format!("BACKUP {what} {} TO DISK = {} WITH {}", name(&self.database), literal(&self.path), options.join(", "))
     }
 
-    /// Runs the BACKUP statement and returns the header of the new backup set. `before` is an earlier backup by this
-    /// step that is no longer sufficient. If it is given, the file must end up with a different backup set.
+    /// Runs the BACKUP statement and returns the header of the new backup set. `before` is an outdated backup that this
+    /// step wrote earlier, if any. It is not accepted as the result.
     async fn write(
         &self,
         instance: &mut SqlServerInstanceSession<'_>,
@@ -172,7 +172,7 @@ impl SqlServerBackupAction {
         let mut refused = 0;
         instance.context().progress(&what, Some(0));
         loop {
-            let result = instance.execute_with_progress(&sql, &what, StatementSeriesPosition::default()).await;
+            let result = instance.execute_with_progress(&sql, &what, MultiStatementProgress::default()).await;
             match (inspect_backup_file(self, instance).await, result) {
                 (Ok(ExistingBackupFile::Own(header)), _)
                     if before.is_none_or(|before| backup_set_id(before) != backup_set_id(&header)) =>
@@ -193,7 +193,7 @@ impl SqlServerBackupAction {
                         ExistingBackupFile::Other(what) => format!("the last backup in the file is {what}"),
                         ExistingBackupFile::Unreadable(reason) => reason,
                         ExistingBackupFile::Own(_) => {
-                            "the last backup in the file is still the previous one".to_owned()
+                            "the last backup in the file is still the one from an earlier attempt".to_owned()
                         }
                     };
                     let message = format!(
@@ -215,7 +215,7 @@ impl SqlServerBackupAction {
         let sql =
             format!("RESTORE VERIFYONLY FROM DISK = {} WITH FILE = {}, CHECKSUM", literal(&self.path), header.position);
         let what = format!("{}: verify {}", self.database, self.path);
-        instance.execute_with_progress(&sql, &what, StatementSeriesPosition::default()).await.map_err(|error| {
+        instance.execute_with_progress(&sql, &what, MultiStatementProgress::default()).await.map_err(|error| {
             if error.is_uncertain() {
                 return ActionFailure::UnknownOutcome(fault(&error));
             }
@@ -291,8 +291,8 @@ impl HostAction for SqlServerBackupAction {
                 write_marker(context, &self.path, "begun", &started_marker)?;
                 self.write(&mut instance, false, None, &mut killed).await?
             }
-            // This step took a tail-log backup earlier, but the database was brought online again. That backup is the
-            // only copy of its log records, so append the new backup instead of overwriting it.
+            // This step already took a tail-log backup, but the database has been brought online since, so a new one is
+            // needed. Append it to the file, because the earlier backup is the only copy of its log records.
             ExistingBackupFile::Own(before) => self.write(&mut instance, false, Some(&before), &mut killed).await?,
             // This run started the file but did not finish it, so it is safe to overwrite.
             ExistingBackupFile::Unreadable(_) if has_marker(context, &self.path, "begun", &started_marker) => {

@@ -77,8 +77,8 @@ pub struct BackupSetHeader {
     /// The BackupName given when the backup was taken.
     pub name: String,
     pub family: Option<String>,
-    /// The id of the recovery fork at the backup set's first log record. The `fork` field holds the id at its last
-    /// record.
+    /// The recovery fork id at the backup set's first log record. The `fork` field is the recovery fork id at its last
+    /// log record.
     pub first_fork: Option<String>,
     pub fork: Option<String>,
     pub set: Option<String>,
@@ -169,7 +169,8 @@ pub struct SkippedBackup {
     pub why: String,
 }
 
-/// Plans which log backups to restore from the files of a directory. `until` is the LSN that must be reached.
+/// Plans which log backups to restore from the files of a directory. If `until` is given and the backups end before
+/// that LSN, the plan reports a gap.
 pub fn plan_log_restore(
     restored: &DatabaseRestorePosition,
     files: &[BackupFileContents],
@@ -279,8 +280,8 @@ fn chain_verdict(
     if let Some(header) = furthest_next_set(end, logs, true) {
         return LogBackupChainStatus::Damaged(Box::new(header.clone()));
     }
-    // If a backup set extends beyond the end of the chain, there is a gap: a file is missing, or that set belongs to
-    // another recovery fork.
+    // The chain has a gap if a backup set has later log records but could not be added to the chain. Either a file is
+    // missing, or that set belongs to another recovery fork.
     let beyond_gap = logs.iter().filter(|header| header.last > end.applied).min_by_key(|header| header.first);
     let unreached = until.filter(|until| *until > end.applied);
     if beyond_gap.is_some() || unreached.is_some() {
@@ -312,7 +313,8 @@ fn redundancy_reason(header: &BackupSetHeader, chosen: &[BackupSetHeader]) -> St
 }
 
 impl LogChainGap {
-    /// Returns the backup set after the gap if its LSNs continue the chain but it begins in another recovery fork.
+    /// Returns the first backup set after the gap if the gap is caused by a different recovery fork. In that case the
+    /// set's LSNs would continue the chain.
     pub fn other_fork(&self) -> Option<&BackupSetHeader> {
         self.before.as_ref().filter(|before| before.first <= self.needed)
     }

@@ -69,7 +69,8 @@ pub async fn unblock_commits(
             return Err(ActionFailure::UnknownOutcome(Fault::new(
                 "BTN-0643",
                 message,
-                "Check the replica roles with mssql.ag.role. \"baton retry\" checks them before it acts.",
+                "Check the replica roles with mssql.ag.role. \"baton retry\" also checks them before it \
+                 repeats the step.",
             )));
         }
     }

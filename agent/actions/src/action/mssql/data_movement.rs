@@ -137,8 +137,8 @@ fn unsuspended_databases(state: &AvailabilityGroupState, databases: &[String]) -
     Ok(all.filter(|copy| !copy.is_suspended()).map(|copy| copy.database.clone()).collect())
 }
 
-/// Sends the RESUME or SUSPEND statement for each database until its replica reports the new state, or the task is
-/// cancelled.
+/// Sends RESUME or SUSPEND for each database. Repeats this until every database reports the requested state or the task
+/// is cancelled.
 async fn set_data_movement(
     sessions: &mut AvailabilityGroupSessions,
     databases: &[String],
@@ -180,13 +180,15 @@ async fn set_data_movement(
             let last_error =
                 last.map(|fault| format!(" Last error from the instance: {}", fault.message)).unwrap_or_default();
             let message = format!(
-                "SQL Server instance {target}: could not confirm {keyword} of {} before the step timed out or was cancelled.{last_error}",
+                "SQL Server instance {target}: could not confirm that {keyword} took effect on {} before \
+                 the step timed out or was cancelled.{last_error}",
                 pending.join(", ")
             );
             return Err(ActionFailure::UnknownOutcome(Fault::new(
                 "BTN-0643",
                 message,
-                "Check the replica state with mssql.ag.role. \"baton retry\" checks it before it acts.",
+                "Check the replica state with mssql.ag.role. \"baton retry\" also checks the state before \
+                 it repeats the step.",
             )));
         }
     }

@@ -93,7 +93,8 @@ fn database_names<'a>(
 ) -> Result<&'a [String], Fault> {
     if catalog.hidden_name_count > 0 {
         let message = format!(
-            "instance {} does not report the database names of {} database replicas in availability group {}",
+            "instance {} does not report the database names for {} of the database replicas in availability \
+             group {}",
             catalog.name, catalog.hidden_name_count, state.group
         );
         return Err(Fault::new(
@@ -123,7 +124,7 @@ pub struct FailoverSourceAndTarget {
 
 /// How far an availability group failover has progressed, or why it cannot start yet.
 #[derive(Debug, Clone, PartialEq)]
-pub enum ReplicaRoleChangeProgress {
+pub enum AvailabilityGroupFailoverStatus {
     /// The target is primary and its databases are online.
     Complete(String),
     /// A failover is in progress.
@@ -137,7 +138,7 @@ pub enum ReplicaRoleChangeProgress {
 }
 
 /// Decides whether a planned failover, which must not lose data, can proceed.
-pub fn decide_planned_failover(state: &AvailabilityGroupState) -> Result<ReplicaRoleChangeProgress, Fault> {
+pub fn decide_planned_failover(state: &AvailabilityGroupState) -> Result<AvailabilityGroupFailoverStatus, Fault> {
     if let Some(fault) = split_brain_error(state) {
         return Err(fault);
     }
@@ -151,19 +152,19 @@ pub fn decide_planned_failover(state: &AvailabilityGroupState) -> Result<Replica
     if target.cluster == AvailabilityGroupClusterType::None {
         let message = format!(
             "availability group {} has CLUSTER_TYPE = NONE, for which SQL Server refuses a planned failover \
-             (47122); this action never forces one",
+             (error 47122); this action never forces a failover",
             state.group
         );
         return Err(Fault::new(
             "BTN-0634",
             message,
-            "Set the target to synchronous commit, wait with mssql.ag.synchronized, then run \
-             mssql.ag.force_failover with data loss accepted. It demotes the old primary first, so no data \
-             is lost.",
+            "Set the target replica to synchronous commit, wait with mssql.ag.synchronized, then run \
+             mssql.ag.force_failover with data loss accepted. That action demotes the old primary first, so \
+             no data is actually lost.",
         ));
     }
     if let Err(fault) = database_names(state, state.primary().unwrap_or(target)) {
-        return Ok(ReplicaRoleChangeProgress::NotReady(fault));
+        return Ok(AvailabilityGroupFailoverStatus::NotReady(fault));
     }
     let blockers = failover_blockers(state, target);
     if !blockers.is_empty() {
@@ -183,21 +184,21 @@ pub fn decide_planned_failover(state: &AvailabilityGroupState) -> Result<Replica
         };
         let fault = Fault::new("BTN-0633", message, remedy);
         return Ok(if behind {
-            ReplicaRoleChangeProgress::Behind(fault)
+            AvailabilityGroupFailoverStatus::Behind(fault)
         } else {
-            ReplicaRoleChangeProgress::NotReady(fault)
+            AvailabilityGroupFailoverStatus::NotReady(fault)
         });
     }
-    Ok(ReplicaRoleChangeProgress::Ready(FailoverSourceAndTarget {
+    Ok(AvailabilityGroupFailoverStatus::Ready(FailoverSourceAndTarget {
         target: target.name.clone(),
         from: state.primary().map(|primary| primary.name.clone()),
     }))
 }
 
-/// Returns the error that refuses a SQL failover of a Pacemaker-managed availability group.
+/// Builds the error that refuses to fail over a Pacemaker-managed availability group with a SQL statement.
 ///
-/// Pacemaker takes a primary offline if it did not promote it, so such a failover would report success and then cause
-/// an outage. Also, only Pacemaker can determine whether a replica of such a group is up to date.
+/// Pacemaker shuts down any primary that it did not promote itself. The failover would therefore report success and
+/// then cause an outage. Also, only Pacemaker knows whether a replica is up to date.
 fn pacemaker_managed_error(state: &AvailabilityGroupState) -> Fault {
     let message = format!(
         "cannot fail over {}: it is managed by Pacemaker (CLUSTER_TYPE = EXTERNAL), which takes offline any \
@@ -208,15 +209,15 @@ fn pacemaker_managed_error(state: &AvailabilityGroupState) -> Fault {
     Fault::new(
         "BTN-0641",
         message,
-        "Fail over with Pacemaker: pcs resource move RESOURCE NODE --master, then pcs resource clear \
-         RESOURCE once it has moved. Then retry the step, which checks the roles first. If the cluster \
-         tools do not respond, see Microsoft's documentation on operating availability groups on Linux, and \
-         run pcs resource unmanage before any SQL.",
+        "Fail over with Pacemaker: run \"pcs resource move RESOURCE NODE --master\", and \"pcs resource \
+         clear RESOURCE\" once the resource has moved. Then retry the step, which checks the roles first. \
+         If the cluster tools do not respond, see Microsoft's documentation on operating availability \
+         groups on Linux, and run \"pcs resource unmanage\" before you send any SQL statement.",
     )
 }
 
 /// Decides whether a forced failover, which may lose data, can proceed.
-pub fn decide_forced_failover(state: &AvailabilityGroupState) -> Result<ReplicaRoleChangeProgress, Fault> {
+pub fn decide_forced_failover(state: &AvailabilityGroupState) -> Result<AvailabilityGroupFailoverStatus, Fault> {
     if let Some(fault) = split_brain_error(state) {
         return Err(fault);
     }
@@ -234,7 +235,8 @@ pub fn decide_forced_failover(state: &AvailabilityGroupState) -> Result<ReplicaR
     }
     if target.local_databases().next().is_none() && target.unjoined().next().is_some() {
         let message = format!(
-            "cannot fail over {} to {}: it has joined none of the databases ({})",
+            "cannot fail over {} to {}: that replica has joined none of the databases to the availability \
+             group ({})",
             state.group,
             target.name,
             format_databases(target)
@@ -269,16 +271,21 @@ pub fn decide_forced_failover(state: &AvailabilityGroupState) -> Result<ReplicaR
         ));
     }
     if let Some((observer, name)) = connected_secondary(state, target) {
-        // A secondary still reports a connection to the primary. Either the primary died less than a session timeout
-        // ago, or it is up and only this host cannot reach it.
+        // A secondary still reports a connection to the primary. Either the primary died so recently that the
+        // connection has not timed out, or it is running and only this host cannot reach it.
         let planned_works = planned_works && same_name(&observer.name, &target.name);
-        return Ok(ReplicaRoleChangeProgress::NotReady(primary_alive_error(state, observer, name, planned_works)));
+        return Ok(AvailabilityGroupFailoverStatus::NotReady(primary_alive_error(
+            state,
+            observer,
+            name,
+            planned_works,
+        )));
     }
-    Ok(ReplicaRoleChangeProgress::Ready(FailoverSourceAndTarget { target: target.name.clone(), from: None }))
+    Ok(AvailabilityGroupFailoverStatus::Ready(FailoverSourceAndTarget { target: target.name.clone(), from: None }))
 }
 
-/// Returns the current primary if it can be demoted before a failover without data loss. This requires an availability
-/// group without a cluster manager (CLUSTER_TYPE = NONE), and a target replica that has every acknowledged commit.
+/// Returns the current primary if it can be demoted without losing data. This has two conditions: the availability
+/// group has no cluster manager (CLUSTER_TYPE = NONE), and the failover target has every acknowledged commit.
 pub fn demotable_primary(state: &AvailabilityGroupState) -> Option<&AvailabilityReplicaState> {
     let target = target_replica(state).ok().filter(|own| {
         own.cluster == AvailabilityGroupClusterType::None && own.role == AvailabilityReplicaRole::Secondary
@@ -329,7 +336,9 @@ fn primary_alive_error(
     Fault::new(
         "BTN-0639",
         message,
-        "Stop or isolate the old primary's instance first. If it is already down, retry after the session timeout (10 s by default). With cluster type NONE this is not needed for a synchronized target: see mssql.ag.synchronized.",
+        "Stop or isolate the old primary's instance first. If it is already down, retry after the session \
+         timeout (10 s by default). With CLUSTER_TYPE = NONE, the old primary may keep running if the \
+         target replica is synchronized; check that with mssql.ag.synchronized.",
     )
 }
 
@@ -337,13 +346,13 @@ fn primary_alive_error(
 fn promotion_progress(
     state: &AvailabilityGroupState,
     target: &AvailabilityReplicaState,
-) -> Option<ReplicaRoleChangeProgress> {
+) -> Option<AvailabilityGroupFailoverStatus> {
     match target.role {
         AvailabilityReplicaRole::Primary => Some(match pending_databases(target).as_slice() {
             [] if target.operation.is_none_or(|operation| operation == ReplicaOperationalState::Online) => {
-                ReplicaRoleChangeProgress::Complete(primary_summary(target))
+                AvailabilityGroupFailoverStatus::Complete(primary_summary(target))
             }
-            closed => ReplicaRoleChangeProgress::InProgress(format!(
+            closed => AvailabilityGroupFailoverStatus::InProgress(format!(
                 "{} {}; {}",
                 target.name,
                 target.describe_role(),
@@ -351,7 +360,7 @@ fn promotion_progress(
             )),
         }),
         AvailabilityReplicaRole::Resolving if target.operation == Some(ReplicaOperationalState::PendingFailover) => {
-            Some(ReplicaRoleChangeProgress::InProgress(format!(
+            Some(AvailabilityGroupFailoverStatus::InProgress(format!(
                 "{} {} ({})",
                 target.name,
                 target.describe_role(),
@@ -369,7 +378,8 @@ fn format_databases(replica: &AvailabilityReplicaState) -> String {
     }
 }
 
-/// Formats a summary such as `S2 is primary, with db1 open; not joined, and so unavailable: db2`.
+/// Formats a summary of a primary replica: which databases are open, and which are unavailable because they have not
+/// joined the availability group.
 fn primary_summary(replica: &AvailabilityReplicaState) -> String {
     let open: Vec<&str> = replica.local_databases().map(|copy| copy.database.as_str()).collect();
     let open = if open.is_empty() { "no database".to_owned() } else { open.join(", ") };
@@ -492,7 +502,7 @@ pub fn state_after_statement(
     let Some(replica) = state.replica(target) else { return FailoverStatementOutcome::InProgress(summary) };
     let before = old.and_then(|old| state.replica(old));
     match promotion_progress(state, replica) {
-        Some(ReplicaRoleChangeProgress::Complete(note)) => {
+        Some(AvailabilityGroupFailoverStatus::Complete(note)) => {
             let other = state.primaries().into_iter().find(|candidate| !same_name(&candidate.name, target));
             match (other, before) {
                 (Some(other), _) => {
@@ -504,7 +514,9 @@ pub fn state_after_statement(
                 (None, _) => FailoverStatementOutcome::Complete(note),
             }
         }
-        Some(ReplicaRoleChangeProgress::InProgress(reason)) if replica.role == AvailabilityReplicaRole::Primary => {
+        Some(AvailabilityGroupFailoverStatus::InProgress(reason))
+            if replica.role == AvailabilityReplicaRole::Primary =>
+        {
             FailoverStatementOutcome::InProgress(format!("{reason} ({summary})"))
         }
         Some(_) => FailoverStatementOutcome::InProgress(summary),

@@ -37,8 +37,8 @@ const BEST_EFFORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// primary is already online and its users are waiting.
 const REJOIN_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Demotes the primary named `old`. On success it is offline, a secondary or unreachable. Returns whether the
-/// availability group already required synchronized secondaries for commits.
+/// Demotes the primary named `old`. On success, that replica is offline, a secondary or unreachable. Returns whether
+/// REQUIRED_SYNCHRONIZED_SECONDARIES_TO_COMMIT was already above 0 before the demotion.
 pub async fn demote(
     group: &str,
     old: &str,
@@ -110,8 +110,8 @@ async fn take_primary_offline(
     context: &ActionContext,
 ) -> Result<(), ActionFailure> {
     let mut sent_statements = StatementResendThrottle::default();
-    // Track whether the OFFLINE statement was sent and accepted. The RESOLVING role alone proves nothing, because a
-    // restarting instance also reports it and then becomes primary again.
+    // Track whether the OFFLINE statement was sent and accepted. The RESOLVING role does not prove that the primary is
+    // offline: a restarting instance also reports that role, and then becomes primary again.
     let (mut sent, mut accepted) = (false, false);
     loop {
         let state = sessions.read_state().await?;
@@ -124,8 +124,8 @@ async fn take_primary_offline(
             return Ok(());
         }
         if is_primary && demotable_primary(&state).is_none() {
-            // The target replica has fallen behind, so the primary can no longer be demoted safely. Repeat the failover
-            // decision to get the reason as an error.
+            // The failover target has fallen behind, so the primary can no longer be demoted safely. Call
+            // `decide_forced_failover` only to get the error that explains why.
             decide_forced_failover(&state)?;
         } else if is_primary || sent {
             let is_safe = !is_primary || primary.required_secondaries.is_some_and(|required| required > 0);
@@ -148,7 +148,8 @@ async fn take_primary_offline(
             return Err(ActionFailure::UnknownOutcome(Fault::new(
                 "BTN-0643",
                 message,
-                "Check the replica roles with mssql.ag.role. \"baton retry\" checks them before it acts.",
+                "Check the replica roles with mssql.ag.role. \"baton retry\" also checks them before it \
+                 repeats the step.",
             )));
         }
     }

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::{
-    decide::{ReplicaRoleChangeProgress, decide_planned_failover},
+    decide::{AvailabilityGroupFailoverStatus, decide_planned_failover},
     replica_sessions::AvailabilityGroupSessions,
     role_change::ReplicaRoleChange,
     send::wait_for_next_poll,
@@ -35,11 +35,11 @@ impl HostAction for AgFailoverParams {
             AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
         let state = sessions.read_state().await?;
         Ok(match decide_planned_failover(&state)? {
-            ReplicaRoleChangeProgress::Complete(note) => DryRunObservation::InPlace { note },
-            ReplicaRoleChangeProgress::InProgress(reason) => {
+            AvailabilityGroupFailoverStatus::Complete(note) => DryRunObservation::InPlace { note },
+            AvailabilityGroupFailoverStatus::InProgress(reason) => {
                 DryRunObservation::CannotTell { why: format!("a failover is in progress: {reason}") }
             }
-            ReplicaRoleChangeProgress::Ready(start) => DryRunObservation::Differs {
+            AvailabilityGroupFailoverStatus::Ready(start) => DryRunObservation::Differs {
                 change: match &start.from {
                     Some(from) => {
                         format!("{}: fail over from {from} to {} without data loss", self.group, start.target)
@@ -50,10 +50,10 @@ impl HostAction for AgFailoverParams {
                     ),
                 },
             },
-            ReplicaRoleChangeProgress::Behind(fault) => DryRunObservation::Differs {
+            AvailabilityGroupFailoverStatus::Behind(fault) => DryRunObservation::Differs {
                 change: format!("fail over once the target has caught up: {}", fault.message),
             },
-            ReplicaRoleChangeProgress::NotReady(fault) => DryRunObservation::Differs {
+            AvailabilityGroupFailoverStatus::NotReady(fault) => DryRunObservation::Differs {
                 change: format!("fail over; this would currently be refused: {}", fault.message),
             },
         })
@@ -66,11 +66,11 @@ impl HostAction for AgFailoverParams {
         loop {
             let state = sessions.read_state().await?;
             let start = match decide_planned_failover(&state)? {
-                ReplicaRoleChangeProgress::Complete(note) => {
+                AvailabilityGroupFailoverStatus::Complete(note) => {
                     return Ok(ActionEffect { changed: Some(false), ..failover_effect(&state, note, None) });
                 }
-                ReplicaRoleChangeProgress::NotReady(fault) => return Err(fault.into()),
-                ReplicaRoleChangeProgress::Behind(fault) => {
+                AvailabilityGroupFailoverStatus::NotReady(fault) => return Err(fault.into()),
+                AvailabilityGroupFailoverStatus::Behind(fault) => {
                     let end = *deadline.get_or_insert_with(|| Instant::now() + CATCH_UP_TIMEOUT);
                     if Instant::now() >= end || !wait_for_next_poll(context).await {
                         return Err(fault.into());
@@ -78,13 +78,13 @@ impl HostAction for AgFailoverParams {
                     context.progress(fault.message, None);
                     continue;
                 }
-                ReplicaRoleChangeProgress::InProgress(_) => {
+                AvailabilityGroupFailoverStatus::InProgress(_) => {
                     if let Some((state, note)) = self.role_change(&state).watch(&mut sessions, context).await? {
                         return Ok(failover_effect(&state, note, None));
                     }
                     continue;
                 }
-                ReplicaRoleChangeProgress::Ready(start) => start,
+                AvailabilityGroupFailoverStatus::Ready(start) => start,
             };
             let from = start.from.clone();
             let role_change = ReplicaRoleChange {
@@ -116,11 +116,11 @@ impl HostAction for AgFailoverParams {
     }
 }
 
-trait FailoverMonitoring {
+trait BuildRoleChange {
     fn role_change(&self, state: &AvailabilityGroupState) -> ReplicaRoleChange<'_>;
 }
 
-impl FailoverMonitoring for AgFailoverParams {
+impl BuildRoleChange for AgFailoverParams {
     fn role_change(&self, state: &AvailabilityGroupState) -> ReplicaRoleChange<'_> {
         super::monitor_role_change(&self.group, state, FAILOVER_CLAUSE, decide_planned_failover)
     }

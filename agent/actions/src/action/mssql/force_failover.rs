@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use super::{
     commits::{blocking_requirement, unblock_commits},
-    decide::{ReplicaRoleChangeProgress, decide_forced_failover, demotable_primary, target_replica},
+    decide::{AvailabilityGroupFailoverStatus, decide_forced_failover, demotable_primary, target_replica},
     demotion::{demote, rejoin_offline_replicas},
     replica_sessions::AvailabilityGroupSessions,
     role_change::ReplicaRoleChange,
@@ -48,7 +48,7 @@ impl HostAction for AgForceFailoverParams {
             return Ok(DryRunObservation::Differs { change });
         }
         Ok(match decide_forced_failover(&state)? {
-            ReplicaRoleChangeProgress::Complete(note) => match state.primary().and_then(blocking_requirement) {
+            AvailabilityGroupFailoverStatus::Complete(note) => match state.primary().and_then(blocking_requirement) {
                 None => DryRunObservation::InPlace { note },
                 Some(required) => DryRunObservation::Differs {
                     change: format!(
@@ -56,10 +56,10 @@ impl HostAction for AgForceFailoverParams {
                     ),
                 },
             },
-            ReplicaRoleChangeProgress::InProgress(reason) => {
+            AvailabilityGroupFailoverStatus::InProgress(reason) => {
                 DryRunObservation::CannotTell { why: format!("a failover is in progress: {reason}") }
             }
-            ReplicaRoleChangeProgress::Ready(start) => DryRunObservation::Differs {
+            AvailabilityGroupFailoverStatus::Ready(start) => DryRunObservation::Differs {
                 change: format!(
                     "{}: force failover to {}; data that it has not received is lost, and the other \
                      database replicas are suspended{}",
@@ -68,7 +68,7 @@ impl HostAction for AgForceFailoverParams {
                     describe_recovery_pending(&state)
                 ),
             },
-            ReplicaRoleChangeProgress::Behind(fault) | ReplicaRoleChangeProgress::NotReady(fault) => {
+            AvailabilityGroupFailoverStatus::Behind(fault) | AvailabilityGroupFailoverStatus::NotReady(fault) => {
                 DryRunObservation::Differs {
                     change: format!("force a failover; this would currently be refused: {}", fault.message),
                 }
@@ -81,7 +81,7 @@ impl HostAction for AgForceFailoverParams {
             AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
         let mut deadline = Instant::now() + DISCONNECT_TIMEOUT;
         // Track whether this action itself raised REQUIRED_SYNCHRONIZED_SECONDARIES_TO_COMMIT while demoting the old
-        // primary. The result reports the previous value only if an administrator had configured it.
+        // primary. If it did, the result must not report that value as an administrator's setting.
         let mut required_by_demotion = false;
         loop {
             let state = sessions.read_state().await?;
@@ -92,7 +92,7 @@ impl HostAction for AgForceFailoverParams {
                 continue;
             }
             let start = match decide_forced_failover(&state)? {
-                ReplicaRoleChangeProgress::Complete(note)
+                AvailabilityGroupFailoverStatus::Complete(note)
                     if state.primary().and_then(blocking_requirement).is_none() =>
                 {
                     return Ok(ActionEffect {
@@ -100,7 +100,7 @@ impl HostAction for AgForceFailoverParams {
                         ..forced_failover_effect(&state, note, Value::Null, None)
                     });
                 }
-                ReplicaRoleChangeProgress::Complete(note) => {
+                AvailabilityGroupFailoverStatus::Complete(note) => {
                     self.require_acceptance()?;
                     let previous_requirement = finish_failover(&self.group, &mut sessions, context).await?;
                     return Ok(forced_failover_effect(
@@ -110,14 +110,14 @@ impl HostAction for AgForceFailoverParams {
                         previous_requirement,
                     ));
                 }
-                ReplicaRoleChangeProgress::Behind(fault) | ReplicaRoleChangeProgress::NotReady(fault) => {
+                AvailabilityGroupFailoverStatus::Behind(fault) | AvailabilityGroupFailoverStatus::NotReady(fault) => {
                     if Instant::now() >= deadline || !wait_for_next_poll(context).await {
                         return Err(fault.into());
                     }
                     context.progress(fault.message, None);
                     continue;
                 }
-                ReplicaRoleChangeProgress::InProgress(_) => {
+                AvailabilityGroupFailoverStatus::InProgress(_) => {
                     let watching =
                         super::monitor_role_change(&self.group, &state, FORCED_FAILOVER_CLAUSE, decide_forced_failover);
                     let Some((_, note)) = watching.watch(&mut sessions, context).await? else { continue };
@@ -129,7 +129,7 @@ impl HostAction for AgForceFailoverParams {
                         previous_requirement,
                     ));
                 }
-                ReplicaRoleChangeProgress::Ready(start) => start,
+                AvailabilityGroupFailoverStatus::Ready(start) => start,
             };
             self.require_acceptance()?;
             context.output().line(format!("{}{}", state.summary(), describe_recovery_pending(&state)));
@@ -183,11 +183,11 @@ async fn finish_failover(
     Ok(previous_requirement)
 }
 
-trait DataLossAcceptance {
+trait RequireDataLossAcceptance {
     fn require_acceptance(&self) -> Result<(), Fault>;
 }
 
-impl DataLossAcceptance for AgForceFailoverParams {
+impl RequireDataLossAcceptance for AgForceFailoverParams {
     fn require_acceptance(&self) -> Result<(), Fault> {
         if self.accept_data_loss {
             return Ok(());
@@ -206,8 +206,8 @@ impl DataLossAcceptance for AgForceFailoverParams {
     }
 }
 
-/// Describes the databases that have not run recovery since their instance started. SQL Server cannot tell whether
-/// their files are intact until the replica has a role.
+/// Describes the databases that are in RECOVERY_PENDING since their instance started. SQL Server cannot tell whether
+/// their files are intact until the replica becomes a primary or a secondary.
 fn describe_recovery_pending(state: &AvailabilityGroupState) -> String {
     let copies = target_replica(state).ok().into_iter().flat_map(AvailabilityReplicaState::local_databases);
     let names: Vec<&str> =

@@ -41,7 +41,7 @@ pub struct SqlServerInstanceSession<'a> {
 
 /// The position of a long-running statement in a series, shown in progress messages, for example as `2 of 5`.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct StatementSeriesPosition {
+pub struct MultiStatementProgress {
     pub done: usize,
     pub total: usize,
 }
@@ -99,7 +99,7 @@ impl<'a> SqlServerInstanceSession<'a> {
         &mut self,
         sql: &str,
         description: &str,
-        part: StatementSeriesPosition,
+        part: MultiStatementProgress,
     ) -> Result<(), SqlServerError> {
         self.session().await?;
         let (target, context) = (self.target.clone(), self.context);
@@ -156,7 +156,7 @@ async fn poll_progress(
     target: &SqlServerConnectionTarget,
     session: i64,
     description: &str,
-    part: StatementSeriesPosition,
+    part: MultiStatementProgress,
     context: &ActionContext,
 ) -> std::convert::Infallible {
     const SQL: &str = "SELECT command, percent_complete FROM sys.dm_exec_requests WHERE session_id = @P1";

@@ -132,8 +132,8 @@ fn check_left(state: &AvailabilityGroupState, database: &str) -> Result<Database
     let replica = target_replica(state)?;
     if replica.role == AvailabilityReplicaRole::Primary && replica.local_database(database).is_some() {
         let message = format!(
-            "cannot remove the database from {1} on {0}, the primary replica of that availability group \
-             (error 35240)",
+            "cannot remove the database from availability group {1} on {0}: that instance is the primary \
+             replica (error 35240)",
             replica.name, state.group
         );
         return Err(Fault::new("BTN-0648", message, "Run the step on a secondary."));
@@ -166,8 +166,8 @@ async fn send_until_applied(
                 return Ok(ActionEffect { summary: note, data: json!({ "sent": sent }), changed: Some(sent) });
             }
             Ok(Err(change)) => change,
-            // If no statement has been sent yet, fail at once. After a statement was sent, the same error may only mean
-            // that the instance is restarting.
+            // A failed check is fatal only if no statement has been sent yet. Afterwards, it may just mean that the
+            // instance is restarting.
             Err(fault) if !sent => return Err(fault.into()),
             Err(fault) => {
                 last = Some(fault);
@@ -201,7 +201,8 @@ async fn send_until_applied(
             return Err(ActionFailure::UnknownOutcome(Fault::new(
                 "BTN-0643",
                 message,
-                "Check the replica state with mssql.ag.role. \"baton retry\" checks it before it acts.",
+                "Check the replica state with mssql.ag.role. \"baton retry\" also checks the state before \
+                 it repeats the step.",
             )));
         }
     }

@@ -46,8 +46,9 @@ const DATABASES_SQL: &str = "SELECT adc.database_name \
     FROM sys.availability_databases_cluster AS adc \
     JOIN sys.availability_groups AS ag ON ag.group_id = adc.group_id \
     WHERE ag.name = @P1";
-/// Queries the database replicas. It reads the database name from two views, because the catalog view hides rows from
-/// logins without permission. The views are not joined by name, because their collations may differ (error 451).
+/// The query for the state of the database replicas. It reads each database name from two system views, because the
+/// catalog view hides rows from logins without permission. The views are not joined by name, because their collations
+/// may differ (error 451).
 const DATABASE_REPLICAS_SQL: &str = "SELECT cs.database_name, adc.database_name AS listed_name, ar.replica_server_name, \
     drs.is_local, drs.synchronization_state, drs.is_suspended, drs.suspend_reason_desc, drs.database_state, \
     drs.last_hardened_lsn, drs.end_of_log_lsn, drs.last_commit_lsn, \
@@ -95,9 +96,9 @@ impl AvailabilityGroupSessions {
         for connection in std::iter::once(connection).chain(replicas) {
             let target = target(connection, context).await?;
             if !target.database.eq_ignore_ascii_case("master") {
-                // Require a connection to master, because SQL Server allows availability group DDL only in that
-                // database (error 35208). The session cannot switch to master by itself, because it must use the
-                // database that the host's policy has checked.
+                // Require a connection to `master`, because SQL Server allows availability group DDL only in that
+                // database (error 35208). Do not switch databases automatically: the host's policy was checked only for
+                // the database named in the connection.
                 let message = format!(
                     "the connection to {target} uses database {}, but availability group statements must \
                      run in master",

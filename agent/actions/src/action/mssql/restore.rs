@@ -17,7 +17,7 @@ use super::{
         SqlServerLsn, newest_full_backup, plan_log_restore,
     },
     database_copy::{InstanceDatabaseState, read_database_state, restore_state, restored_full_backup_id},
-    instance::{SqlServerInstanceSession, StatementSeriesPosition},
+    instance::{MultiStatementProgress, SqlServerInstanceSession},
     log_shipping::{apply::gap_error, format_skipped, skipped_json},
     restoring,
     sessions::{KilledSessions, connected_sessions},
@@ -34,8 +34,9 @@ pub fn bind(restore: &MssqlRestoreParams) -> Result<Box<dyn HostAction>, Fault> 
         ));
     }
     if restore.leave_out_unproven && restore.then == RestoreRecoveryMode::Recovery {
-        let message = "mssql.restore: leave_out_unproven cannot be combined with recovery, because missing data would go unnoticed";
-        return Err(Fault::new("BTN-0498", message, "Use leave_out_unproven only with \"then: norecovery\"."));
+        let message = "mssql.restore: \"leave_out_unproven\" cannot be combined with \"then: recovery\", because missing \
+         data would go unnoticed";
+        return Err(Fault::new("BTN-0498", message, "Use \"leave_out_unproven\" only with \"then: norecovery\"."));
     }
     Ok(Box::new(SqlServerRestoreAction(restore.clone())))
 }
@@ -199,7 +200,8 @@ impl SqlServerRestoreAction {
         let (label, database) = (instance.label(), &self.database);
         if copy.in_group {
             let message = format!(
-                "SQL Server instance {label}: cannot overwrite {database}: it has joined an availability group (3104)"
+                "SQL Server instance {label}: cannot overwrite {database}: it has joined an availability \
+                 group (error 3104)"
             );
             return Err(Fault::new(
                 "BTN-0684",
@@ -210,7 +212,7 @@ impl SqlServerRestoreAction {
         if snapshot.from_same_backup && !copy.accepts_log_restores() {
             let message = format!(
                 "{label}: cannot overwrite {database}: it is {} and was restored from this same backup \
-                 ({}), so later writes would be lost",
+                 ({}), so any writes since that restore would be lost",
                 copy.format_state(),
                 snapshot.full.location()
             );
@@ -309,7 +311,7 @@ impl HostAction for SqlServerRestoreAction {
         let all = 1 + snapshot.logs.len();
         let mut killed = KilledSessions::default();
         if !snapshot.can_continue() {
-            let part = StatementSeriesPosition { done: 0, total: all };
+            let part = MultiStatementProgress { done: 0, total: all };
             restoring::restore_full(
                 &mut instance,
                 &self.database,
@@ -337,7 +339,7 @@ impl HostAction for SqlServerRestoreAction {
                     "Retry the step to continue from there.",
                 )));
             }
-            let part = StatementSeriesPosition { done: number + 1, total: all };
+            let part = MultiStatementProgress { done: number + 1, total: all };
             restoring::restore_log(&mut instance, &self.database, &header.file, header, part, &mut killed).await?;
         }
         if self.then == RestoreRecoveryMode::Recovery {

@@ -9,7 +9,7 @@ use super::{
     chain::BackupSetHeader,
     database_copy::{require_database, require_restore_state},
     file_relocation::move_clauses,
-    instance::{SqlServerInstanceSession, StatementSeriesPosition},
+    instance::{MultiStatementProgress, SqlServerInstanceSession},
     sessions::{KilledSessions, connected_sessions, kill_for_exclusive_access, kill_sessions_once},
 };
 use crate::{
@@ -27,7 +27,7 @@ pub async fn restore_log(
     database: &str,
     path: &str,
     header: &BackupSetHeader,
-    part: StatementSeriesPosition,
+    part: MultiStatementProgress,
     killed: &mut KilledSessions,
 ) -> Result<(), ActionFailure> {
     let description = format!("{database}: file {} of {}, {}", part.done + 1, part.total, header.location());
@@ -94,7 +94,7 @@ pub async fn restore_full(
     path: &str,
     header: &BackupSetHeader,
     replace: bool,
-    part: StatementSeriesPosition,
+    part: MultiStatementProgress,
 ) -> Result<(), ActionFailure> {
     let description = format!("{database}: {}", header.location());
     instance.context().progress(&description, Some(0));
@@ -170,7 +170,7 @@ pub async fn recover(
                     kill_sessions_once(instance, database, killed).await?;
                 }
                 let result =
-                    instance.execute_with_progress(&sql, &description, StatementSeriesPosition::default()).await;
+                    instance.execute_with_progress(&sql, &description, MultiStatementProgress::default()).await;
                 let now = match (require_database(instance, database).await, &result) {
                     (Ok(copy), _) => copy,
                     (Err(_), Err(error)) => return Err(ActionFailure::UnknownOutcome(fault(error))),
@@ -185,9 +185,9 @@ pub async fn recover(
                         refused += 1;
                         continue;
                     }
-                    // Report an unknown outcome if the RESTORE may have taken effect and no recovery is running. Error
-                    // 3153 is not a failure either: it means that the database is already online, which the next poll
-                    // confirms.
+                    // If the RESTORE may have taken effect but the database is not RECOVERING, report an unknown
+                    // outcome. The next arm ignores error 3153, which means that the database is already online; the
+                    // next poll confirms that.
                     Err(error) if error.is_uncertain() && now.state != "RECOVERING" => {
                         return Err(ActionFailure::UnknownOutcome(fault(&error)));
                     }
@@ -215,7 +215,7 @@ pub async fn recover(
             return Err(ActionFailure::UnknownOutcome(Fault::new(
                 "BTN-0666",
                 message,
-                "Check the state of the database. \"baton retry\" checks it before it acts.",
+                "Check the state of the database. \"baton retry\" also checks the state before it repeats the step.",
             )));
         }
     }

@@ -111,8 +111,8 @@ fn check_conditions(params: &AgRoleParams, state: &AvailabilityGroupState) -> Re
     }
 }
 
-/// Shrinks the report of a large availability group to the size limit. It omits healthy databases first, and then all
-/// databases.
+/// Shrinks the report of a large availability group until it fits in `BYTES_MAX`. Healthy databases are omitted first.
+/// If that is not enough, all databases are omitted.
 fn truncate_to_limit(mut data: Value) -> Value {
     for keep_unhealthy in [true, false] {
         if data.to_string().len() <= BYTES_MAX {

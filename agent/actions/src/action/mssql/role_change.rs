@@ -10,7 +10,9 @@ use baton_model::outcome::Fault;
 use tokio::time::Instant;
 
 use super::{
-    decide::{FailoverSourceAndTarget, FailoverStatementOutcome, ReplicaRoleChangeProgress, state_after_statement},
+    decide::{
+        AvailabilityGroupFailoverStatus, FailoverSourceAndTarget, FailoverStatementOutcome, state_after_statement,
+    },
     replica_sessions::AvailabilityGroupSessions,
     send::{
         SqlServerStatementOutcome, UnclassifiedSqlErrorCounter, alter_group_sql, classify_result, send,
@@ -34,7 +36,7 @@ pub struct ReplicaRoleChange<'a> {
     /// The SQL keyword of the statement: `FAILOVER`, or the keyword for a forced failover.
     pub keyword: &'static str,
     /// Decides whether the statement may be sent. Called again before every resend.
-    pub decide: fn(&AvailabilityGroupState) -> Result<ReplicaRoleChangeProgress, Fault>,
+    pub decide: fn(&AvailabilityGroupState) -> Result<AvailabilityGroupFailoverStatus, Fault>,
 }
 
 enum FailoverObservation {
@@ -43,8 +45,8 @@ enum FailoverObservation {
 }
 
 impl ReplicaRoleChange<'_> {
-    /// Sends the statement until the target is primary and all replicas agree. It is resent only if it definitely had
-    /// no effect.
+    /// Sends the failover statement, and waits until all replicas report the target as primary. The statement is resent
+    /// only if it definitely had no effect.
     pub async fn run(
         &self,
         sessions: &mut AvailabilityGroupSessions,
@@ -104,7 +106,7 @@ impl ReplicaRoleChange<'_> {
                                     return Err(ActionFailure::Failed(fault.clone()));
                                 }
                                 match (self.decide)(&sessions.read_state().await?)? {
-                                    ReplicaRoleChangeProgress::Ready(_) => {
+                                    AvailabilityGroupFailoverStatus::Ready(_) => {
                                         context.progress(
                                             format!(
                                                 "{detail}; the roles are unchanged, so the statement is sent again"
@@ -113,12 +115,12 @@ impl ReplicaRoleChange<'_> {
                                         );
                                         break;
                                     }
-                                    ReplicaRoleChangeProgress::Behind(fault)
-                                    | ReplicaRoleChangeProgress::NotReady(fault) => {
+                                    AvailabilityGroupFailoverStatus::Behind(fault)
+                                    | AvailabilityGroupFailoverStatus::NotReady(fault) => {
                                         context.progress(fault.message, None)
                                     }
-                                    ReplicaRoleChangeProgress::Complete(_)
-                                    | ReplicaRoleChangeProgress::InProgress(_) => {}
+                                    AvailabilityGroupFailoverStatus::Complete(_)
+                                    | AvailabilityGroupFailoverStatus::InProgress(_) => {}
                                 }
                             }
                         }

@@ -81,8 +81,8 @@ fn sample_json(replica: &AvailabilityReplicaState, taken_ms: u64) -> Value {
             "log_send_queue_kb": copy.send_queue_kb,
             "database_state": copy.state,
         });
-        // Add the remaining fields only for this instance's own databases. They are not used for other replicas, and a
-        // replication status sample has a size limit.
+        // Add the remaining fields only for this instance's own databases. They are not needed for other replicas, and
+        // the action's result has a size limit.
         if copy.local {
             row["last_commit_lsn"] = json!(lsn(copy.last_commit_lsn));
             if let Some(reason) = &copy.reason {

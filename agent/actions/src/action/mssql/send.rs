@@ -1,9 +1,9 @@
-//! Sends SQL statements that change an availability group. Each statement uses a new session, and only the task's
-//! timeout limits it.
+//! Sends SQL statements that change an availability group. Each statement uses a new session, and may run until the
+//! task times out.
 //!
 //! Such a statement may return before it takes effect, never return, or report an error although it worked. Callers
-//! therefore always read the availability group's state afterwards. The forced failover keyword appears only in
-//! `force_failover`.
+//! therefore always read the availability group's state afterwards. The keyword for a forced failover must appear only
+//! in the `force_failover` module.
 
 use std::{collections::BTreeMap, time::Duration};
 

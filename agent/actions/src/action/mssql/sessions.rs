@@ -21,8 +21,8 @@ const KILL_DELAYS: [Duration; 5] = [
     Duration::from_millis(32),
     Duration::from_millis(128),
 ];
-/// The number of times SQL Server may refuse exclusive access before retries slow down. From then on, each pass through
-/// `KILL_DELAYS` starts with `BACKOFF_DELAY`.
+/// After SQL Server has refused exclusive access this many times, retries slow down: `BACKOFF_DELAY` replaces the first
+/// delay in `KILL_DELAYS`.
 const BACKOFF_AFTER_REFUSALS: usize = 50;
 const BACKOFF_DELAY: Duration = Duration::from_secs(2);
 
@@ -43,8 +43,8 @@ impl SqlServerClientSession {
     }
 }
 
-/// Lists the sessions whose current database is `database`. A session in another database that holds a lock on it is
-/// not found; RESTORE then fails with error 3101 again, and callers retry.
+/// Lists the sessions whose current database is `database`. This misses sessions that lock `database` from another
+/// database. Such a session makes RESTORE fail again with error 3101 (database in use), and callers then retry.
 pub async fn connected_sessions(
     instance: &mut SqlServerInstanceSession<'_>,
     database: &str,

@@ -95,14 +95,15 @@ impl HostAction for AgSetModeParams {
                 let last_error =
                     last.map(|fault| format!(" Last error from the instance: {}", fault.message)).unwrap_or_default();
                 let message = format!(
-                    "replica {replica}: could not confirm {} before the step timed out or was \
+                    "replica {replica}: could not confirm the change to {} before the step timed out or was \
                      cancelled.{last_error}",
                     self.describe_modes()
                 );
                 return Err(ActionFailure::UnknownOutcome(Fault::new(
                     "BTN-0643",
                     message,
-                    "Check the replica state with mssql.ag.role. \"baton retry\" checks it before it acts.",
+                    "Check the replica state with mssql.ag.role. \"baton retry\" also checks the state \
+                     before it repeats the step.",
                 )));
             }
         }
@@ -127,12 +128,12 @@ fn record_sent(sent: &mut Vec<String>, step: &str) {
     }
 }
 
-trait ReplicaModeDescription {
+trait DescribeReplicaModes {
     fn replica_name(&self, state: &AvailabilityGroupState) -> String;
     fn describe_modes(&self) -> String;
 }
 
-impl ReplicaModeDescription for AgSetModeParams {
+impl DescribeReplicaModes for AgSetModeParams {
     /// The replica's name in the group. For a connection without `server_name`, uses the name that the instance
     /// reports.
     fn replica_name(&self, state: &AvailabilityGroupState) -> String {
@@ -191,7 +192,8 @@ fn pending_settings(params: &AgSetModeParams, state: &AvailabilityGroupState) ->
     }
     if params.availability == DesiredMode::Asynchronous && params.failover == Some(AgFailoverMode::Automatic) {
         let message = format!(
-            "cannot set the modes of replica {replica}: an asynchronous replica cannot fail over automatically (35211)"
+            "cannot set the modes of replica {replica}: an asynchronous replica cannot fail over \
+             automatically (error 35211)"
         );
         return Err(Fault::new("BTN-0646", message, "Set \"failover: manual\"."));
     }

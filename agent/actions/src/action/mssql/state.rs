@@ -317,8 +317,8 @@ impl AvailabilityGroupState {
         parts.collect::<Vec<_>>().join("; ")
     }
 
-    /// The suspended database replicas, as reported by their own instances or, for unreachable instances, by the
-    /// primary.
+    /// Returns the replica name, database name and suspend reason of each suspended database replica. If an instance is
+    /// unreachable, the primary's view of it is used.
     pub fn suspended(&self) -> Vec<(String, String, Option<String>)> {
         let mut suspended_databases: Vec<(String, String, Option<String>)> = Vec::new();
         let views = self.reporting_replicas().flat_map(AvailabilityReplicaState::local_databases).chain(

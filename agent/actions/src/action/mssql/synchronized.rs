@@ -50,8 +50,8 @@ impl HostAction for AgSynchronizedParams {
                         "Set \"wait: true\" to wait for the replica, or investigate why it is lagging.",
                     )
                 }
-                // An error here may only mean that the instance is restarting, so keep waiting. Split brain does end
-                // the wait, but `read_state` above has already reported it.
+                // The error may only mean that the instance is restarting, so keep waiting. A split brain never gets
+                // here, because `read_state` above fails on it.
                 Err(fault) => {
                     // Show the reason to the operator, since the wait may take hours.
                     context.progress(&fault.message, None);

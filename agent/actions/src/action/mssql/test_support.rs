@@ -20,7 +20,7 @@ use baton_sqlserver::{
     instance::{SimulatedSqlServerProcess, system_clock},
     listening, tds,
     world::{
-        SimulationState, SimulationTimings, UnconfirmedSqlServerBehavior,
+        SimulationState, SimulationTimings, SqlServerBehaviorAssumptions,
         group::{AvailabilityGroupClusterType, ReplicaFailoverMode, ReplicaRole},
         server::SqlLoginAccount,
     },
@@ -39,15 +39,15 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(40);
 /// Configuration of a simulated availability group: S1 is primary, S2 synchronous and S3 asynchronous.
 pub struct SqlServerFixtureConfig {
     pub cluster: AvailabilityGroupClusterType,
-    pub doubts: UnconfirmedSqlServerBehavior,
+    pub doubts: SqlServerBehaviorAssumptions,
     pub accounts: Vec<SqlLoginAccount>,
 }
 
 impl SqlServerFixtureConfig {
     pub fn new(cluster: AvailabilityGroupClusterType) -> Self {
-        Self { cluster, doubts: UnconfirmedSqlServerBehavior::default(), accounts: Vec::new() }
+        Self { cluster, doubts: SqlServerBehaviorAssumptions::default(), accounts: Vec::new() }
     }
-    pub fn doubts(mut self, doubts: UnconfirmedSqlServerBehavior) -> Self {
+    pub fn doubts(mut self, doubts: SqlServerBehaviorAssumptions) -> Self {
         self.doubts = doubts;
         self
     }

@@ -6,7 +6,7 @@ use baton_model::outcome::DryRunObservation;
 use baton_sqlserver::{
     control::StatementFaultKind,
     world::{
-        UnconfirmedSqlServerBehavior,
+        SqlServerBehaviorAssumptions,
         group::{AvailabilityGroupClusterType, ReplicaRole},
         server::{ServerPermission, SqlLoginAccount},
     },
@@ -126,7 +126,7 @@ async fn databases_are_found_without_view_any_database_permission() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn availability_group_status_sample_has_fields_needed_to_estimate_data_loss() {
+async fn availability_group_status_includes_fields_for_data_loss_estimate() {
     let servers = SqlServerFixture::start(SqlServerFixtureConfig::new(AvailabilityGroupClusterType::Wsfc)).await;
     let data = servers.act("mssql.ag.sample", "S1", json!({}), 30).await.expect("taken").data;
     assert_eq!((&data["replica"], &data["role"]), (&json!("S1"), &json!("PRIMARY")));
@@ -215,7 +215,7 @@ async fn split_brain_blocks_all_availability_group_actions_except_status_samplin
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn set_mode_changes_replica_through_primary_in_valid_order() {
+async fn set_mode_sets_manual_failover_before_asynchronous_commit() {
     let servers = SqlServerFixture::start(SqlServerFixtureConfig::new(AvailabilityGroupClusterType::Wsfc)).await;
     servers
         .act_and_assert_idempotent(

@@ -101,8 +101,8 @@ pub(super) async fn lasting_conflict(session: &PgSession) -> Result<Option<Recov
             return Ok(None);
         }
     }
-    // Check that the conflict still exists. If it was on the last WAL record, the replay LSN stays the same even after
-    // the conflict has cleared.
+    // An unchanged replay LSN does not prove that the conflict still exists, so query it again. If the conflict was on
+    // the last WAL record, the LSN stays the same after it clears.
     Ok(current_conflict(session).await?.map(|_| conflict))
 }
 

@@ -10,8 +10,8 @@ use super::{follow::saved_files_directory, upstream::run_pg_program};
 use crate::{action::ActionContext, host::postmaster::LocalPgServer, secrets::Secret};
 
 const PRIMARY_CONNINFO: &str = "primary_conninfo";
-/// Connection parameters that are not copied from the existing `primary_conninfo`, because the step supplies them or
-/// they only select among multiple hosts.
+/// Connection parameters that are not copied from the existing `primary_conninfo`. Some are supplied by the runbook
+/// step. The others matter only if the string lists several hosts.
 const OVERRIDDEN_PARAMETERS: [&str; 9] = [
     "host",
     "hostaddr",
@@ -114,8 +114,8 @@ impl<'a> UpstreamConninfo<'a> {
 /// `postgresql.conf`, and only PostgreSQL can resolve all includes.
 async fn read_primary_conninfo(server: &LocalPgServer, context: &ActionContext) -> Result<String, Fault> {
     let written = server.auto_conf_value(PRIMARY_CONNINFO);
-    // An interrupted `pg_rewind` leaves the upstream's `primary_conninfo` or an empty value behind. In that case, use
-    // the value that was saved before the rewind.
+    // After an interrupted `pg_rewind`, `primary_conninfo` is either empty or copied from the upstream server. In that
+    // case, use the value that was saved before the rewind.
     let is_rewind_leftover = server.rewind_marker_path().exists() || written.as_ref().is_some_and(String::is_empty);
     let saved = saved_files_directory(context)
         .filter(|_| is_rewind_leftover)

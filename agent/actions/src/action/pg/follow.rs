@@ -55,12 +55,12 @@ use stalled_replay::{WalReplayStallReason, replay_hold};
 const STREAMING_TIMEOUT: Duration = Duration::from_secs(20);
 /// The action stops waiting this long before the step's timeout, so that it can report a definite outcome.
 const REPORT_MARGIN: Duration = Duration::from_secs(2);
-/// The value that the action sets for the standby's `wal_retrieve_retry_interval`. If the upstream rejects the standby,
-/// the WAL receiver restarts at this interval. The value must be shorter than [`RECEIVER_STABLE_TIME`], so that the
-/// action notices the restart.
+/// The `wal_retrieve_retry_interval` to set on the standby. If the upstream rejects the standby, the WAL receiver
+/// restarts at this interval. The interval must be shorter than [`RECEIVER_STABLE_TIME`], so that a rejected standby
+/// does not look as if it were streaming.
 const WAL_RETRY_INTERVAL: &str = "100ms";
 const RECEIVER_STABLE_TIME: Duration = Duration::from_millis(150);
-/// `pg_rewind` prints this before it changes anything. Most of its refusals come earlier.
+/// `pg_rewind` prints this text before it changes any file. Most of its precondition checks run before that.
 const REWIND_STARTED_TEXT: &str = "rewinding from last common checkpoint";
 /// `pg_rewind` prints this if the server no longer has the WAL back to the divergence point.
 const MISSING_WAL_TEXT: &str = "could not find previous WAL record";
@@ -71,7 +71,7 @@ const LOCAL_REPLAY_SETTINGS: [PgSetting<'static>; 3] =
     [("primary_conninfo", ""), ("restore_command", ""), ("recovery_target_timeline", "current")];
 
 /// A local PostgreSQL server, together with the upstream server from which `pg.follow` should make it replicate.
-struct PgStandbySetup<'a> {
+struct StandbyWithUpstream<'a> {
     params: &'a PgFollowParams,
     login: UpstreamConninfo<'a>,
     server: &'a LocalPgServer,
@@ -87,7 +87,7 @@ enum StandbyStartOutcome {
     Impossible(String),
 }
 
-impl PgStandbySetup<'_> {
+impl StandbyWithUpstream<'_> {
     fn address(&self) -> String {
         format!("{}:{}", self.params.upstream.host, self.params.upstream.port)
     }
@@ -102,8 +102,8 @@ impl PgStandbySetup<'_> {
         }
         tokio::time::sleep(RECEIVER_STABLE_TIME).await;
         let second = read_standby_state(session).await?;
-        // Also check that the standby has reached the timeline, because a WAL receiver reports "streaming" even when it
-        // has requested WAL that does not exist yet.
+        // Also check that the standby has reached the given timeline. A WAL receiver reports "streaming" even when it
+        // is waiting for WAL that does not exist yet.
         let has_wal = self.server.timeline(&self.server.control(self.context.lookup_timeout()).await?) >= timeline;
         Ok(has_wal && second.upstream == first.upstream && second.receiver_pid == first.receiver_pid)
     }
@@ -166,8 +166,8 @@ impl PgStandbySetup<'_> {
             if replayed != std::mem::replace(&mut before, replayed) {
                 last_progress = Instant::now();
             }
-            // Treat WAL beyond the fork point as divergence only while the standby is still on an older timeline. Once
-            // the standby is on the upstream's timeline, such WAL came from the upstream.
+            // WAL beyond the fork point means that the standby has diverged, but only if it is still on an older
+            // timeline. Once the standby is on the upstream's timeline, that WAL came from the upstream.
             let is_own = server.timeline(&status.control) < upstream_identity.timeline;
             if let Some(fork) = fork.filter(|fork| is_own && replayed > *fork) {
                 return Ok(StandbyStartOutcome::Impossible(format!(
@@ -176,8 +176,8 @@ impl PgStandbySetup<'_> {
                 )));
             }
             match replay_hold(&session, &now, (own, fork), upstream_identity).await? {
-                // Report delayed replay only after the standby's WAL receiver has exited. A standby that still has a
-                // WAL receiver is about to reconnect, or to lose its connection to the old upstream.
+                // Report delayed replay only if the standby is not streaming. If it is still streaming, it is about to
+                // reconnect or to lose its connection to the old upstream.
                 Some(hold @ WalReplayStallReason::Delayed) if now.upstream.is_none() => {
                     return Ok(StandbyStartOutcome::ReplayHeld(hold));
                 }
@@ -250,9 +250,9 @@ impl PgStandbySetup<'_> {
     /// Lets a crashed server replay its local WAL, then shuts it down cleanly. Returns the LSN at which its WAL ends,
     /// if known.
     ///
-    /// `pg_rewind` can do this itself, but fails if there is a signal file or the configuration is outside the data
-    /// directory. Starting the server as a standby of the upstream does not work either: it refuses to start if the
-    /// archive has the new timeline and its checkpoint is past the fork point.
+    /// Two simpler ways do not always work. `pg_rewind` can run crash recovery itself, but fails if there is a signal
+    /// file or the configuration is outside the data directory. And the server refuses to start as a standby of the
+    /// upstream if the archive has the new timeline and the server's last checkpoint is past the fork point.
     async fn replay_local_wal(
         &self,
         status: &LocalPgServerStatus,
@@ -269,8 +269,8 @@ impl PgStandbySetup<'_> {
         end.and_then(|end| stopped.map(|_| end))
     }
 
-    /// Clears a [torn WAL record](super::torn_record) at `fork`, the LSN at which the upstream left this server's
-    /// timeline. Does nothing unless the record at that LSN continues in the next WAL segment. Returns the server's new
+    /// Discards a [partly written WAL record](super::torn_record) at `fork`, the LSN at which the upstream left this
+    /// server's timeline. Only a record that crosses into the next WAL segment is considered. Returns the server's new
     /// status.
     async fn clear_torn_record(
         &self,
@@ -284,8 +284,8 @@ impl PgStandbySetup<'_> {
         else {
             return Ok(status);
         };
-        // Stop the standby before inspecting the record. If the record is complete, the server has replayed it, and
-        // only `pg_rewind` may discard it.
+        // Stop the standby and replay its local WAL to find out whether the record is complete. A complete record is
+        // left alone, because the server has replayed it and only `pg_rewind` may discard it.
         let status = stop_standby(server, context).await?;
         if self.replay_local_wal(&status, &self.save_local_files()?).await? == Some(fork) {
             record.zero_length().map_err(unusable)?;
@@ -319,7 +319,7 @@ pub(super) fn saved_files_directory(context: &ActionContext) -> Option<PathBuf> 
     context.run_directory().map(|run| run.join("postgresql"))
 }
 
-/// Returns the end of the upstream's WAL if this server is ahead of it on the same timeline.
+/// If this server has more WAL than its upstream on the same timeline, returns the upstream's end-of-WAL LSN.
 ///
 /// This happens when two servers are promoted independently from the same point and get the same timeline id. The
 /// server that is ahead still appears to stream, because it requests a WAL segment that both servers have.
@@ -377,7 +377,7 @@ impl HostAction for PgFollowParams {
         let server = LocalPgServer::find(&self.server, context.lookup_timeout()).await?;
         let status = server.inspect(context.lookup_timeout()).await?;
         let login = UpstreamConninfo::load(&server, &self.upstream, context).await?;
-        let target = PgStandbySetup { params: self, login, server: &server, context };
+        let target = StandbyWithUpstream { params: self, login, server: &server, context };
         // Read the standby's `application_name`, because synchronous replication identifies a standby only by that
         // name.
         let name = server.auto_conf_value("primary_conninfo").and_then(|conninfo| application_name(&conninfo));
@@ -433,7 +433,7 @@ impl HostAction for PgFollowParams {
         let server = LocalPgServer::find(&self.server, context.lookup_timeout()).await?;
         let status = server.inspect(context.lookup_timeout()).await?;
         let login = UpstreamConninfo::load(&server, &self.upstream, context).await?;
-        let target = PgStandbySetup { params: self, login, server: &server, context };
+        let target = StandbyWithUpstream { params: self, login, server: &server, context };
         if status.mode() == PgServerMode::Writable && !status.is_starting() {
             let message =
                 format!("cannot make {} a standby while it accepts writes: {}", server.name, status.describe());
@@ -486,8 +486,8 @@ impl HostAction for PgFollowParams {
             method = next_method(method);
         }
         let message = format!("PostgreSQL server {} cannot follow {}: {reason}", server.name, target.address());
-        let remedy = "If data that only this server has may be discarded, set at_worst to rewind or copy in the \
-             step, or run the rejoin runbook.";
+        let remedy = "Set \"at_worst: rewind\" or \"at_worst: copy\" in the step, or run the \"rejoin\" runbook. Do this \
+         only if data that exists only on this server may be discarded.";
         Err(Fault::new("BTN-0843", message, remedy).into())
     }
 
@@ -504,10 +504,10 @@ impl HostAction for PgFollowParams {
 mod tests {
     use super::*;
 
-    /// Regression test: `pg_rewind` refused a crashed server without checksums, and Baton then blocked that server from
-    /// starting although its data had not changed.
+    /// Regression test: `pg_rewind` refused to run on a crashed server that had no checksums. Baton then blocked that
+    /// server from starting, although its data had not changed.
     #[test]
-    fn pg_rewind_that_refuses_to_start_is_not_considered_destructive() {
+    fn data_counts_as_intact_if_pg_rewind_fails_before_writing() {
         assert!(is_data_intact(Some(1), b"pg_rewind: fatal: target server needs to use either data checksums"));
         let progress = b"pg_rewind: rewinding from last common checkpoint at 0/2000060 on timeline 1";
         assert!(is_data_intact(Some(0), progress));

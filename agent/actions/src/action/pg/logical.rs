@@ -26,8 +26,8 @@ use crate::{
 mod publisher;
 mod subscriber;
 
-/// The key under which the WAL position is reported in `positions`. It is a constant because publisher and subscriber
-/// must use the same key, and their database names may differ.
+/// The key of the WAL position in the `positions` map of a replication status. Publisher and subscriber must use the
+/// same key. The database name cannot serve as the key, because it may differ between them.
 const STREAM: &str = "wal";
 /// Maximum size of the list of replicated objects. It keeps a replication status sample below its 16 KiB limit.
 const OBJECTS_BYTES_MAX: usize = 8 * 1024;

@@ -66,11 +66,11 @@ async fn observe_promotion(location: &PgServer, context: &ActionContext) -> Resu
     })
 }
 
-/// Returns the no-data-loss proof that still has to be checked. Returns `None` if an earlier attempt has already
-/// checked it and requested the promotion.
+/// Returns `proof`, the evidence that promotion loses no commits, if it still has to be checked. Returns `None` if an
+/// earlier attempt has already checked it and requested the promotion.
 ///
-/// Checking the proof again would be wrong: the server may already be on a new timeline that the proof does not cover.
-/// Also, only a shutdown could stop the promotion at that point.
+/// A second check could fail wrongly, because the server may already be on a new timeline. It would also come too late:
+/// only a shutdown could stop the promotion at that point.
 fn proof_to_check<'a>(proof: Option<&'a Value>, status: &LocalPgServerStatus) -> Option<&'a Value> {
     proof.filter(|_| !status.is_promotion_requested())
 }
@@ -94,7 +94,7 @@ async fn promote(
     }
     if status.mode() != PgServerMode::ReadOnly && !status.is_promotion_requested() {
         let message = format!("cannot promote {}: it is not a running standby ({})", server.name, status.describe());
-        return Err(Fault::new("BTN-0837", message, "Start it with pg.start and role: standby.").into());
+        return Err(Fault::new("BTN-0837", message, "Start the server with pg.start and \"role: standby\".").into());
     }
     // Open the SQL session before requesting the promotion, because connecting takes time.
     let session = open_session(&server, &status, context).await?;
@@ -124,9 +124,8 @@ async fn promote(
         }
         reason = proof.describe();
     }
-    // Clear `synchronous_standby_names`, unless this is an undo that promotes the old primary again. Baton's record of
-    // the group still says that replication is synchronous, and an undo cannot change that record, so the setting must
-    // stay.
+    // Clear `synchronous_standby_names`, except when an undo step promotes the old primary again. In that case the
+    // setting must stay, because Baton still records the group as synchronous and an undo cannot change that.
     if !context.is_undo() && server.auto_conf_value(SYNCHRONOUS_STANDBY_NAMES).is_some_and(|names| !names.is_empty()) {
         server.write_settings(&status, &[(SYNCHRONOUS_STANDBY_NAMES, "")])?;
     }
@@ -157,8 +156,8 @@ async fn promote(
         context.output().line(format!("checkpoint after the promotion failed: {}", statement_error(&error)));
     }
     let status = server.inspect(context.lookup_timeout()).await?;
-    // Report replication slots left from the server's time as a standby, usually created by Patroni. No other step
-    // checks this server for them.
+    // Warn about replication slots that remain from when this server was a standby. They were usually created by
+    // Patroni. No other runbook step checks this server's slots.
     let slots = slots::format_slot_warnings(&server.name, &session).await;
     let timeline = server.timeline(&status.control);
     let summary = format!("promoted {} to timeline {timeline} in {took} ms{slots}", server.name);
@@ -225,7 +224,7 @@ mod tests {
     /// Regression test: a promotion took longer than its step's timeout. The retry saw the new timeline and wrongly
     /// asked the operator to accept data loss.
     #[test]
-    fn data_loss_check_is_skipped_once_promotion_was_requested() {
+    fn promotion_retry_does_not_repeat_data_loss_check() {
         let (proof, standby) = (Value::from(1), server_status(PgControlState::InRecovery, &[10], "ready", true));
         assert_eq!(proof_to_check(Some(&proof), &standby), Some(&proof));
         assert_eq!(proof_to_check(Some(&proof), &promoted(standby)), None);

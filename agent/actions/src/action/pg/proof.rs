@@ -27,7 +27,8 @@ pub(super) struct PromotionCandidate {
 }
 
 impl NoDataLossProof {
-    /// Builds the proof from the result registered by an earlier step. Fails if it proves nothing about this standby.
+    /// Builds the proof from the saved result of an earlier runbook step. Fails if that result cannot show whether this
+    /// standby has every commit.
     pub fn from_registered(registered: &Value, standby: &PromotionCandidate) -> Result<Self, Fault> {
         let reject = |reason: String| {
             let message = format!("cannot prove that this standby has all acknowledged commits: {reason}");

@@ -93,8 +93,8 @@ async fn check_takeover_blockers(
         });
     }
     let session = open_session(&server, &status, context).await?;
-    // If an earlier step supplied a no-data-loss proof, the standby need not be streaming. Skip the slow confirmation
-    // of streaming, because this runs during the outage.
+    // If an earlier step supplied evidence that no commit is lost (`proof`), the standby need not be streaming. In that
+    // case skip the slow check that it streams, because clients are waiting for the new primary.
     let replication = match ready.proof {
         Some(_) => read_standby_state(&session).await?,
         None => read_confirmed_standby_state(&session).await?,
@@ -110,8 +110,8 @@ async fn check_takeover_blockers(
     let free = disk.map_or(0, |disk| disk.free_bytes);
     let mut reasons = Vec::new();
     if replication.is_paused {
-        // The message warns against resuming blindly: if PostgreSQL paused replay itself, resuming would shut the
-        // standby down or promote it.
+        // The message advises resuming replay only if an operator paused it. If PostgreSQL paused replay itself,
+        // resuming would shut the standby down or promote it.
         reasons.push(
             "WAL replay is paused; see the PostgreSQL log for the reason. Only if an operator paused it, \
              run: SELECT pg_wal_replay_resume()"
@@ -179,10 +179,10 @@ async fn check_takeover_blockers(
     })
 }
 
-/// Whether the standby can still catch up with the old primary.
+/// Whether the standby can still get all of the old primary's WAL.
 ///
-/// A crashed primary sends no more WAL, so the standby can only replay what it has already received. The standby still
-/// counts as streaming until it has flushed all of that WAL.
+/// If the primary has crashed, the standby can only replay what it has already received. Its received LSN is final only
+/// after it stops streaming, because until then it may still be flushing WAL.
 fn can_still_catch_up(registered: &Value, proof: &NoDataLossProof, replication: &StandbyReplicationState) -> bool {
     registered["role"] != "dead" || replication.upstream.is_some() || proof.is_met(replication.received)
 }
@@ -191,7 +191,8 @@ fn can_still_catch_up(registered: &Value, proof: &NoDataLossProof, replication: 
 impl HostAction for PgReadyParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
         let found = check_takeover_blockers(self, false, context).await?;
-        // Query the replication slots only here in `observe`, because `act` runs during the outage and must be fast.
+        // Only `observe` queries the replication slots. `act` skips them, because it runs during the outage and must be
+        // fast.
         let slots = match &found.session {
             Some(session) => slots::format_slot_warnings(self.server.name(), session).await,
             None => String::new(),
@@ -211,7 +212,8 @@ impl HostAction for PgReadyParams {
         let mut found = check_takeover_blockers(self, false, context).await?;
         while found.is_catching_up && backoff.pause(context).await {
             found = match check_takeover_blockers(self, started.elapsed() >= CONFLICT_THRESHOLD, context).await {
-                // The step timed out during a check. The previous blockers are more useful than a timeout error.
+                // The step timed out during this check. Report the problems that the previous check found, which are
+                // more useful than a timeout error.
                 Err(_) if context.is_overdue() => break,
                 next => next?,
             };

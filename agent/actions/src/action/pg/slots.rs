@@ -1,6 +1,6 @@
 //! Finds unused replication slots, which retain WAL until the disk is full.
 //!
-//! After a role change, Baton drops only the slot of the former standby, which is now the upstream. Other unused slots
+//! When a primary and its standby swap roles, Baton drops only the slot that this standby was using. Other unused slots
 //! are reported to the operator, because they may belong to a backup tool that will reconnect.
 
 use baton_model::{outcome::Fault, size::ByteSize};

@@ -1,8 +1,9 @@
 //! Determines the LSN at which a standby's WAL ends. That LSN is known only once the standby has replayed all its local
 //! WAL.
 //!
-//! Most standbys accept connections only after that replay. A server that crashed between its promotion and its first
-//! checkpoint accepts them much earlier, so this module waits for the replay to finish.
+//! Being able to connect does not prove that. Most standbys accept connections only after the replay, but one that
+//! crashed between its promotion and its first checkpoint accepts them much earlier. This module therefore waits for
+//! the replay to finish.
 
 use std::time::Duration;
 
@@ -18,9 +19,8 @@ use crate::{
     host::postmaster::{LocalPgServer, LocalPgServerStatus, Lsn},
 };
 
-/// A standby is considered to have reached the end of its WAL if replay is not blocked and the replay LSN has not
-/// advanced for this long. The timeout is needed for a slow `restore_command`, during which PostgreSQL shows no wait
-/// event that marks the end.
+/// If the replay LSN does not advance for this long and replay is not blocked, the standby is assumed to have replayed
+/// all its WAL. This fallback is needed because PostgreSQL shows no wait event while a slow `restore_command` runs.
 const REPLAY_IDLE_THRESHOLD: Duration = Duration::from_secs(5);
 
 /// Returns the LSN at which the standby's WAL ends. If that is uncertain, returns `None` and writes the reason to the
@@ -75,7 +75,7 @@ fn has_replayed_all(wait_event: &str, is_streaming: bool, idle_time: Duration) -
 mod tests {
     use super::*;
 
-    /// Regression test: a replay LSN that stalled for a millisecond, waiting for the disk, was taken as the end of WAL.
+    /// Regression test: replay paused for a millisecond to wait for the disk, and this was mistaken for the end of WAL.
     /// A standby that lacked the remaining WAL could then be promoted.
     #[test]
     fn end_of_standby_wal_replay_is_detected_from_wait_event() {

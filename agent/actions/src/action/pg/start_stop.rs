@@ -34,11 +34,11 @@ use crate::{
     },
 };
 
-/// How long a walsender with pending WAL may make no progress during a shutdown before it is terminated. A hung standby
-/// would otherwise delay the shutdown by a minute. If that standby then lacks WAL, the check before promotion detects
-/// it.
+/// During a shutdown, a walsender that has WAL to send is terminated if it makes no progress for this long. A hung
+/// standby would otherwise delay the shutdown by a minute. If that standby misses WAL as a result, the check before
+/// promotion detects it.
 const WALSENDER_STALL_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a walsender that may have nothing left to send can be idle during a shutdown before it is terminated.
+/// During a shutdown, a walsender that may have nothing left to send is terminated after being idle for this long.
 const WALSENDER_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The part of a step's timeout reserved for the shutdown, so that the preceding checkpoint cannot use it up.
 const SHUTDOWN_TIME_RESERVE: Duration = Duration::from_secs(15);
@@ -60,9 +60,9 @@ impl HostAction for PgStopParams {
         let description = format!("{}: {}", server.name, status.describe());
         Ok(match status.mode() {
             PgServerMode::Writable => DryRunObservation::Differs { change: format!("stop {description}") },
-            // In a runbook step, a server that is already down must still be marked to start as a standby. When the
-            // agent fences the host outside a run, it is enough that the server is down, because the host may later be
-            // allowed to start it as primary.
+            // In a runbook step, a stopped server must also get `standby.signal`. This is not required when the agent
+            // fences the host on its own (there is no task), because the host may later be allowed to start the server
+            // as primary.
             PgServerMode::Down if context.task().is_some() && would_restart_as_primary(&status) => {
                 DryRunObservation::Differs { change: format!("mark to start as a standby: {description}") }
             }
@@ -108,17 +108,17 @@ impl HostAction for PgStopParams {
             }
         }
         let started = Instant::now();
-        // If a runbook step skips the checkpoint, kill the server once a third of the remaining time has passed. The
-        // rest of the time is needed to read the WAL. When the agent fences a server, the `stop_within` deadline
-        // applies instead.
+        // If the step has `checkpoint: false`, allow the shutdown a third of the remaining time and then kill the
+        // server. The rest of the time is needed to find the end of its WAL. This does not apply when the agent fences
+        // a server; the `stop_within` setting limits the shutdown then.
         let kill_at = (!self.checkpoint && context.task().is_some()).then(|| started + context.time_left() / 3);
         loop {
             shut_down_cleanly(&server, status, kill_at, context).await?;
             server.set_standby_signal(true)?;
             let marked = processes::now_ticks();
             status = server.inspect(context.lookup_timeout()).await?;
-            // Check that all server processes started after the standby marker was written. A server that restarted
-            // before then missed the marker, and accepts writes again.
+            // Check that any remaining server process started after `standby.signal` was written. A server that
+            // restarted before then did not see the file, and accepts writes again.
             if status.processes.iter().all(|process| process.started_ticks > marked) {
                 break;
             }
@@ -201,8 +201,8 @@ async fn shut_down_cleanly(
     let (mut backoff, mut senders) = (PollBackoff::up_to(POLL_INTERVAL_MAX), WalSenderTracker::default());
     let (mut has_checkpoint, mut is_killed) = (false, false);
     while !status.processes.is_empty() {
-        // Once the shutdown checkpoint is written, give the standbys time to receive it, because its LSN later proves
-        // that a standby has every commit.
+        // Once the shutdown checkpoint is written, delay the kill so that the standbys can receive that checkpoint. Its
+        // LSN is later used to prove that a standby has every commit.
         if status.control.state == PgControlState::Stopped && !std::mem::replace(&mut has_checkpoint, true) {
             kill_at = kill_at.map(|at| at.max(Instant::now() + WALSENDER_STALL_TIMEOUT));
         }
@@ -218,8 +218,8 @@ async fn shut_down_cleanly(
                 server.name,
                 describe_shutdown_delay(status.control.state, &status.describe())
             );
-            let remedy = "The server rejects connections meanwhile. Check the PostgreSQL log. pg.start with role: \
-             primary forces an immediate shutdown and restarts it.";
+            let remedy = "The server rejects connections while it shuts down. Check the PostgreSQL log. To force an \
+             immediate shutdown and restart the server, run pg.start with \"role: primary\".";
             return Err(Fault::new("BTN-0836", message, remedy).into());
         }
         status = server.inspect(context.lookup_timeout()).await?;
@@ -450,8 +450,8 @@ pub(super) async fn start(
         return Err(Fault::new("BTN-0837", message, start_blocker_remedy(role)).into());
     }
     let mut backoff = PollBackoff::up_to(POLL_INTERVAL_MAX);
-    // The loop below forces an immediate shutdown if the server is stuck shutting down, or if its processes have
-    // outlived the postmaster. No data is lost, because the next start replays the WAL.
+    // The loop below forces an immediate shutdown in two cases: the server is stuck shutting down, or its child
+    // processes have outlived the postmaster. No data is lost, because the next start replays the WAL.
     let (mut is_signalled, kill_at) = (false, Instant::now() + IMMEDIATE_SHUTDOWN_TIMEOUT);
     // Do not stop a server that is already becoming primary, either through crash recovery or through a promotion.
     let is_becoming_primary = |status: &LocalPgServerStatus| {
@@ -514,12 +514,13 @@ fn start_blocker(role: PgRole, status: &LocalPgServerStatus) -> Option<&'static 
     }
 }
 
-/// Returns the advice for a start that [`start_blocker`] refused. The advice for the primary role does not blame the
-/// runbook, because a host reboot also turns a primary into a standby.
+/// Returns the advice to show when [`start_blocker`] refuses a start. If a server cannot start as primary, the runbook
+/// is not necessarily wrong: a host reboot also turns a primary into a standby.
 fn start_blocker_remedy(role: PgRole) -> &'static str {
     match role {
         PgRole::Primary => {
-            "If this host still holds the primary role, run \"baton abort RUN\", then run the start runbook."
+            "If this host is still meant to be the primary, run \"baton abort RUN\", then run the \"start\" \
+             runbook."
         }
         PgRole::Standby => "Correct the runbook, or stop the server first.",
     }
@@ -539,7 +540,7 @@ mod tests {
     use crate::host::postmaster::tests::server_status;
 
     #[test]
-    fn start_never_turns_standby_into_primary() {
+    fn start_refuses_to_change_role_of_standby_or_running_primary() {
         type StartBlockerCase<'a> = (PgControlState, &'a [i32], &'a str, Option<&'a str>, Option<&'a str>);
         let cases: [StartBlockerCase<'_>; 7] = [
             (PgControlState::Stopped, &[], "", None, None),
@@ -565,7 +566,7 @@ mod tests {
     /// Regression test: a failover found the primary down in the middle of a restart. The primary came back and
     /// accepted writes, and the standby was promoted without those writes.
     #[test]
-    fn stopped_server_may_restart_as_primary_until_marked_standby() {
+    fn stopped_primary_restarts_as_primary_unless_standby_signal_exists() {
         let cases: [(PgControlState, &[i32], bool, bool); 6] = [
             (PgControlState::Stopped, &[], false, true),
             (PgControlState::Stopped, &[], true, false),
@@ -666,8 +667,8 @@ mod tests {
         assert_eq!(ended(0, PgControlState::InProduction), "");
         assert_eq!(ended(100, PgControlState::Stopping), "");
         assert_eq!(ended(30_000, PgControlState::Stopping), "", "there is nothing to send");
-        // The walsenders are not terminated right after the shutdown checkpoint either, because sending it takes a
-        // moment.
+        // Just after the shutdown checkpoint is written, the walsenders must not be terminated yet. They need a moment
+        // to send it.
         assert_eq!(ended(30_900, PgControlState::Stopped), "");
         assert_eq!(ended(31_000, PgControlState::Stopped), "23");
     }

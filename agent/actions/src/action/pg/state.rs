@@ -28,10 +28,11 @@ pub(super) struct StandbyReplicationState {
     pub replayed: Lsn,
     /// The upstream server's `HOST:PORT`, or `None` if the standby is not streaming.
     pub upstream: Option<String>,
-    /// The pid of the WAL receiver. A changed pid reveals a failed receiver, which may have briefly reported
-    /// "streaming" before it was replaced.
+    /// The pid of the WAL receiver. If it changes between two reads, the receiver failed and was restarted, even if
+    /// both reads show "streaming".
     pub receiver_pid: Option<i32>,
-    /// The timeline being received. A diverged standby repeatedly receives its own old timeline up to the fork point.
+    /// The timeline of the WAL being received. A diverged standby stays on its old timeline, and keeps receiving the
+    /// WAL up to the fork point again.
     pub timeline: Option<i32>,
     /// The upstream's end-of-WAL LSN as last reported to the current walreceiver. `None` until its first message.
     pub upstream_wal_end: Option<Lsn>,
@@ -40,15 +41,15 @@ pub(super) struct StandbyReplicationState {
     pub delay_ms: i64,
 }
 
-/// How long after login an upstream server may still reject a standby. The value allows three round trips on a slow
-/// link.
+/// How long after a standby logs in its upstream server may still reject the replication request. The value allows
+/// three round trips on a slow link.
 const UPSTREAM_REJECTION_WINDOW: Duration = Duration::from_millis(500);
 
 /// Queries a standby's replication state. It reads `pg_stat_wal_receiver` only once, because the walreceiver may exit
 /// between two reads.
 ///
-/// Note that a new walreceiver sets both last-message times to its start time, and inherits `latest_end_lsn` from its
-/// predecessor.
+/// A new walreceiver inherits `latest_end_lsn` from the previous one, and its two `last_msg_*` times are equal until it
+/// gets a message. The query therefore ignores `latest_end_lsn` while those times are equal.
 const STANDBY_STATE_QUERY: &str =
     "SELECT coalesce(pg_last_wal_receive_lsn(), '0/0')::text, replayed::text, pg_is_wal_replay_paused(),
     (SELECT setting::int8 FROM pg_settings WHERE name = 'recovery_min_apply_delay'),
@@ -74,8 +75,8 @@ pub(super) async fn read_standby_state(session: &PgSession) -> Result<StandbyRep
 
 /// Reads the standby's state, and sets `upstream` only if the upstream has accepted the standby.
 ///
-/// A standby that is rejected or has diverged briefly reports "streaming" on each attempt. At first, that looks the
-/// same as streaming from an idle upstream, so this function waits for the outcome.
+/// A rejected or diverged standby briefly reports "streaming" on each connection attempt, just like a healthy standby
+/// of an idle upstream. This function waits briefly to tell the two apart.
 pub(super) async fn read_confirmed_standby_state(session: &PgSession) -> Result<StandbyReplicationState, Fault> {
     let mut replication = read_standby_state(session).await?;
     let (receiver, started, mut backoff) =
@@ -157,7 +158,8 @@ const SLOTS_QUERY: &str = "SELECT slot_name::text, active, coalesce(wal_status, 
     slot_type = 'logical'
     FROM pg_replication_slots ORDER BY 1";
 
-/// Returns the data to register, a human-readable summary, and warnings about unused and logical slots.
+/// Returns the server's state as JSON, a human-readable summary, and warnings about unused and logical replication
+/// slots.
 async fn collect_state(
     server: &LocalPgServer,
     snapshot: &LocalPgServerStatus,
@@ -257,7 +259,7 @@ impl HostAction for PgStateParams {
         if holds {
             return Ok(ActionEffect { summary, data, changed: Some(false) });
         }
-        let remedy = "Bring the server into the expected state or correct the step's expect, then retry the step.";
+        let remedy = "Bring the server into the expected state or correct the step's \"expect\" expression, then retry the step.";
         Err(Fault::new("BTN-0834", summary, remedy).into())
     }
 

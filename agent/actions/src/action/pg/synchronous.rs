@@ -1,6 +1,8 @@
 //! `pg.synchronous`: enables synchronous replication, so that a standby can take over even if the old primary is lost
-//! for good. The result is a [`Proof`](super::Proof), so the action finishes only when all named standbys are
-//! synchronous and have all earlier WAL.
+//! for good.
+//!
+//! A later promotion treats this action's result as proof that the named standbys have every commit. The action
+//! therefore finishes only when all of them are synchronous and have all earlier WAL.
 
 use async_trait::async_trait;
 use baton_model::{
@@ -128,8 +130,8 @@ async fn wait_until_synchronous(names: &[String], session: &PgSession, context: 
 /// Builds the task result that serves as proof that this primary replicates synchronously. The proof names the host,
 /// because it no longer applies once another host is primary.
 ///
-/// Call this function only after the setting is in effect. The proof records the current time as `taken_ms`, and only
-/// replication status samples taken later can invalidate it.
+/// Call this function only after the setting is in effect. The proof stores the current time in `taken_ms`. Only a
+/// replication status read after that time can invalidate the proof.
 fn build_proof(
     server: &LocalPgServer,
     status: &LocalPgServerStatus,
@@ -147,8 +149,8 @@ fn build_proof(
 #[async_trait]
 impl HostAction for PgSynchronousParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
-        // A context without a task means a dry run. The dry run of a switchover runs this step on the future primary,
-        // which is still a standby.
+        // There is no task in a dry run. During the dry run of a switchover, this step runs on the future primary while
+        // that server is still a standby.
         if context.task().is_none() {
             let server = LocalPgServer::find(&self.server, context.lookup_timeout()).await?;
             if server.inspect(context.lookup_timeout()).await?.mode() == PgServerMode::ReadOnly {
@@ -215,8 +217,9 @@ impl HostAction for PgSynchronousParams {
             let message =
                 format!("{} is not streaming to {}; connected standbys: {connected}", server.name, absent.join(", "));
             let remedy = format!(
-                "Commits would hang. Start a stopped standby and retry the step. If one is listed under another name, \
-                 abort this run and rename it: {RENAME_STANDBY}"
+                "Commits would hang without these standbys. If a standby is stopped, start it and retry the \
+                 step. If it is connected under another name, abort this run and rename it: \
+                 {RENAME_STANDBY}"
             );
             return Err(Fault::new("BTN-0841", message, remedy).into());
         }

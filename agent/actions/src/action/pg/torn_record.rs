@@ -1,9 +1,12 @@
-//! Handles a torn record at the end of a standby's WAL, which keeps it from following the next timeline.
+//! Handles a partly written (torn) record at the end of a standby's WAL. Such a record keeps the standby from following
+//! the next timeline.
 //!
-//! A primary with a full disk crashes when it needs a new segment, so its last record is usually incomplete. The
-//! promoted server overwrites that record. Any other server that has the first half requests the *next* segment from
-//! the new primary, reports streaming, and PANICs when the segment arrives. `pg_rewind` finds nothing to rewind.
-//! Zeroing the record's length makes the WAL end before it, so the server can follow.
+//! A primary with a full disk crashes when it needs a new WAL segment, so its last record is usually incomplete. The
+//! promoted server overwrites that record. Other servers that have the start of the record request the *next* segment
+//! from the new primary. They report streaming, and PANIC when that segment arrives. `pg_rewind` does not help, because
+//! it finds nothing to rewind.
+//!
+//! The fix is to set the record's length to zero, so that the WAL ends before it.
 
 use std::{
     fs::{self, File},

@@ -12,8 +12,8 @@ use crate::{
     host::postmaster::{LocalPgServer, LocalPgServerStatus, Lsn, PgControlData},
 };
 
-/// Timeout for scanning the WAL with `pg_waldump`. If the scan takes longer, replaying that WAL will take minutes
-/// anyway.
+/// Timeout for scanning the WAL with `pg_waldump`. A longer timeout would gain little, because that much WAL takes
+/// minutes to replay anyway.
 const WALDUMP_TIMEOUT: Duration = Duration::from_secs(20);
 /// The error with which `pg_waldump` normally exits when it reaches the end of the WAL.
 const INVALID_RECORD_LENGTH: &str = "invalid record length at ";
@@ -85,11 +85,11 @@ fn is_segment(name: &str) -> bool {
     name.len() == 24 && name.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// Returns the range of WAL segments for `pg_waldump` to scan: the one with the last checkpoint, and the last one of
-/// that timeline.
+/// Returns the first and last WAL segment for `pg_waldump` to scan. The first contains the latest checkpoint, and the
+/// last is the newest segment on the same timeline.
 ///
-/// Without a range, `pg_waldump` reads the segment size from an arbitrary file and fails if that file is unused. It
-/// also waits five seconds for a segment after the last one.
+/// Without this range, `pg_waldump` reads the segment size from an arbitrary file and fails if that file is unused. It
+/// also waits five seconds for another segment to appear.
 fn segment_range(files: &[String], length: u64, control: &PgControlData) -> Option<[String; 2]> {
     let segments_per_xlog_id = (1_u64 << 32).checked_div(length).filter(|number| *number > 0)?;
     let number = control.checkpoint.0 / length;

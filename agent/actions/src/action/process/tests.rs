@@ -31,7 +31,7 @@ impl ProcessFixture {
         let child = Command::new(path).spawn().unwrap();
         let pid = child.id() as i32;
         self.children.push(child);
-        // The script is ready once bash has replaced the forked process and has set its traps.
+        // Wait for the script's ready file, which shows that bash is running the script and has set its signal traps.
         wait_for(|| ready_file(path).exists());
         pid
     }

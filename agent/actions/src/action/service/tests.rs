@@ -124,7 +124,7 @@ while :; do sleep 0.05; done";
 }
 
 #[tokio::test]
-async fn unstoppable_service_keeps_running_after_abort() {
+async fn undo_of_failed_stop_leaves_service_running() {
     let service = SysvServiceFixture::long_running();
     let context = service.0.context("1", LONG);
     service.action("service.start", json!({})).act(&context).await.unwrap();
@@ -137,7 +137,8 @@ async fn unstoppable_service_keeps_running_after_abort() {
     assert!(matches!(of("service.start").observe(&undo_context).await.unwrap(), DryRunObservation::InPlace { .. }));
 }
 
-/// A detector that returns a preset answer when asked for a service process that runs outside its service manager.
+/// A fake `StrayProcessDetector` with a preset result. The real one finds service processes that were started outside
+/// the service manager.
 #[derive(Debug)]
 struct FakeStrayProcessDetector(Mutex<Option<&'static str>>);
 
@@ -291,7 +292,7 @@ async fn service_start_waits_for_listed_dependent_services() {
 }
 
 #[tokio::test]
-async fn service_running_check_awaits_readiness_only_if_timeout_is_set() {
+async fn service_check_waits_for_readiness_only_if_timeout_is_set() {
     let service = SysvServiceFixture::long_running();
     let context = service.0.context("1", LONG);
     let probe = json!({ "command": { "argv": ["/usr/bin/test", "-e", service.0.path("ready")] } });

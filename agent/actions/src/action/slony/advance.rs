@@ -1,9 +1,11 @@
 //! Advances sequences past the values that the old Slony origin issued but never replicated. Those values are then not
 //! reused, and rows recovered from the old origin keep their keys.
 //!
-//! Each target value is first committed to the table `baton.sequence_advance`. Every sequence below its target is then
-//! set to the target, so a retry does not advance it further. The recorded targets are valid for one Slony installation
-//! only. They are deleted by `slony.init`, by `slony.join`, and when the schema of a later installation is dropped.
+//! The action first commits each sequence's target value to the table `baton.sequence_advance`. It then raises each
+//! sequence to its target, so a retry does not advance it further.
+//!
+//! The targets are valid only for the current Slony schema. They are deleted by `slony.init`, by `slony.join`, and when
+//! a later Slony schema is dropped.
 
 use std::collections::BTreeMap;
 
@@ -50,8 +52,10 @@ async fn read_recorded_targets(
     Ok(if targets.is_empty() { None } else { Some(targets) })
 }
 
-/// Deletes the recorded sequence targets, except those of the Slony schema with the OID `keep_of`. If none remain, also
-/// drops their table and the empty `baton` schema, so that no unreplicated table is left.
+/// Deletes the recorded sequence targets. `keep_of` is the OID of a Slony schema whose targets are kept.
+///
+/// If no targets remain, also drops their table, so that the database has no unreplicated table. The `baton` schema is
+/// then dropped too if it is empty.
 pub(super) async fn delete_recorded_targets(session: &PgSession, keep_of: Option<i64>) -> Result<(), Fault> {
     if !has_relation(session, "baton", "sequence_advance").await? {
         return Ok(());
@@ -175,7 +179,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sequence_advance_follows_increment_direction_within_limits() {
+    fn sequence_advances_in_direction_of_increment_up_to_its_limit() {
         let at = |last, increment| PgSequenceState { name: "s".into(), last, increment, min: -100, max: 60_000 };
         assert_eq!(advance_target(&at(50_000, 1), 1_000), (51_000, false));
         assert_eq!(advance_target(&at(50_000, 5), 20_000), (60_000, true));

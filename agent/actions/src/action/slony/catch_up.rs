@@ -1,6 +1,8 @@
-//! Checks that the subscriber has applied all of the origin's changes, by comparing the origin's `sl_log` tables with
-//! the subscriber's applied snapshot. `sl_status` cannot show this: its confirmations lag, and on the subscriber it
-//! describes the opposite direction.
+//! Checks that the Slony subscriber has applied all of the origin's changes. It compares the origin's `sl_log` tables
+//! with the transaction snapshot that the subscriber applied last.
+//!
+//! The `sl_status` view is not used. On the origin it lags behind, and on the subscriber it describes events sent in
+//! the opposite direction.
 
 use std::time::Duration;
 

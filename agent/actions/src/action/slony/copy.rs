@@ -61,8 +61,8 @@ enum RelationFingerprint {
 }
 
 impl RelationFingerprint {
-    /// Whether `other` already has this relation's contents. Tables must match exactly. A sequence in `other` may be
-    /// further ahead, because that cannot cause duplicate values.
+    /// Whether `other`, the fingerprint in the target database, shows that this relation needs no copying. Tables must
+    /// match exactly. A sequence may be further ahead in the target, because that cannot cause duplicate values.
     fn is_covered_by(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Sequence { last, is_rising: true }, Self::Sequence { last: other, .. }) => other >= last,
@@ -289,8 +289,7 @@ pub(super) async fn run_pg_tool(
 ) -> Result<(), ActionFailure> {
     let arguments = arguments.iter().map(|argument| (*argument).to_owned());
     let mut program = ProgramSpec::new(std::iter::once(program_path(name)?).chain(arguments));
-    // Set a lock timeout. If the tool waited for a table that a writer holds, every query queued behind its lock
-    // request would block too.
+    // Set a lock timeout. While the program waits for a table lock, all later queries on that table are blocked too.
     if node.open(context).await?.supports_lock_timeout() {
         program.environment.push(("PGOPTIONS".to_owned(), Secret::new("-c lock_timeout=10000".to_owned())));
     }

@@ -1,4 +1,5 @@
-//! Finds the tables and sequences of a database that are not in its Slony replication set, and the reverse.
+//! Compares a database with its Slony replication set. Finds tables and sequences that are missing from the set, and
+//! set members that are missing from the database.
 //!
 //! Slony does not replicate DDL. A table created by an application upgrade is therefore in no replication set, and
 //! Slony does not report that.

@@ -1,8 +1,8 @@
 //! Finds and stops this host's slon processes (Slony's replication daemons).
 //!
-//! They are found in the process table, because a second start of slon removes its pid file. Each slon consists of a
-//! watchdog and a worker with the same name, and the worker ignores every signal except SIGKILL. A process is signalled
-//! only if its pid has not been reused.
+//! The pid file is not used, because starting slon a second time removes it. The process table is searched instead.
+//! Each slon consists of two processes with the same name: a watchdog, and a worker that ignores every signal except
+//! SIGKILL. A process is signalled only if its pid has not been reused.
 
 use std::{collections::BTreeMap, fs, path::PathBuf, time::Duration};
 
@@ -80,8 +80,8 @@ impl ProcessSnapshot {
         Some(PathBuf::from(&self.directory).join(self.arguments.get(at + 1)?))
     }
 
-    /// Whether this slon process replicates the given database. A connection string without a host refers to a local
-    /// server and counts as a match for `host`. Returns `None` if the process's connection string is unknown.
+    /// Whether this slon process replicates the given database. If its connection string names no host, it uses a local
+    /// server, which is assumed to be `host`. Returns `None` if the connection string is unknown.
     pub fn serves(&self, host: &str, port: u16, database: &str) -> Option<bool> {
         let conninfo = self.conninfo()?;
         let field = |key: &str| conninfo.get(key).map(String::as_str);
@@ -161,11 +161,11 @@ impl ProcessSnapshot {
     }
 }
 
-/// Terminates the matching processes, including ones that start meanwhile, until none has appeared for `settle`.
-/// Returns all terminated processes.
+/// Terminates the matching processes, and any new ones that appear. Finishes once no matching process has existed for
+/// the `settle` time. Returns all terminated processes.
 ///
-/// SIGTERM is sent only to processes whose parent does not match, because slon workers ignore it. Processes still
-/// running after `grace` get SIGKILL.
+/// Children of a matching process get no SIGTERM, because slon workers ignore it. Processes still running after `grace`
+/// get SIGKILL.
 pub(super) async fn terminate_matching(
     filter: &ProcessFilter<'_>,
     grace: Duration,
@@ -209,7 +209,7 @@ pub(super) async fn terminate_matching(
             return Err(Fault::new(
                 "BTN-0751",
                 format!("processes did not exit in time: {}", remaining.join(", ")),
-                "If another process restarts them, list it under watchdogs.",
+                "If another program restarts them, add it to the step's \"watchdogs\" list.",
             ));
         }
     }

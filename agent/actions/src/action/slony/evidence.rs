@@ -124,7 +124,8 @@ async fn sequences(session: &PgSession, node: &SlonyNode) -> Result<Value, Fault
     Ok(sequences.into_iter().map(|item| (item.name, json!(item.last))).collect::<Map<_, _>>().into())
 }
 
-/// Finds one database's entry in the result of `slony.evidence` or `slony.lost_rows`, which may be grouped by host.
+/// Finds one database's entry in the result of `slony.evidence` or `slony.lost_rows`. The result is keyed either by
+/// database, or by host and then by database.
 pub(super) fn find_database_entry<'a>(evidence: &'a Value, database: &str) -> Option<&'a Value> {
     let all = evidence.as_object()?;
     if let Some(entry) = all.get(database).filter(|entry| entry.is_object()) {
@@ -141,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn database_lookup_returns_none_when_several_hosts_have_entries() {
+    fn evidence_lookup_returns_none_when_several_hosts_report_same_database() {
         let data = json!({ "fdb": { "schema": true } });
         assert!(find_database_entry(&data, "fdb").is_some());
         assert!(find_database_entry(&data, "edb").is_none());

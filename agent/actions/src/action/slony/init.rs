@@ -1,9 +1,11 @@
 //! `slony.init`: creates a new Slony cluster with the new origin as node 1, and a replication set of all tables and
-//! sequences. It automates the vendor's manual step "reinitialize slony".
+//! sequences. It automates the manual step "reinitialize slony" from the Horizon DaaS manual.
 //!
 //! The two servers swap node ids on purpose. A leftover slon daemon of the old origin then fails with "wrong database"
-//! instead of silently consuming the new origin's events. An existing Slony schema is dropped only if an interrupted
-//! `slony.init` left it, because any other schema may still hold needed information.
+//! instead of silently consuming the new origin's events.
+//!
+//! An existing Slony schema is dropped only if it is left over from an interrupted `slony.init`. Any other schema may
+//! still hold information that is needed.
 
 use std::time::Duration;
 
@@ -92,7 +94,7 @@ impl SlonyInitProgress {
             return Ok(Self::Interrupted);
         }
         let message = format!(
-            "{node} already has a Slony schema that this step did not create: {}, node {}, {} tables",
+            "{node} already has a Slony schema that this step did not create (role {}, node id {}, {} tables)",
             view.role().as_str(),
             view.local_id,
             view.set().map_or(0, |set| set.tables)

@@ -38,8 +38,8 @@ pub(super) enum SlonyJoinPlan {
     Store { id: i64, forgotten: Option<i64>, leftover: bool },
 }
 
-/// Whether the Slony connection paths in both directions are correct. Each path is read from the node that connects
-/// through it, because the other node learns of the path only once the slon daemons run.
+/// Whether both nodes have the correct connection string for each other in `sl_path`. Each path is checked on the node
+/// that uses it, because the other node learns of it only once the slon daemons run.
 fn has_correct_paths(origin: (&SlonyNode, &SlonyNodeStatus), other: (&SlonyNode, &SlonyNodeStatus)) -> bool {
     let has_path = |server: (&SlonyNode, &SlonyNodeStatus), client: &SlonyNodeStatus| {
         let ids = (server.1.local_id, client.local_id);
@@ -68,7 +68,7 @@ pub(super) async fn plan_join(
             .find(|id| *id != view.local_id && (Some(*id) == taken || !view.nodes.contains_key(id)))
             .expect("an unused node id exists")
     };
-    // Look up the node's id by its Slony comment, which holds the appliance's name.
+    // Look up the node's id by its Slony node comment, which holds the server's name.
     let known_id =
         view.nodes.iter().find(|(id, comment)| **id != view.local_id && **comment == other.name).map(|(id, _)| *id);
     match other_view {
@@ -138,8 +138,8 @@ pub(super) async fn join(origin: &SlonyNode, other: &SlonyNode, context: &Action
                 drop_leftover(&session, other, context).await?;
             }
             advance::delete_recorded_targets(&session, None).await?;
-            // Create the canary table only if it is in the replication set. In a set that Baton did not create, it
-            // would be reported as an unreplicated table.
+            // Create Baton's table for test rows only if the replication set includes it. A set that Baton did not
+            // create does not, and the table would then be reported as unreplicated.
             if read_set_members(&origin_session, origin, true).await?.iter().any(|table| table == canary::TABLE) {
                 canary::create(&session).await?;
             }

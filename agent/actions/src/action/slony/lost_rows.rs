@@ -1,9 +1,11 @@
 //! `slony.lost_rows`: lists all changes on the old Slony origin that the new origin never received, whether they were
-//! made before or after the crash. The list is built from the old origin's Slony log and the last applied SYNC that
-//! `slony.evidence` recorded. Rows that the Slony log does not cover are read from their tables.
+//! made before or after the crash.
 //!
-//! This read-only action must run before anything is dropped on the old origin. The slon daemons of that node must be
-//! stopped, because a slon may trim the log, or apply a DROP NODE and delete it.
+//! It reads the old origin's Slony log, starting after the last SYNC that the new origin applied. `slony.evidence`
+//! recorded that SYNC earlier. Rows that the Slony log does not cover are read from their tables.
+//!
+//! This read-only action must run before anything is dropped on the old origin. That node's slon daemons must be
+//! stopped, because a slon may trim the log, or delete it by applying a DROP NODE.
 
 use async_trait::async_trait;
 use baton_model::{
@@ -37,8 +39,8 @@ use lists::LostRowsWriter;
 use unlogged::RowsOutsideSlonyLog;
 
 /// The advice shown in an error when lost rows cannot be listed because there is no usable Slony log.
-const NO_LOG_REMEDY: &str = "To continue without a list of lost rows, skip this step: slony.subscribe saves a dump before it \
-     overwrites the data.";
+const NO_LOG_REMEDY: &str = "To continue without a list of lost rows, skip this step. The slony.subscribe step saves a dump before it \
+ overwrites the data.";
 
 /// The last SYNC that the new origin applied, as recorded by `slony.evidence`.
 struct LastAppliedSync {
@@ -63,11 +65,11 @@ fn parse_last_applied_sync(evidence: &Value, node: &SlonyNode) -> Result<LastApp
         (Some(origin), Some(seqno), Some(snapshot)) => {
             Ok(LastAppliedSync { origin, seqno, snapshot: snapshot.to_owned() })
         }
-        _ => Err(missing(entry["why"].as_str().unwrap_or("the evidence has no snapshot").to_owned())),
+        _ => Err(missing(entry["why"].as_str().unwrap_or("the slony.evidence result has no snapshot").to_owned())),
     }
 }
 
-/// Checks that the result of `slony.evidence` refers to this node's Slony log.
+/// Checks that the last applied SYNC, as recorded by `slony.evidence`, belongs to this node's Slony log.
 async fn check_evidence_matches(
     last_sync: &LastAppliedSync,
     node: &SlonyNode,
@@ -78,7 +80,9 @@ async fn check_evidence_matches(
         Fault::new(
             "BTN-0781",
             format!("cannot list the lost rows of {node}: {reason}"),
-            format!("The evidence does not match this Slony log. Nothing was changed. {NO_LOG_REMEDY}"),
+            format!(
+                "The slony.evidence result does not match this node's Slony log. Nothing was changed. {NO_LOG_REMEDY}"
+            ),
         )
     };
     if view.local_id != last_sync.origin {
@@ -120,8 +124,8 @@ async fn check_slon_stopped(node: &SlonyNode, view: &SlonyNodeStatus, context: &
 /// Where a database's list of lost rows comes from.
 enum LostRowsSource {
     Log(Box<(PgSession, SlonyNodeStatus)>),
-    /// The list of lost rows comes from the archive of an earlier attempt, because the Slony log has since been
-    /// dropped. If the database has a newer Slony schema, that schema holds no lost rows.
+    /// The Slony log has been dropped, so the list that an earlier attempt saved is used. Any newer Slony schema in the
+    /// database holds no lost rows.
     Archived(Box<(LostRowsArchive, ArchivedLostRows, PgSession, Option<SlonyNodeStatus>)>),
 }
 
@@ -130,8 +134,8 @@ fn archive_fault(node: &SlonyNode, error: &std::io::Error) -> Fault {
     Fault::new("BTN-0784", message, "Free up disk space, then retry.")
 }
 
-/// Finds the list of lost rows that an earlier attempt archived for the same `slony.evidence` result, if the Slony log
-/// no longer exists.
+/// If the Slony log has been dropped, returns the list of lost rows that an earlier attempt saved for the same
+/// `last_sync`.
 fn find_archived_list(
     node: &SlonyNode,
     last_sync: &LastAppliedSync,
@@ -252,8 +256,8 @@ async fn list_from_log(
     Ok((entry, text))
 }
 
-/// Returns the archived list of lost rows, plus the rows written since it was made. A database without its Slony schema
-/// accepts writes but does not log them.
+/// Returns the archived list of lost rows, plus any rows written since the list was made. Those rows are read from the
+/// tables, because a database without a Slony schema still accepts writes but does not log them.
 async fn list_from_archive(
     node: &SlonyNode,
     session: &PgSession,
@@ -281,8 +285,8 @@ async fn list_from_archive(
         entry["unlogged"][table] = json!(count + entry["unlogged"][table].as_u64().unwrap_or(0));
     }
     if let Some(view) = view {
-        // Record the current schema's OID, which tells `slony.drop` that this schema was checked too and holds no lost
-        // rows.
+        // Record the OID of the database's current Slony schema. `slony.drop` takes this as confirmation that the
+        // schema was checked for lost rows and may be dropped.
         entry["schema_oid"] = json!(view.schema_oid);
     }
     let text = format!(

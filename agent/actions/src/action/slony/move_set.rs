@@ -1,7 +1,7 @@
 //! `slony.move_set`: planned switchover of the Slony replication set to a new origin, without data loss.
 //!
-//! Writes are blocked briefly, and then for a moment no node is the origin. All databases are locked before the first
-//! set is moved. If the task fails or is cancelled between LOCK SET and MOVE SET, a separate session runs UNLOCK SET to
+//! LOCK SET first blocks writes in all databases. MOVE SET then moves each database's set, and for a moment no node is
+//! the origin. If the task fails or is cancelled between these two commands, a separate session runs UNLOCK SET to
 //! restore the original state. A retry reads the state of both nodes and resumes the move.
 
 use std::time::Duration;
@@ -56,13 +56,13 @@ const UNREACHABLE: &str = "BTN-0710";
 enum SlonyMoveSetStage {
     /// The replication set is still on the old origin. An interrupted attempt may have left it locked.
     OnOldOrigin { locked: bool },
-    /// One node has sent MOVE SET and the other's slon has not applied it yet, so no node is the origin. The pending
-    /// move may be in the opposite direction to the requested one.
+    /// No node is the origin: one node has sent MOVE SET, but the other node's slon daemon has not applied it yet. The
+    /// pending move may be in either direction.
     NoOrigin,
     /// The replication set is on the new origin, but the old origin's subscription to it is not active yet.
     AwaitingSubscription,
-    /// The replication set is on the new origin. It may still be locked by an interrupted attempt to move it to the
-    /// other node.
+    /// The replication set is on the new origin. `locked` is true if an interrupted move away from that node left the
+    /// set locked.
     OnNewOrigin { locked: bool },
     /// The replication set is on the new origin, and the old origin cannot be reached.
     OldOriginUnreachable { locked: bool },
@@ -138,8 +138,8 @@ impl ReplicationSetMove {
         Ok((stage, old.expect("a stage needs both views"), new.expect("a stage needs both views")))
     }
 
-    /// Reads how far the move has progressed. If the old origin is unreachable but the new node reports being the
-    /// origin, the move counts as complete, because Slony removes the origin role from the old node first.
+    /// Reads how far the move has progressed. If the new node reports being the origin, the move counts as complete
+    /// even if the old origin is unreachable. This is safe because Slony takes the origin role from the old node first.
     async fn stage(&self, context: &ActionContext) -> Result<SlonyMoveSetStage, Fault> {
         let fault = match self.read_both_nodes(context).await {
             Err(fault) if fault.code == UNREACHABLE => fault,
@@ -386,8 +386,8 @@ impl HostAction for SlonyMoveSetParams {
         let moves = build_moves(self, context).await?;
         // Run every possible check before taking the first lock.
         let stages = read_stages(&moves, context).await?;
-        // Unlock replication sets that are already on the target node but still locked. This is how an abort undoes a
-        // move in the other direction that was interrupted after LOCK SET.
+        // Unlock replication sets that are already on the target node but still locked. This happens when a move was
+        // interrupted after LOCK SET, and this task undoes it by moving the set back.
         let still_locked = moves.iter().zip(&stages).filter(|(_, stage)| stage.is_left_locked());
         first_error(join_all(still_locked.map(|(set_move, _)| unlock(&set_move.new, context))).await)?;
         if stages.iter().all(|stage| stage.is_moved()) {

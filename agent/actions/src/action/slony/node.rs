@@ -1,8 +1,8 @@
-//! A Slony node (one database on one appliance), and how the agent and slon connect to it.
+//! A Slony node (one database on one server), and how the agent and slon connect to it.
 //!
-//! Names from a task's parameters reach SQL statements and slonik scripts only through `SlonyNode`, so they are
-//! validated when it is created. A connection string never contains a password, because Slony stores it in clear text
-//! in `sl_path`.
+//! Names are validated when a `SlonyNode` is created, because they end up in SQL statements and slonik scripts. Names
+//! from a task's parameters must not get there in any other way. A connection string never contains a password, because
+//! Slony stores it in clear text in `sl_path`.
 
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ impl SlonyClusterName {
         }
         let message =
             format!("{name:?} is not a valid Slony cluster name: use lower-case letters, digits and underscores");
-        Err(Fault::new("BTN-0730", message, "Correct the step's cluster parameter."))
+        Err(Fault::new("BTN-0730", message, "Correct the step's \"cluster\" parameter."))
     }
     pub fn name(&self) -> &str {
         &self.0
@@ -45,10 +45,10 @@ impl SlonyClusterName {
     }
 }
 
-/// A Slony node: one PostgreSQL database on one server (a vendor appliance), and the parameters for connecting to it.
+/// A Slony node: one PostgreSQL database on one server, and the parameters for connecting to it.
 #[derive(Debug, Clone)]
 pub(super) struct SlonyNode {
-    /// The appliance's name.
+    /// The name of the server that hosts the database.
     pub name: String,
     pub database: String,
     pub cluster: SlonyClusterName,
@@ -106,7 +106,7 @@ impl SlonyNode {
             return Err(Fault::new(
                 "BTN-0730",
                 "the list of databases is empty, but a Slony action needs at least one database",
-                "Correct the step's databases.",
+                "Correct the step's \"databases\" parameter.",
             ));
         }
         Ok(nodes)
@@ -127,7 +127,7 @@ impl SlonyNode {
         format!("host={host} port={port} dbname={database} user={user} connect_timeout={}", connect_timeout.as_secs())
     }
 
-    /// Formats the database and appliance names for messages, for example `fdb on A`.
+    /// Formats the database and server names for messages, for example `fdb on A`.
     pub fn label(&self) -> String {
         format!("{} on {}", self.database, self.name)
     }

@@ -1,5 +1,7 @@
-//! `slony.drop`: removes the Slony schema from each database. If the step has an `evidence` parameter, the schema is
-//! dropped only if that saved replication state was taken from this exact schema.
+//! `slony.drop`: removes the Slony schema from each database.
+//!
+//! The optional `evidence` parameter is the replication state that an earlier step saved. If it is given, a schema is
+//! dropped only if that state was read from this exact schema.
 //!
 //! Each schema is dropped in one transaction with a lock timeout. On timeout, the error names the blocking sessions. An
 //! application's session is terminated only if the operator has opted in.
@@ -66,8 +68,8 @@ fn drop_blocker(node: &SlonyNode, view: &SlonyNodeStatus, evidence: &NullableAct
     if entry["schema_oid"].as_i64() != Some(view.schema_oid) || entry["server"].as_str() != Some(&node.name) {
         let source_server = entry["server"].as_str().unwrap_or("an unknown server");
         let message = format!(
-            "refusing to drop the Slony schema on {node}: the evidence for {} is for another schema (taken \
-             from {source_server})",
+            "refusing to drop the Slony schema on {node}: the slony.evidence result for database {} is for \
+             another schema (taken from {source_server})",
             node.database
         );
         return Some(Fault::new("BTN-0748", message, remedy));
@@ -196,7 +198,8 @@ impl SlonySchemaDropper for SlonyDropParams {
                 "cannot drop the Slony schema on {node}: lock timeout after {}; blocked by {holders}",
                 self.lock_timeout
             );
-            let remedy = "Wait for that session to finish, or set end_blockers to terminate it, then retry.";
+            let remedy = "Wait for the blocking session to finish, or set the step's \"end_blockers\" parameter to \
+             terminate it, then retry.";
             return Err(Fault::new("BTN-0749", message, remedy).into());
         }
         if error.is_uncertain() {
@@ -226,7 +229,8 @@ pub(super) async fn drop_schema(
         // drop takes less than a second.
         session.batch(&format!("SET statement_timeout = '{}ms'", lock_within.as_millis())).await?;
     }
-    // The slon sessions of both nodes hold locks, so terminate them in the same transaction.
+    // The slon daemons of both nodes hold locks in this database. Terminate their sessions in the same transaction as
+    // the DROP.
     let drop = format!(
         "BEGIN; {set_lock_timeout}; SET LOCAL client_min_messages = warning;
          SELECT count(pg_terminate_backend(pid)) FROM {activity}

@@ -34,8 +34,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long to wait for a start script. A script that takes longer is left running, because it may be running slon in
 /// the foreground.
 const START_SCRIPT_TIMEOUT: Duration = Duration::from_secs(20);
-/// Sets the origin's SYNC interval and the idle slon's sleep time. With Slony's defaults, several seconds of changes
-/// would be at risk.
+/// Arguments that make slon check for changes every 200 ms (`-s`) and create a SYNC event at least every second (`-t`).
+/// With Slony's defaults, a failover could lose several seconds of changes.
 const SLON_TUNING_ARGUMENTS: [&str; 4] = ["-s", "200", "-t", "1000"];
 /// The directory for the password file and the log of a slon that the agent starts itself.
 const RUN_DIRECTORY: &str = "/run/baton/slon";
@@ -55,7 +55,8 @@ async fn check_slon_running(node: &SlonyNode, context: &ActionContext) -> Result
             None => unidentified.push(slon.describe()),
         }
     }
-    // A slon started in another way, or on another host, is detected by its database sessions.
+    // Also look for slon sessions in the database. This detects a slon that was started in another way or runs on
+    // another host.
     if connect_and_read_status(node, context).await?.1.is_some_and(|view| view.slons > 0) {
         return Ok(SlonProcessState::Running("detected by its database sessions".to_owned()));
     }
@@ -184,7 +185,7 @@ fn lookup_user(user: &str) -> Result<OsUser, Fault> {
         Fault::new(
             "BTN-0754",
             format!("cannot start slon: there is no user {user:?} on this host"),
-            "Correct the step's user.",
+            "Correct the step's \"user\" parameter.",
         )
     })
 }

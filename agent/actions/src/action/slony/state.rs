@@ -16,7 +16,8 @@ use super::{
     node::SlonyNode,
 };
 
-/// The id of the Slony replication set that holds all tables and sequences. Horizon appliances have only this one set.
+/// The id of the Slony replication set that holds all tables and sequences. VMware Horizon servers have only this one
+/// set.
 pub(super) const SET_ID: i64 = 1;
 
 /// A Slony node's state as reported by that node.
@@ -31,7 +32,8 @@ pub(super) struct SlonyNodeStatus {
     pub subscriptions: Vec<SlonySubscription>,
     pub nodes: BTreeMap<i64, String>,
     pub paths: Vec<SlonyConnectionPath>,
-    /// The number of triggers by kind (`logtrigger`, `denyaccess` …) and enabled state (`O`, `D`).
+    /// Trigger counts, keyed first by kind (such as `logtrigger` or `denyaccess`) and then by `pg_trigger.tgenabled`
+    /// value (`O` is enabled, `D` is disabled).
     pub triggers: BTreeMap<String, BTreeMap<String, i64>>,
     /// The number of database sessions opened by this node's own slon daemon. Zero means that the daemon is not
     /// connected.
@@ -57,8 +59,8 @@ pub(super) struct ReplicationSetStatus {
 pub(super) struct SlonySubscription {
     pub provider: i64,
     pub receiver: i64,
-    /// Whether the subscription is active. This is reliable only on the subscriber, because the origin reports true
-    /// immediately.
+    /// Whether the subscription is active. This is reliable only on the subscriber. The origin reports true before the
+    /// initial copy has finished.
     pub active: bool,
 }
 

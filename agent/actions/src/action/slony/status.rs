@@ -1,7 +1,7 @@
 //! The replication status that `slony.state` reports for all databases of one server.
 //!
-//! The status includes no replication positions. With slon's default intervals, even an idle subscriber needs up to 17
-//! s to apply a SYNC event.
+//! The status includes no replication positions, because they would make a healthy subscriber appear to lag. With
+//! slon's default intervals, even an idle subscriber needs up to 17 s to apply a SYNC event.
 
 use baton_encoding::truncate_list;
 use baton_model::{
@@ -114,8 +114,8 @@ async fn origin_slon_is_connected(session: &PgSession, view: &SlonyNodeStatus) -
     Ok(session.row(&sql, &[]).await.map_err(|error| fault(&error))?.get(0))
 }
 
-/// Returns the replication lag as the time by which the next SYNC is overdue. Using the age of the last applied SYNC
-/// would make an idle subscriber look lagging.
+/// Returns the replication lag: the age of the last applied SYNC, minus the interval between SYNC events. Without that
+/// subtraction, an idle subscriber would appear to lag.
 async fn lag(session: &PgSession, node: &SlonyNode, view: &SlonyNodeStatus) -> Result<Option<TimeSpan>, Fault> {
     let Some((applied, age_s)) = view.applied.as_ref().and_then(|applied| Some((applied, applied.age_s?))) else {
         return Ok(None);
@@ -131,9 +131,8 @@ async fn lag(session: &PgSession, node: &SlonyNode, view: &SlonyNodeStatus) -> R
     Ok(Some(TimeSpan::from_secs((age_s - interval_s).max(0.0) as u64)))
 }
 
-/// Summarizes all replicated columns of a database as a count and a checksum, because the full list would not fit in a
-/// replication status sample. The text is shown to the operator only if the standby's columns differ from the
-/// primary's.
+/// Describes a database's replicated columns by their count and a checksum, because the full list would exceed the size
+/// limit of a replication status. The operator sees this text only if the standby's columns differ from the primary's.
 async fn describe_columns(session: &PgSession, node: &SlonyNode) -> Result<String, Fault> {
     let sql = format!(
         "SELECT quote_ident(n.nspname) || '.' || quote_ident(c.relname) || '.' || quote_ident(a.attname)

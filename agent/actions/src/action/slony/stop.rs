@@ -1,6 +1,8 @@
 //! `slony.stop`: terminates the watchdogs that restart slon, then the slon daemons. It finds them in the process table,
-//! never through a pid file. Without `arguments_contain`, it is equivalent to the vendor's `killall slon`. With that
-//! parameter, the slon daemons of other appliances on the same machine keep running.
+//! never through a pid file.
+//!
+//! By default it stops every slon, like `killall slon`. The `arguments_contain` parameter limits it to matching
+//! processes, so that other Slony nodes on the same machine keep running.
 
 use std::time::Duration;
 

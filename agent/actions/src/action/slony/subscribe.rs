@@ -133,8 +133,9 @@ impl HostAction for SlonySubscribeParams {
             }
             let (rows, tables) = count_overwritten(origin, &session, other, &other_session).await?;
             context.output().line(format!("{other}: {rows} rows in {tables} tables will be replaced"));
-            // Dump the subscriber's database, unless an interrupted attempt has already subscribed it. In that case the
-            // dump already exists, and Slony's running copy may hold locks that would block another dump.
+            // Back up the subscriber's database before it is overwritten. Skip this if an interrupted attempt has
+            // already created the subscription. The backup then already exists, and Slony's initial copy may hold locks
+            // that would block another one.
             let saved = match view.subscriptions.iter().any(|subscription| subscription.receiver == to) {
                 true => None,
                 false => {

@@ -1,9 +1,9 @@
 //! `slony.verify`: verifies that Slony replication works.
 //!
-//! The vendor's verification query proves very little. It also succeeds for an empty replication set, for a copy that
-//! keeps failing, and on both sides of a split brain. This action therefore runs further checks on each node, and
-//! writes one test row to Baton's canary table. If that table is not replicated, the action confirms a SYNC event
-//! instead and says so in its summary.
+//! The verification query in the Horizon DaaS manual proves very little. It also succeeds for an empty replication set,
+//! for a copy that keeps failing, and on both sides of a split brain. This action therefore runs further checks on each
+//! node, and checks that a row written to Baton's own test table is replicated. If that table is not in the replication
+//! set, the action waits for a SYNC event instead and says so in its summary.
 
 use std::time::Duration;
 

@@ -31,8 +31,8 @@ pub(in crate::action) fn fault(error: &PgError) -> Fault {
         PgError::Authority { .. } => ("BTN-0711", "Correct the connection's ca_file."),
         PgError::Certificate { .. } => (
             "BTN-0711",
-            "Set ca_file to the CA that signed the server's certificate, or to a copy of that certificate \
-             (server.crt), and set host to a name in the certificate.",
+            "Set \"ca_file\" to the CA that signed the server's certificate, or to a copy of that \
+             certificate (server.crt). Set \"host\" to a name that appears in the certificate.",
         ),
         PgError::Statement { error, .. } if *error.code() == SqlState::LOCK_NOT_AVAILABLE => (
             "BTN-0712",
@@ -70,15 +70,15 @@ pub(in crate::action) async fn target(
             Some(SqlTlsMode::Strict | SqlTlsMode::Trust) => {
                 return Err(Fault::new(
                     "BTN-0711",
-                    "PostgreSQL connections support only tls: off and tls: verify",
-                    "Set tls: verify and a ca_file on the connection.",
+                    "PostgreSQL connections support only \"tls: off\" and \"tls: verify\"",
+                    "Set \"tls: verify\" and \"ca_file\" on the connection.",
                 ));
             }
             Some(SqlTlsMode::Verify) => PgTlsMode::Verify(connection.ca_file.clone().ok_or_else(|| {
                 Fault::new(
                     "BTN-0711",
-                    "the PostgreSQL connection sets tls: verify, but has no ca_file; tls: verify requires \
-                     the CA that signed the server's certificate",
+                    "the PostgreSQL connection sets \"tls: verify\", but has no ca_file to verify the \
+                     server's certificate against",
                     "Set ca_file on the connection.",
                 )
             })?),
@@ -156,7 +156,7 @@ fn check_parameter_count(sql: &str, expected: usize, given: usize) -> Result<(),
     Err(Fault::new(
         "BTN-0715",
         format!("SQL statement {sql:?} takes {expected} parameters, but {given} were given"),
-        "Correct the step's params.",
+        "Correct the step's \"params\" list.",
     ))
 }
 

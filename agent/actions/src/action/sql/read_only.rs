@@ -16,8 +16,8 @@ const WRITE_ATTEMPT_CODE: &str = "BTN-0725";
 /// The error code for a linked-server query that needs an unavailable distributed transaction coordinator.
 const DISTRIBUTED_TRANSACTION_CODE: &str = "BTN-0477";
 
-/// Whether SQL queries must be read-only in this context. They must be in a precheck step, and outside any task (as in
-/// a dry run).
+/// Whether SQL queries must be read-only in this context. This is true in a precheck step, and when there is no task,
+/// as in a dry run.
 pub(super) fn is_read_only(context: &ActionContext) -> bool {
     context.task().is_none_or(|task| task.step.is_precheck())
 }
@@ -29,7 +29,8 @@ pub(super) fn reject_irreversible(kind: DatabaseKind, sql: &str) -> Result<(), F
     Err(Fault::new(
         "BTN-0724",
         message,
-        "Run it as a sql.exec step, with an unless condition that is true once it is done.",
+        "Run the statement in a sql.exec step instead. Give that step an \"unless\" query that returns true \
+         once the statement has taken effect.",
     ))
 }
 
@@ -42,8 +43,8 @@ pub(super) fn write_attempt_fault(server_message: &str) -> Fault {
 /// Builds the error for a query that cannot reach a linked server from inside a transaction.
 pub(super) fn distributed_transaction_fault(server_message: &str) -> Fault {
     let message = format!(
-        "result unknown: a read-only query runs in a transaction, which could not extend to the linked \
-         server: {server_message}"
+        "result unknown: Baton runs read-only queries in a transaction, and that transaction could not be \
+         extended to the linked server: {server_message}"
     );
     let remedy = "Query that server with a plain SELECT: SELECT … FROM OPENQUERY(SERVER, 'SELECT …'). Or start the \
      Distributed Transaction Coordinator (MSDTC) on both servers.";

@@ -42,11 +42,16 @@ pub(in crate::action) fn fault(error: &SqlServerError) -> Fault {
         SqlServerError::CaFile { .. } => ("BTN-0602", "Correct the connection's ca_file."),
         SqlServerError::Insecure { .. } => (
             "BTN-0602",
-            "Set ca_file to the CA that signed the instance's certificate and certificate_name to the name in it, or install a certificate that is valid for the host name. An instance without a configured certificate uses a self-signed one, which only tls: trust accepts.",
+            "Set \"ca_file\" to the CA that signed the instance's certificate, and \"certificate_name\" to \
+             the name in that certificate. Alternatively, install a certificate that is valid for the host \
+             name. An instance without a configured certificate uses a self-signed one, which is accepted \
+             only with \"tls: trust\".",
         ),
         SqlServerError::Handshake { .. } => (
             "BTN-0616",
-            "Baton shares TLS ciphers with Windows Server 2016 and later. Older versions work only without tls, which sends the password in clear text. If the error is intermittent, the instance was starting or stopping: retry.",
+            "Baton's TLS ciphers require Windows Server 2016 or later. For older versions, omit the \
+             connection's \"tls\" setting; the password is then sent in clear text. If the error is \
+             intermittent, the instance was starting or stopping, so retry.",
         ),
         SqlServerError::Login { server_error, .. } if number::is_login_error(server_error.number) => (
             "BTN-0603",
@@ -64,8 +69,8 @@ pub(in crate::action) fn fault(error: &SqlServerError) -> Fault {
         ),
         SqlServerError::OtherInstance { .. } => (
             "BTN-0605",
-            "Correct the connection's host, port or server_name. server_name must match SELECT @@SERVERNAME \
-             on the instance.",
+            "Correct the connection's \"host\", \"port\" or \"server_name\". The value of \"server_name\" \
+             must match SELECT @@SERVERNAME on the instance.",
         ),
         SqlServerError::Broken { .. } => (
             "BTN-0608",
@@ -158,14 +163,14 @@ pub(in crate::action) fn target<'a>(
     Box::pin(async move {
         if connection.kind != DatabaseKind::Sqlserver {
             let message = format!(
-                "{}:{} is not a SQL Server connection: it has kind: postgres",
+                "{}:{} is not a SQL Server connection: it is configured with \"kind: postgres\"",
                 connection.host,
                 connection.port()
             );
             return Err(Fault::new(
                 "BTN-0614",
                 message,
-                "Set kind: sqlserver on the connection, or use another connection.",
+                "Set \"kind: sqlserver\" on the connection, or use another connection.",
             ));
         }
         let authority = CertificateVerificationSettings {
@@ -291,7 +296,11 @@ fn bind_parameters<'a>(sql: &str, params: &'a [Value]) -> Result<Vec<SqlServerPa
     let expected = highest_parameter_index(sql);
     if expected != params.len() {
         let message = format!("SQL statement {sql:?} takes {expected} parameters, but {} were given", params.len());
-        return Err(Fault::new("BTN-0715", message, "Correct the step's params. Refer to them as @P1, @P2 and so on."));
+        return Err(Fault::new(
+            "BTN-0715",
+            message,
+            "Correct the step's \"params\" list. In the statement, refer to the parameters as @P1, @P2 and so on.",
+        ));
     }
     params.iter().map(parameter).collect()
 }

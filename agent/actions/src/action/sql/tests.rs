@@ -85,7 +85,7 @@ async fn sql_exec_statements_commit_atomically() {
 }
 
 #[test]
-fn sql_exec_is_retried_without_check_only_if_marked_idempotent() {
+fn sql_exec_without_unless_is_retried_only_if_marked_repeatable() {
     let exec = |repeatable: bool| {
         let connection = json!({ "host": "db1", "database": "shop", "user": "baton" });
         action("sql.exec", json!({ "connection": connection, "statements": [insert(1)], "repeatable": repeatable }))

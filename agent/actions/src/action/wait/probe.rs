@@ -41,7 +41,8 @@ pub async fn run_probe(probe: &ReadinessProbe, context: &ActionContext) -> Probe
     run_probe_with_timeout(probe, NETWORK_PROBE_TIMEOUT, context).await
 }
 
-/// Like [`run_probe`], with a timeout other than [`NETWORK_PROBE_TIMEOUT`]. A command may run until the context's deadline.
+/// Like [`run_probe`], but a network probe times out after `time_limit` instead of [`NETWORK_PROBE_TIMEOUT`]. A command
+/// probe ignores `time_limit`, and may run until the task's deadline.
 pub async fn run_probe_with_timeout(
     probe: &ReadinessProbe,
     time_limit: Duration,
@@ -121,7 +122,7 @@ pub(super) async fn run_probe_with_resolver(
             }
         }
     };
-    // On cancellation, the command runner itself kills the program and its children.
+    // A command probe handles cancellation itself, by killing the program and its children. Wait for it to finish.
     if matches!(probe, ReadinessProbe::Command(_)) {
         return probing.await;
     }

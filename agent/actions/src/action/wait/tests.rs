@@ -164,7 +164,8 @@ async fn waits_respect_configured_poll_interval() {
         ("wait.http", json!({ "url": format!("http://127.0.0.1:{port}/"), "every": "1h" })),
         ("wait.until", json!({ "argv": [script], "every": "1h" })),
     ];
-    // The timeout is long enough for each wait to poll three times if it used the default interval.
+    // If the actions ignored `every: 1h` and used the default interval, each would poll three times within this
+    // timeout.
     let context = fixture.context("1", Duration::from_millis(1200));
     let all = waits.map(|(name, params)| action(name, params));
     futures::future::join_all(all.iter().map(|wait| wait.act(&context))).await;

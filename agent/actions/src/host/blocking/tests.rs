@@ -127,7 +127,7 @@ async fn blocking_call_cannot_write_after_caller_stops_waiting() {
 }
 
 #[tokio::test]
-async fn cancelled_hung_call_does_not_block_next_large_file_read() {
+async fn cancelling_hung_read_lets_next_large_file_read_start() {
     let (pipe, runtime) = (HangingFifo::new(), runtime::Handle::current().id());
     let path = pipe.path.clone();
     let first = run_blocking_call(LONG, move |call| call.acquire_large_file_slot().and_then(|()| call.read(&path)));
@@ -141,7 +141,7 @@ async fn cancelled_hung_call_does_not_block_next_large_file_read() {
         _ = &mut second => panic!("the second call should wait for the first"),
         () = wait_for(|| calls_in_progress(runtime) == 2) => {}
     }
-    // The first call was abandoned and still hangs, but it no longer keeps the second call waiting.
+    // The first call still hangs, but its future has been dropped, so the second call no longer waits for it.
     assert!(second.await.expect("the second call finishes").is_ok());
 }
 

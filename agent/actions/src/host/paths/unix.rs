@@ -17,8 +17,8 @@ pub fn is_absolute(text: &str) -> bool {
     text.starts_with('/')
 }
 
-/// Whether a path is absolute and has no `.` or `..` components. Two different paths of this form can refer to the same
-/// file only through links.
+/// Whether a path is absolute and has no `.` or `..` components. Two different paths of this form refer to different
+/// files, unless links are involved.
 pub fn is_normal(path: &Path) -> bool {
     path.is_absolute() && path.components().all(|part| matches!(part, Component::RootDir | Component::Normal(_)))
 }

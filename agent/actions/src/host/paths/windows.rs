@@ -45,12 +45,13 @@ pub fn is_absolute(text: &str) -> bool {
         _ => false,
     };
     let share = text.strip_prefix(r"\\").or_else(|| text.strip_prefix("//"));
-    // Anything else after `\\` is a device, or a path that Windows does not normalize.
+    // A network path has a letter or digit after `\\`. Other paths with that prefix are devices (`\\.\`) or are not
+    // normalized by Windows (`\\?\`).
     is_on_a_drive || share.is_some_and(|share| share.starts_with(|first: char| first.is_alphanumeric()))
 }
 
 /// Whether a path is absolute and contains no `.`, `..`, alternate data stream or device name. Two different paths of
-/// this form can refer to the same file only through links, letter case or 8.3 short names.
+/// this form refer to different files, unless they differ only in letter case or use links or 8.3 short names.
 pub fn is_normal(path: &Path) -> bool {
     path.is_absolute()
         && path.components().all(|part| match part {

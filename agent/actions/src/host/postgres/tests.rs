@@ -110,8 +110,8 @@ async fn start_tls_server(certificate: &rcgen::Certificate, key: &rcgen::KeyPair
     port
 }
 
-/// The test server uses a self-signed certificate like one from `openssl req -x509`. As in the PostgreSQL manual's
-/// example, the certificate may have no name other than the subject's CN.
+/// The test server uses a self-signed certificate like one from `openssl req -x509`. Such a certificate may have only a
+/// Common Name and no Subject Alternative Name, as in the PostgreSQL manual's example.
 #[tokio::test]
 async fn self_signed_certificate_is_trusted_only_if_in_ca_file() {
     let directory = tempfile::tempdir().expect("a directory");

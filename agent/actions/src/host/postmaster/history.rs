@@ -50,7 +50,7 @@ mod tests {
         assert_eq!((newest(&diverged), timelines_with_history(&diverged).max()), (None, Some(2)));
         let follows = files(&["000000010000000000000003", "000000020000000000000003", "00000002.history"]);
         assert_eq!(newest(&follows), Some(2));
-        // A promotion was interrupted before its history file was written.
+        // Timeline 2 has a WAL segment but no history file, as after an interrupted promotion.
         assert_eq!(newest(&files(&["000000010000000000000003", "000000020000000000000003"])), None);
         assert_eq!(newest(&files(&["0000000A.history", "0000000A0000000000000003"])), Some(10));
     }

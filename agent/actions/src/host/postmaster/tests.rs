@@ -147,7 +147,7 @@ fn recloned_server_keeps_own_certificate() {
 
 /// Regression test: a running EDB Postgres server was reported as down, because its executable has a different name.
 #[tokio::test]
-async fn server_is_found_under_every_executable_name() {
+async fn postgres_process_is_found_under_each_known_executable_name() {
     use std::process::Command;
     let home = tempfile::tempdir().expect("a directory");
     let directory = home.path().canonicalize().expect("real");

@@ -1,7 +1,7 @@
 //! Matches processes against a runbook's process selector (program, arguments and user).
 //!
-//! A process that is hung in the kernel cannot be read, so it may be unknown whether it matches. Such a process is
-//! never killed by mistake, and never counts as exited.
+//! The details of a process that is hung in the kernel cannot be read, so the agent may not know whether the process
+//! matches. The agent does not kill such a process on a guess, and does not report that it has exited.
 
 use std::{
     cell::Cell,
@@ -98,8 +98,9 @@ impl ResolvedProcessMatcher<'_> {
             && self.uid.is_none_or(|uid| process.uid == uid)
     }
 
-    /// Whether a hung, unreadable process might match the selector. A process whose executable is a different program
-    /// does not match, even if it could have renamed itself.
+    /// Whether a process might match the selector, although it is hung and its command line cannot be read. Returns
+    /// false if its user differs, or if its executable is another program that is not an interpreter. A process that
+    /// merely renamed itself to the selector's program is therefore not considered.
     pub fn may_match(&self, process: &ProcessInfo) -> bool {
         let may_run = |program: &str| {
             process.executable.is_none()

@@ -2,7 +2,8 @@
 //!
 //! Reads of kernel-owned data (`stat`, `status`, namespaces) never block. Reads of `cmdline`, `environ` and, on old
 //! kernels, `exe` need the process's memory. They block while that memory is locked, for example when the process waits
-//! for a network share. These reads are announced through the `enter` hook first, so that a hang is detected.
+//! for a network share. Before each of these reads, the `enter` callback is called with the path, so that the caller
+//! can detect a hang.
 //!
 //! An agent that has run out of file descriptors cannot read any process. That is reported as an error, never as "no
 //! process is running".
@@ -146,11 +147,12 @@ fn parse_effective_uid(status: &str) -> Option<u32> {
 
 /// Whether a process runs on the host itself instead of in a container. /proc lists both kinds.
 ///
-/// This compares pid namespaces. If the process's namespace link is unreadable, it compares their nesting depth
-/// instead. Kernels before 4.1 do not report the depth, so the process then counts as a host process.
+/// This compares the pid namespace of the process with that of the agent. If the namespace link in /proc is unreadable,
+/// it compares how deeply the two namespaces are nested. Kernels before 4.1 do not report the depth, so the process
+/// then counts as a host process.
 ///
-/// That default is safe. A running service is not reported as stopped. Nor is a container's process killed, because its
-/// executable is just as unreadable as its namespace link.
+/// That default is safe. It cannot make a running service look stopped. It also cannot get a container's process
+/// killed: if the agent may not read the namespace link, it may not read the executable's path either.
 pub fn is_host_process(pid: i32) -> bool {
     static OWN: LazyLock<(Option<PathBuf>, usize)> = LazyLock::new(|| {
         let own = Path::new("/proc/self");
@@ -201,8 +203,8 @@ pub fn working_directory(pid: i32) -> io::Result<PathBuf> {
 pub fn has_working_directory(pid: i32, directory: &Path, enter: PathAccessHook<'_>) -> bool {
     let link = PathBuf::from(format!("/proc/{pid}/cwd"));
     let is_named = fs::read_link(&link).is_ok_and(|location| location == directory);
-    // Compare inodes too, because a directory in a container may have the same path. If the disk hangs, compare only
-    // the paths.
+    // A directory in a container may have the same path as one on the host, so compare the inodes too. If access to the
+    // directory hangs, rely on the path alone.
     is_named && (enter(directory).is_err() || is_same_inode(&link, directory))
 }
 

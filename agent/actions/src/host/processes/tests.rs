@@ -68,7 +68,7 @@ async fn process_search_excludes_agent_and_ancestors() {
 }
 
 #[test]
-fn process_matches_program_by_path_or_name_or_script() {
+fn process_is_matched_by_executable_path_file_name_or_script() {
     let process = |executable: &str, arguments: &[&str]| ProcessInfo {
         pid: 9,
         parent: 1,

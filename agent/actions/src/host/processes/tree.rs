@@ -63,8 +63,11 @@ impl ProcessTree {
     }
 }
 
-/// Signals every process in a session, including those that a shell, `timeout` or a wrapper has moved to another
-/// process group. The session id must still be in use: the leader is unreaped, or another member is known to be alive.
+/// Signals every process in a Unix session, including those that a shell, `timeout` or a wrapper has moved to another
+/// process group.
+///
+/// The caller must know that the session id cannot have been reused: either the leader has not been reaped, or another
+/// process in the session is alive.
 pub fn signal_session(leader: Pid, signal: Signal) {
     // Ignore errors. ESRCH only means that the whole process group has already exited.
     let _ = kill_process_group(leader, signal);

@@ -81,8 +81,8 @@ pub async fn found_no_listener(result: &ProgramOutput) -> bool {
         return false;
     }
     match pending_connect_host(&output) {
-        // If the host is this machine, the connection cannot have failed for lack of a route, so no server is
-        // listening.
+        // MariaDB's client reported EINPROGRESS, which can mean either "no route" or "no server". There is always a
+        // route to the local machine, so for a local host it means "no server".
         Some(host) => addresses::resolves_to_this_host(host, 3306).await.unwrap_or(false),
         None => reports_no_listener(&output),
     }
@@ -114,8 +114,8 @@ fn pending_connect_host(output: &str) -> Option<&str> {
     Some(line.split_once("server on '").and_then(|(_, rest)| rest.split('\'').next()).unwrap_or_default())
 }
 
-/// Whether a server listens on a socket named in the client's output. The socket file may be gone while the server
-/// runs, if /tmp was cleaned.
+/// Whether the client's output names a Unix socket on which a server is still listening. A client can fail to reach a
+/// running server if a cleanup of /tmp deleted the socket file.
 fn has_socket_listener(output: &str) -> bool {
     /// The value of the Flags column in `/proc/net/unix` for a listening socket.
     const LISTENS: &str = "00010000";
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn mariadb_einprogress_error_means_server_stopped_only_on_local_host() {
+    async fn mariadb_einprogress_proves_server_is_down_only_if_host_is_local() {
         let message = |host: &str| format!("ERROR 2002 (HY000): Can't connect to server on '{host}' (115)\n");
         assert_eq!(pending_connect_host(&message("db2").to_lowercase()), Some("db2"));
         assert!(!reports_no_listener(&message("db2").to_lowercase()));

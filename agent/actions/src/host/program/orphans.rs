@@ -29,8 +29,8 @@ fn task_env_entry(task: &TaskId) -> String {
     format!("{TASK_ENV_VAR}={task}")
 }
 
-/// Records the process session that a task has started, so that a restarted agent can kill it. A dry run has no task
-/// and records nothing.
+/// Writes the id of a program's Unix session to the task's directory, so that a restarted agent can kill the session.
+/// Does nothing in a dry run, which has no task directory.
 pub fn record_session(context: &ActionContext, leader: Pid) {
     let Some(directory) = context.directory() else { return };
     let line = format!("{} {}\n", leader.as_raw_nonzero(), boot_id());
@@ -44,10 +44,11 @@ pub fn record_session(context: &ActionContext, leader: Pid) {
     }
 }
 
-/// Records a program's Unix session in the task's directory before the program runs. Create it before the fork.
+/// Records a program's Unix session in the task's directory before the program runs. The recorder must be created
+/// before the fork.
 ///
-/// The child process writes the record itself. If the agent wrote it and were killed right after the spawn, the program
-/// would never be found.
+/// The child process writes the record, not the agent. Otherwise the agent could be killed between spawning and
+/// writing, and the restarted agent would never find the program.
 pub struct ProcessSessionRecorder {
     file: fs::File,
     /// The part of the session record that is written after the pid.

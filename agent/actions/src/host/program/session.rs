@@ -1,5 +1,5 @@
-//! Tracks and terminates a program together with all its descendants, which must be gone before a task reports its
-//! outcome. Daemons are exempt, because they have left both their session and their parent.
+//! Tracks and terminates a program and all its descendants. They must have exited before a task reports its outcome.
+//! Daemons are left running, because they have detached from both the program's Unix session and their parent process.
 //!
 //! Signalling the process group is not enough. `timeout`, `set -m` and many wrappers start children in a new group, and
 //! `su -c` even starts a new session.

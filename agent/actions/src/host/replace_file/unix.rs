@@ -35,8 +35,8 @@ pub struct DirEntryHandle {
 }
 
 impl DirEntryHandle {
-    /// Opens the directory that contains `path`. The path must contain no symlinks, like the one that the policy check
-    /// returns. Fails with `NotFound` if the directory does not exist.
+    /// Opens the directory that contains `path`. Fails with `NotFound` if the directory does not exist. The path must
+    /// contain no symlinks; the agent's policy check returns such a path.
     pub fn of(path: &Path) -> io::Result<Self> {
         let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "the path has no file name"));
@@ -109,8 +109,8 @@ impl DirEntryHandle {
             }
         };
         tolerate_chown_error(metadata.owner, chown_result).map_err(failed("setting the new file's owner"))?;
-        // The temp file stays private until its mode is set. The mode is set last, because changing the owner clears
-        // the set-user-id bits.
+        // Set the mode last, because changing the owner clears the set-user-id bits. Until the mode is set, other users
+        // cannot read the temp file.
         if let Some(attributes) = metadata.attributes {
             copy_extended_attributes(&new.file, attributes).map_err(failed("setting the new file's ACL"))?;
         }
@@ -200,8 +200,8 @@ pub fn mode_and_owner(found: &Metadata) -> (u32, u32, u32) {
     (found.mode() & 0o7777, found.uid(), found.gid())
 }
 
-/// Returns the ownership to give a file that is restored from a backup. The original owner is required only if the
-/// agent runs as root, because only root can change owners.
+/// Returns the owner for a file that is restored from a backup. If the agent runs as root, the file must get its
+/// original owner. Otherwise that is best effort, because only root can change owners.
 pub fn restored_owner(user: u32, group: u32) -> FileOwner {
     match rustix::process::geteuid().is_root() {
         true => FileOwner::Exactly(user, group),
@@ -209,7 +209,8 @@ pub fn restored_owner(user: u32, group: u32) -> FileOwner {
     }
 }
 
-/// Ignores a failed chown if the owner is optional. Some file systems have no owners, or do not know this one.
+/// Ignores a failed chown if the owner is [`FileOwner::IfAllowed`]. Some file systems do not support owners, or do not
+/// know the requested user.
 fn tolerate_chown_error(owner: FileOwner, chown_result: io::Result<()>) -> io::Result<()> {
     match (owner, chown_result) {
         (FileOwner::IfAllowed(user, group), Err(error)) => {

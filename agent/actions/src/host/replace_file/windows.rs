@@ -27,8 +27,8 @@ pub struct DirEntryHandle {
 }
 
 impl DirEntryHandle {
-    /// Checks the directory that contains `path`. The path must contain no links, like the one that the policy check
-    /// returns. Fails with `NotFound` if the directory does not exist.
+    /// Checks that the directory that contains `path` exists, and fails with `NotFound` otherwise. The path must
+    /// contain no links; the agent's policy check returns such a path.
     pub fn of(path: &Path) -> io::Result<Self> {
         let (Some(directory), Some(name)) = (path.parent(), path.file_name()) else {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "the path has no file name"));

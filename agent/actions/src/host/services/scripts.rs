@@ -1,12 +1,15 @@
 //! Services controlled by commands: SysV init scripts, and custom start, stop and status commands.
 //!
-//! Both use the LSB status exit codes: 0 running, 1 and 2 dead with a stale pid or lock file, 3 stopped, 4 unknown. Any
-//! other code counts as unknown, never as stopped. A command that itself fails also exits with 1 or 2, so for a custom
-//! command only 3 means stopped. If a script prints its usage message, the state is unknown.
+//! Both use the LSB status exit codes: 0 means running, 1 and 2 mean dead with a stale pid or lock file, 3 means
+//! stopped, and 4 means unknown. Any other code counts as unknown, never as stopped. A broken status command also exits
+//! with 1 or 2, so for a custom command only 3 means stopped. If a script prints its usage message, the state is
+//! unknown.
 //!
-//! Many init scripts exit with 0 from `status` in every case. So if systemd sees no process of the service, exit code 0
-//! counts only if the output also says that the service is running. A daemon may also have left its cgroup, so a live
-//! process in the script's pid file overrides the script's answer.
+//! The `status` of many init scripts always exits with 0. So if systemd sees no process of the service, exit code 0 is
+//! trusted only if the output also says that the service is running.
+//!
+//! A daemon may have left its cgroup. So if the script's pid file names a live process, that takes precedence over the
+//! script's result.
 
 use std::{
     fs,
@@ -82,17 +85,17 @@ fn is_failure(line: &str) -> bool {
     let parts: Vec<&str> = line.trim().split(": ").collect();
     // Match dash's error format, such as `/etc/init.d/pomd: 12: pomctl: not found`.
     let is_of_dash = matches!(parts[..], [.., number, _, "not found"] if number.parse::<u32>().is_ok());
-    // A missing pid file does not count: a service that is down has none.
+    // Ignore "does not exist" if it refers to a pid file, because that is normal for a stopped service.
     let is_missing = line.contains("does not exist") && !line.contains("pid");
     is_of_dash || is_missing || line.contains("command not found") || line.contains("permission denied")
 }
 
-/// How much later than its pid file's modification time a process may appear to have started. A tolerance is needed
-/// because the process writes the file right after it starts.
+/// Tolerance for comparing a process's start time with the modification time of its pid file. A process writes the file
+/// right after it starts, so the start may appear to be slightly later than the write.
 const PID_FILE_TOLERANCE: Duration = Duration::from_secs(2);
 
 /// A live process found through a pid file, and whether it is certain to be the service's own.
-enum PidFileProcess {
+enum ProcessFromPidFile {
     Alive(String),
     /// The process seems to have started after the file was written: either the pid was reused or the clock was
     /// changed.
@@ -101,7 +104,7 @@ enum PidFileProcess {
 
 /// Returns the live process named by an init script's pid file, if any. The script declares the file in a line such as
 /// `# pidfile: /run/pomd.pid`, which systemd reads too.
-fn pid_file_process(script: &Path) -> Option<PidFileProcess> {
+fn pid_file_process(script: &Path) -> Option<ProcessFromPidFile> {
     let script = fs::read(script).ok()?;
     let script = String::from_utf8_lossy(&script);
     let mut notes = script.lines().filter_map(|line| line.strip_prefix('#')?.trim_start().strip_prefix("pidfile:"));
@@ -111,18 +114,19 @@ fn pid_file_process(script: &Path) -> Option<PidFileProcess> {
     let age = processes::age(pid)?;
     let is_confirmed = format!("process {pid} from {} is alive", file.display());
     if age + PID_FILE_TOLERANCE >= SystemTime::now().duration_since(written).unwrap_or_default() {
-        return Some(PidFileProcess::Alive(is_confirmed));
+        return Some(ProcessFromPidFile::Alive(is_confirmed));
     }
     (!predates_boot(written)).then(|| {
-        PidFileProcess::Uncertain(format!(
+        ProcessFromPidFile::Uncertain(format!(
             "{is_confirmed} but started after that file was written: the pid was reused or the clock was changed"
         ))
     })
 }
 
-/// Whether a file with this modification time was written before the current boot. A clock change can make the boot
-/// time computed from the uptime too late. So the mtime of `/proc`, which records the clock at boot, is checked too,
-/// and the earlier time is used.
+/// Whether a file with this modification time was written before the current boot.
+///
+/// The boot time is the earlier of two estimates: the current time minus the uptime, and the mtime of `/proc`. The
+/// first estimate alone can be too late if the clock was changed after the boot.
 fn predates_boot(written: SystemTime) -> bool {
     let by_now = SystemTime::now().checked_sub(processes::uptime());
     let by_then = fs::metadata("/proc").and_then(|processes| processes.modified()).ok();
@@ -193,7 +197,8 @@ impl SysvServiceManager {
         program
     }
 
-    /// Starts a service that may already be running. Scripts do not start it twice, and many report that as an error.
+    /// Runs the init script's `start` command. Succeeds if the script says that the service is already running,
+    /// although many scripts exit with an error in that case.
     pub(super) async fn start_if_not_running(&self, name: &str, context: &ActionContext) -> Result<(), ActionFailure> {
         let output = self.program(name, "start").run(context).await?;
         let line = output.last_line(context).unwrap_or_default().to_lowercase();
@@ -256,10 +261,10 @@ impl SysvServiceManager {
                 let daemon =
                     if matches!(state, ManagedServiceState::Running(_)) { None } else { pid_file_process(&script) };
                 match (state, daemon) {
-                    (state, Some(PidFileProcess::Alive(is_confirmed))) => {
+                    (state, Some(ProcessFromPidFile::Alive(is_confirmed))) => {
                         (ManagedServiceState::Running(format!("{}; but {is_confirmed}", state.text())), true)
                     }
-                    (state, Some(PidFileProcess::Uncertain(reason))) => {
+                    (state, Some(ProcessFromPidFile::Uncertain(reason))) => {
                         (ManagedServiceState::Unknown(format!("{}; but {reason}", state.text())), false)
                     }
                     // The status command could not run properly, so the service's state is unknown. If systemd has a

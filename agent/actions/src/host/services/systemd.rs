@@ -49,9 +49,9 @@ pub struct SystemdManager {
 enum SystemdUnitKind {
     /// The unit has its own processes while it runs.
     Plain,
-    /// A systemd target, or a service that stays active after its commands have exited. `parts` are the units that are
-    /// `PartOf` this wrapper. `is_shared` is true if units of other failover groups are also `PartOf` the wrapper, in
-    /// which case it must not be stopped.
+    /// A wrapper for other units: a systemd target, or a service that stays active after its commands have exited.
+    /// `parts` lists the units that are `PartOf` it. `is_shared` is true if some of its `PartOf` units belong to other
+    /// failover groups. A shared wrapper must not be stopped.
     Wrapper { parts: Vec<SystemdChildUnit>, is_shared: bool },
     /// The unit was generated from this init script. Only the script knows about daemons that were started manually or
     /// have left their cgroup.
@@ -121,7 +121,8 @@ impl SystemdManager {
             let load = call_systemd(&operation, unit.load_state()).await?;
             let active = call_systemd(&operation, unit.active_state()).await?;
             let sub = call_systemd(&operation, unit.sub_state()).await?;
-            // The sub-state of a failed unit is only "failed" again. Its result has the reason, such as "exit-code".
+            // For a failed unit, show its result (such as "exit-code") instead of its sub-state, which would only
+            // repeat "failed".
             let result = if active == "failed" { self.last_result(&unit, name).await? } else { None };
             let text = format_unit_state(&active, result.as_deref().unwrap_or(&sub));
             let is_up = match (load.as_str(), active.as_str()) {
@@ -140,8 +141,8 @@ impl SystemdManager {
                 }
                 _ => return Ok((ManagedServiceState::Unknown(text), true)),
             };
-            // Like an "active (exited)" service, a systemd target in the state "active (active)" has no process of its
-            // own.
+            // An active unit has its own processes, with two exceptions: a service with the sub-state "exited", and a
+            // target, which has the sub-state "active".
             if is_up && sub != "exited" && sub != "active" {
                 return Ok((ManagedServiceState::Running(text), true));
             }
@@ -205,8 +206,8 @@ impl SystemdManager {
             }
             let service = self.service(unit, name).await?;
             let kind = call_systemd(&operation, service.kind()).await?;
-            // A systemd unit no longer reports its type once it is masked or its file is removed, but the servers that
-            // are `PartOf` it keep running.
+            // Treat a unit with an empty type as a wrapper too. The type is empty once the unit is masked or its file
+            // is removed, but its `PartOf` units keep running.
             wraps =
                 kind.is_empty() || kind == "oneshot" || call_systemd(&operation, service.remain_after_exit()).await?;
         }
@@ -270,8 +271,8 @@ impl SystemdManager {
         Ok(found.into_iter().map(|pid| format!("process {pid}")).collect())
     }
 
-    /// Returns the main pid of a service that systemd restarts after a clean exit, such as on TERM. `None` for other
-    /// services, and if any exit codes or signals are exempt from restart.
+    /// Returns the service's main pid if systemd would restart the service even after a clean exit, such as on SIGTERM.
+    /// Returns `None` if it would not, or if `RestartPreventExitStatus=` is set.
     pub async fn auto_restarted_pid(&self, name: &str) -> Result<Option<i32>, Fault> {
         let operation = format!("report the restart policy of {name}");
         let service = self.service(&self.unit(name).await?, name).await?;
@@ -291,8 +292,8 @@ impl SystemdManager {
     async fn kill_unit(&self, unit: &str) -> Result<(), Fault> {
         const KILL: i32 = 9;
         let killed = async {
-            // Queue a stop before killing. Otherwise systemd would restart a unit that has `Restart=`, and since
-            // version 254 it would not check the unit's assertions.
+            // Queue a stop job before killing the processes. Otherwise systemd would restart a unit that has
+            // `Restart=`. Since systemd 254, such a restart even skips the unit's `Assert...=` checks.
             self.manager.queue_stop(unit, "replace").await?;
             match self.manager.kill_unit(unit, "all", KILL).await {
                 // No process is left.
@@ -327,8 +328,8 @@ impl ServiceManager for SystemdManager {
         if active != "active" {
             self.run_job(name, SystemdJobKind::Start, context).await?;
         } else if !matches!(&kind, SystemdUnitKind::Wrapper { parts, .. } if !parts.is_empty()) {
-            // Starting a systemd unit that stayed active after its process exited has no effect. Restart it instead,
-            // unless its processes may still be running.
+            // The unit is still active, although its process may have exited. A start job would have no effect, so
+            // restart the unit instead. Do not restart it if its processes may still be running.
             match (self.evaluate_state(name, context, 0).await?.0, &kind) {
                 (ManagedServiceState::Stopped(_), _) => self.run_job(name, SystemdJobKind::Restart, context).await?,
                 (ManagedServiceState::Untracked(_), SystemdUnitKind::Script(sysv, script)) => {

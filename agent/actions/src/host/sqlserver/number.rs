@@ -1,8 +1,8 @@
 //! Classifies SQL Server error numbers. The number is the only reliable part of an error, because the messages are
 //! localized.
 //!
-//! The numbers come from Microsoft's list of database engine errors, and the classes are Baton's own. A caller must
-//! never continue after an error whose number is not listed.
+//! The numbers come from Microsoft's list of database engine errors; the categories are defined by Baton. If an error's
+//! number is not listed here, the caller must stop instead of continuing.
 
 /// A category of SQL Server errors that tells the caller how to react.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -84,7 +84,8 @@ pub fn class(number: u32) -> SqlServerErrorClass {
     }
 }
 
-/// Whether the login lacks a permission, as opposed to a configuration that forbids the statement.
+/// Whether the error means that the login lacks a permission. Returns false if the statement is forbidden by a server
+/// setting instead.
 pub fn is_permission_error(number: u32) -> bool {
     matches!(number, 229 | 230 | 262 | 297 | 300 | 371 | 916 | 5011 | 6102 | 14260 | 15151 | 15247 | 21089)
 }

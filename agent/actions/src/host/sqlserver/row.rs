@@ -93,8 +93,8 @@ impl SqlServerRow {
 }
 
 impl SqlServerColumnValue {
-    /// Converts the value to JSON, for a runbook step's `register` variable. Numbers that JSON parsers would round are
-    /// written as strings.
+    /// Converts the value to JSON, so that a runbook step can store it in a variable (`register:`). Numbers that JSON
+    /// parsers would round are written as strings.
     pub fn json(&self) -> Value {
         match self {
             SqlServerColumnValue::Null => Value::Null,

@@ -377,7 +377,7 @@ async fn forward(client: TcpStream, server: TcpStream, recording: Arc<Mutex<Vec<
 }
 
 #[tokio::test]
-async fn login_is_encrypted_when_possible_even_with_encryption_off() {
+async fn password_is_encrypted_if_server_supports_tls_even_with_tls_off() {
     for (offered, readable) in [
         (ServerEncryptionMode::Available, false),
         (ServerEncryptionMode::Forced, false),

@@ -1,5 +1,5 @@
-//! Property test: feeds task orders, leader changes, fencing token increases and crashes to the agent's pure decision
-//! functions in random sequence.
+//! Property test for the agent's pure decision functions. It feeds them a random sequence of events: task requests,
+//! leader changes, new fencing tokens and crashes.
 
 use std::collections::BTreeMap;
 

@@ -35,8 +35,8 @@ impl ComponentSupervisor {
         let component = self.watched.component.clone();
         let within = stopping.within.map_or(DEFAULT_STOP_TIMEOUT, |within| within.to_std());
         let context = self.performer.context(within);
-        // In a group with a lease (`within` is set), fencing depends on this stop. `act_unverified` fails unless the
-        // action's result proves that the component stopped.
+        // If the group uses a lease (`within` is set), fencing depends on this stop. So use the stricter
+        // `act_unverified`, which succeeds only if the action's result proves that the component stopped.
         let acting = if stopping.within.is_some() { perform.act_unverified(&context) } else { perform.act(&context) };
         let stop_result = run_until_abandoned(&context, acting).await;
         let stop_result = match stop_result {
@@ -136,10 +136,10 @@ impl ComponentSupervisor {
         }
     }
 
-    /// Checks whether the component has stopped after a stop command with an ambiguous result.
+    /// Uses the health probe to check whether the component has stopped, after a stop command gave an ambiguous result.
     ///
-    /// A failing probe counts as proof only if it watches a process or service. The exit code or timeout of a command
-    /// probe is as ambiguous as that of the stop command.
+    /// A failed probe is accepted as proof only if the probe watches a process or a service. A failed command probe is
+    /// not, because its exit code or timeout is just as ambiguous as the stop command's.
     async fn verify_unproven_stop(
         &mut self,
         stopping: &RequiredComponentStop,
@@ -170,8 +170,8 @@ impl ComponentSupervisor {
         }
     }
 
-    /// Records a stop that ran just before the component was allowed to run again. It is recorded even if the component
-    /// was never seen running, because an operator may have to restart the component.
+    /// Records a stop that had already run when the component was allowed to run again. The stop is recorded even if
+    /// the component was never seen running, because an operator may now have to restart it.
     fn record_superseded_stop(
         &mut self,
         stopping: &RequiredComponentStop,
@@ -181,8 +181,11 @@ impl ComponentSupervisor {
             Ok(summary) => self.recorder.record_precautionary_stop(stopping, &summary),
             Err(fault) => self.recorder.record_failure(&fault),
         }
-        let message =
-            format!("abandoned the stop of component {}: it may be allowed to run again", self.watched.component);
+        let message = format!(
+            "abandoned the stop of component {}: this host's state changed during the stop, so the \
+             component may be allowed to run again",
+            self.watched.component
+        );
         Fault::new("BTN-0448", message, "No action is needed. The agent checks it again automatically.")
     }
 }

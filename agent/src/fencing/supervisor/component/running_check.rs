@@ -27,7 +27,8 @@ use crate::{
 const CROSS_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl ComponentSupervisor {
-    /// Runs the stop action's check. If that finds nothing but the probe sees the component, it counts as running.
+    /// Checks whether the component is running, first with the stop action's own check and then with the health probe.
+    /// It counts as running if either one sees it.
     pub(super) async fn observe(
         &mut self,
         host_action: &dyn HostAction,
@@ -54,8 +55,8 @@ impl ComponentSupervisor {
         })
     }
 
-    /// Probes a component that the stop action reports as stopped, and describes anything found running. `note` is the
-    /// stop action's explanation.
+    /// Runs the health probe after the stop action has reported the component as stopped; `note` is the text of that
+    /// report. If the probe finds the component running, returns a description of the discrepancy.
     pub(super) async fn cross_check_with_probe(&mut self, note: &str) -> Option<String> {
         if may_serve_stopped(&self.watched) {
             return None;

@@ -1,8 +1,9 @@
 //! Protects other groups' servers on the same host from being stopped along with this component.
 //!
-//! One systemd unit can cover several servers, as Debian's `postgresql` unit does. A server that another group names by
-//! its own unit is left out of the stop. If both groups name the same unit, the agent leaves it running and reports the
-//! conflict. On lease expiry the unit is stopped anyway, because the new primary will not wait for this host.
+//! One systemd unit can cover several servers, as Debian's `postgresql` unit does. If another group uses a more
+//! specific unit, such as `postgresql@15-main`, that unit is not stopped. If both groups use the very same unit, the
+//! agent leaves it running and reports the conflict. When the lease expires, the agent stops that unit anyway, because
+//! the new primary will not wait for this host.
 
 use std::time::Duration;
 
@@ -28,8 +29,8 @@ impl ComponentSupervisor {
         }
     }
 
-    /// Returns an error if the stop would also stop a server that another group may run here, unless fencing depends on
-    /// this stop.
+    /// Returns an error if stopping this component would also stop a server that another group may run on this host.
+    /// Returns `None` if the stop is needed for fencing, because another host may already be taking over.
     pub(super) fn shared_unit_conflict(&self, reason: ComponentStopReason) -> Option<Fault> {
         let stop = self.watched.stop.as_ref().and_then(|stop| Action::parse(&stop.action, &stop.params).ok());
         let Some(Action::ServiceStop(stop)) = stop else { return None };

@@ -1,8 +1,9 @@
-//! Read-only preflight checks: whether a running component could be stopped on this host, and whether the policy allows
-//! its probe.
+//! Read-only checks that find configuration problems early: whether the agent could stop a running component, and
+//! whether the host's policy allows its health probe.
 //!
-//! At lease expiry it is too late to discover that the policy forbids the stop or that its command is missing: a
-//! partitioned host cannot report it. Likewise, a standby may not run its probe until it becomes primary.
+//! The policy may forbid the stop, or the stop command may be missing. Discovering that when the lease expires is too
+//! late, because a partitioned host cannot report it. A forbidden probe could also go unnoticed, because a standby
+//! might not run it until it becomes primary.
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -50,8 +51,8 @@ impl ComponentSupervisor {
         tokio::spawn(async move {
             if let Err(fault) = policy.check_with_timeout(needs, PREFLIGHT_TIMEOUT).await {
                 tracing::warn!(
-                    "BTN-0412 with \"probes = true\" in the policy, the health of {component} in group \
-                     {group} cannot be checked on this host: {fault}"
+                    "BTN-0412 the policy does not allow the health probe of {component} in group {group}, \
+                     so the probe cannot run on this host if \"probes = true\" is set: {fault}"
                 );
             }
         });
@@ -84,8 +85,8 @@ impl ComponentSupervisor {
         match self.performer.observe(host_action.as_ref(), timeout).await {
             Err(fault) => return Some(fault.to_string()),
             Ok(DryRunObservation::InPlace { note }) => {
-                // The probe sees a running component that the stop action missed. Check again, in case the component
-                // has only just started.
+                // If the probe sees the component running but the stop action did not, repeat the stop action's check
+                // before reporting a problem. The component may have only just started.
                 if let Some(change) = self.cross_check_with_probe(&note).await
                     && let Ok(DryRunObservation::InPlace { .. }) =
                         self.performer.observe(host_action.as_ref(), timeout).await
@@ -103,8 +104,8 @@ impl ComponentSupervisor {
                 if let Err(fault) = self.performer.check_permitted(host_action.as_ref(), timeout).await {
                     return Some(fault.to_string());
                 }
-                // The server rejected the health probe. It may also have rejected the stop action's `unless` command,
-                // whose result then cannot be trusted.
+                // The stop action's `unless` check says that the component is running. Do not trust that if the server
+                // rejected the health probe, because it may have rejected the `unless` command too.
                 if let Some(fault) = self.rejected_client_fault(&action) {
                     return Some(fault.to_string());
                 }
@@ -118,7 +119,8 @@ impl ComponentSupervisor {
         missing_program(&action).await
     }
 
-    /// Returns an error if the server rejected the health probe and the stop action connects to the same server.
+    /// Returns an error if the server rejected a command or SQL probe, and the stop action is also a command. The
+    /// server may then reject the stop command too.
     fn rejected_client_fault(&self, action: &Action) -> Option<Fault> {
         let probe_is_client = matches!(self.watched.probe, Ok(ComponentProbe::Command(_) | ComponentProbe::Sql(_)));
         let reason = self.probe_error.as_ref().filter(|_| probe_is_client && matches!(action, Action::ExecRun(_)))?;

@@ -1,6 +1,6 @@
 //! Retries the stop of a component that keeps running, and kills it once the stop timeout has expired.
 //!
-//! The graceful stop always comes first. `HostState::is_stop_overdue` decides when to kill.
+//! A graceful stop is always tried first. `SharedHostState::is_stop_overdue` decides when to kill.
 
 use std::time::Duration;
 
@@ -40,8 +40,8 @@ pub(super) async fn wait_for_stop_timeout(
 }
 
 impl ComponentSupervisor {
-    /// Returns the systemd unit or processes to kill. Returns `None` if the stop action reports the component as
-    /// stopped, because the process that the probe sees may belong to another service.
+    /// Returns the systemd unit or processes to kill. Returns `None` if only the probe sees the component running and
+    /// the stop action does not, because that process may belong to another service.
     pub(super) fn kill_target(&self) -> Option<ComponentKillTarget> {
         if self.probe_disagrees {
             return None;
@@ -93,7 +93,7 @@ impl ComponentSupervisor {
                 return Err(Fault::new(
                     "BTN-0456",
                     message,
-                    "Find the process that keeps it running on the host, and stop that.",
+                    "Find the process on the host that keeps the component running, and stop that process.",
                 ));
             }
             tokio::time::sleep(EXIT_POLL_INTERVAL).await;

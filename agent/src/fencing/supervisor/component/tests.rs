@@ -181,7 +181,7 @@ async fn probe_timeout_does_not_prove_component_stopped() {
 /// A database that was demoted to a replica still passes the health probe, so a passing probe does not mean that the
 /// stop failed.
 #[tokio::test]
-async fn health_probe_does_not_override_custom_check_of_stop_action() {
+async fn passing_probe_is_ignored_if_stop_action_defines_own_stopped_check() {
     let component = MockComponent::new(false, healthy_probe_result());
     let (ready, is_replica) = (json!({ "argv": ["/bin/pg_isready"] }), json!({ "argv": ["/bin/is-replica"] }));
     let service = json!({ "name": "postgresql" });

@@ -31,7 +31,7 @@ fn context() -> ActionContext {
 }
 
 #[tokio::test]
-async fn process_matched_by_probe_is_killed_only_as_last_resort() {
+async fn process_found_by_health_probe_is_killed_only_as_last_resort() {
     let context = context();
     let mut server = DummyServerProcess::start().await;
     let probe = ComponentProbe::Process(server.selector.clone());

@@ -11,7 +11,7 @@ use crate::{
 };
 
 impl SchemaValidator<'_, '_, '_> {
-    /// Warns about a number whose spelling changes when it is converted to a string.
+    /// Warns about a number that changes when it is converted to a string, such as `3.10`, which becomes "3.1".
     pub(super) fn warn_ambiguous_number(&mut self, node: &YamlNode, scalar: &YamlScalar) {
         let (raw, number) = (&scalar.raw, &scalar.value);
         let text = number.to_string();
@@ -22,8 +22,8 @@ impl SchemaValidator<'_, '_, '_> {
         }
     }
 
-    /// Warns about Unicode characters that look like ASCII, such as typographic quotes. In a quoted string, only
-    /// accidental escapes are reported, such as `\t` in `"C:\temp"`.
+    /// Warns about an unquoted value with Unicode characters that look like ASCII, such as typographic quotes. For a
+    /// quoted value, warns only about accidental escapes, such as `\t` in `"C:\temp"`.
     pub(super) fn warn_stray_characters(&mut self, node: &YamlNode) {
         let Some(scalar) = node.scalar() else { return };
         if !scalar.plain {

@@ -120,8 +120,8 @@ impl StepParser<'_, '_> {
         self.faults.add(entry.at, code::UNKNOWN_KEY, format!("unknown key {:?} in a step", entry.key), remedy);
     }
 
-    /// Validates `guard`, the name by which an operator can override a safety check. It is allowed only on
-    /// `coordinators.unreachable` and on prechecks with `refuse`.
+    /// Validates the `guard` key, which names a safety check so that an operator can override it. The key is allowed
+    /// only on `coordinators.unreachable` steps, and on prechecks that have a `refuse` key.
     pub(super) fn check_guard(&mut self, guard: &str, entry: &YamlEntry, work: &YamlEntry, refuses: bool) {
         if work.key == UNREACHABLE || refuses {
             return rules::check_guard(guard, entry.node.at, self.faults);
@@ -166,7 +166,8 @@ impl StepParser<'_, '_> {
         remedy
     }
 
-    /// Rejects the `holds` key on a step that is not a precheck. `holds` specifies when a precheck is expected to pass.
+    /// Rejects the `holds` key on a step that is not a precheck. The key says whether a precheck should pass at any
+    /// time (`now`), or only when the runbook is needed (`later`).
     pub(super) fn check_holds(&mut self, step: &YamlNode, context: RunbookStepContext) {
         if let Some(entry) = step.entry("holds").filter(|_| !context.precheck) {
             let message = "\"holds\" is allowed only in prechecks";

@@ -48,7 +48,7 @@ mod tests {
     use super::first_line;
 
     #[test]
-    fn default_step_name_is_not_truncated_inside_template() {
+    fn generated_step_name_is_never_cut_inside_template_expression() {
         let text = format!("{} ${{old.name}} is away", "w".repeat(75));
         assert_eq!(first_line(&text), "w".repeat(75));
         assert_eq!(first_line("Is ${old.name} away?\nReally?"), "Is ${old.name} away?");

@@ -69,7 +69,7 @@ fn assess_with_limit(
 }
 
 #[test]
-fn postgresql_standby_problem_is_detected_from_replication_status_history() {
+fn postgresql_standby_problems_are_detected_from_successive_status_checks() {
     use StandbyProblem::*;
     let primary = json!({ "role": "primary", "system": "7", "timeline": 2, "wal": 100 });
     let standby = json!({ "role": "standby", "system": "7", "timeline": 2, "replayed": 100, "upstream": "pg1:5432" });

@@ -98,8 +98,8 @@ fn failover_refuses_promotion_after_synchronous_replication_was_disabled() {
         cluster.lab.crash(0)?;
         cluster.server(1).boot()?;
         cluster.wait_for_member(1, "running standby", |replication| replication["role"] == "standby")?;
-        // The override lets a manual failover start, unless an automatic one is already running. Either run must fail,
-        // because there is no proof that no data would be lost.
+        // `--override` lets a manual failover start despite the standby check, unless an automatic failover is already
+        // running. Either run must fail, because Baton cannot prove that the standby has every commit.
         poll_until(TIMEOUT, "failover without a proof", || {
             let result = cluster.run("failover", &["--override", "standby=test"])?;
             let run = cluster.lab.cluster.json(&["show", &cluster.newest_run()?.unwrap_or_default()])?;

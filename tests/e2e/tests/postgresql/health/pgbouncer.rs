@@ -29,7 +29,8 @@ fn recipe(manual: &str) -> Vec<&str> {
     blocks.map(|block| block.split_once('\n').map_or(block, |(_language, code)| code)).collect()
 }
 
-/// Starts PgBouncer and its agent, and adds the recipe to the runbooks. Returns how clients connect.
+/// Starts PgBouncer and its agent, and adds the manual's PgBouncer steps to the runbooks. Returns the process and the
+/// client connection settings.
 fn install(cluster: &mut PostgresTestCluster) -> Result<(TestChildProcess, Config)> {
     let home = cluster.directory.path().canonicalize()?.join("pgbouncer");
     let (primary, directory) = (cluster.server(0).clone(), home.display().to_string());

@@ -6,7 +6,8 @@ use baton_lab::cluster::poll_until;
 
 use super::{PostgresTestCluster, TIMEOUT, replace, with_cluster};
 
-/// Makes runs wait for a confirmation, so that a test can inject its fault after all checks have passed.
+/// Applies the runbooks with an added `confirm` step as a breakpoint, so that a test can inject its fault after all
+/// checks have passed.
 fn apply_with_breakpoints(cluster: &PostgresTestCluster) -> Result<()> {
     cluster.apply("observe", |file, text| {
         let break_before = |step: &str| replace(&text, step, &format!("  - confirm: Continue\n{step}"));
@@ -15,7 +16,8 @@ fn apply_with_breakpoints(cluster: &PostgresTestCluster) -> Result<()> {
             "failover.yaml" => break_before("  - name: Stop the old primary"),
             "patch.yaml" => break_before("  - name: Read the WAL position").replace("timeout: 30s", "timeout: 3s"),
             "group.yaml" => {
-                // An automatic failover cannot wait for a confirmation.
+                // Remove the `automatic` section, because an automatic failover cannot use a runbook that waits for a
+                // confirmation.
                 let automatic = text.find("\nautomatic:").zip(text.find("\nrunbooks:")).expect("both keys");
                 let text = [&text[..automatic.0], &text[automatic.1..]].concat();
                 let install = "/usr/bin/apt-get, install, -y, --only-upgrade, postgresql-15";
@@ -26,7 +28,8 @@ fn apply_with_breakpoints(cluster: &PostgresTestCluster) -> Result<()> {
     })
 }
 
-/// Runs a runbook with a fault at its breakpoint. The run must fail for `reason`, and be rolled back.
+/// Runs a runbook, and calls `fault` while the run waits at the added `confirm` step. The run must then fail with
+/// `reason`, and be rolled back.
 fn expect_rollback(
     cluster: &PostgresTestCluster,
     runbook: &str,

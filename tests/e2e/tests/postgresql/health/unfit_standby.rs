@@ -46,7 +46,8 @@ fn inject(
         InjectedStandbyFault::ReplayBlocked => drop(cluster.block_replay(primary, standby)?),
         InjectedStandbyFault::Lagging => cluster.server(primary).pause_wal_senders(),
         InjectedStandbyFault::Diverged => {
-            // Kill the agent first, because it would immediately stop a second primary.
+            // Kill the standby's agent before promoting the standby by hand. Otherwise the agent would immediately stop
+            // it as a second primary.
             cluster.lab.cluster.kill_agent(&server.name);
             cluster.lab.world.promote(standby)?;
             cluster.insert(standby)?;

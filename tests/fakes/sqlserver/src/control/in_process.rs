@@ -5,14 +5,14 @@
 
 use crate::interface::{SqlLoginRequest, SqlResponsePart, SqlServerMessage, SqlSessionId, SqlSessionRequest, SqlValue};
 use crate::sql::batch::{SqlBatchExecutor, SqlBatchProgress, SqlExecutionContext, set_current_database};
-use crate::sql::session::SqlSessionTable;
+use crate::sql::session::SqlSessionRegistry;
 use crate::world::{InstanceProcessState, ProcessStates, SimulationState};
 use std::collections::BTreeMap;
 
 pub struct InProcessSqlServerSimulator {
     pub world: SimulationState,
     pub alive: ProcessStates,
-    pub sessions: BTreeMap<String, SqlSessionTable>,
+    pub sessions: BTreeMap<String, SqlSessionRegistry>,
 }
 
 /// The result of running a SQL batch in the simulator.
@@ -72,7 +72,7 @@ impl InProcessSqlServerSimulator {
         InProcessSqlServerSimulator {
             world,
             alive: names.iter().map(|name| (name.clone(), InstanceProcessState::Running)).collect(),
-            sessions: names.into_iter().map(|name| (name, SqlSessionTable::default())).collect(),
+            sessions: names.into_iter().map(|name| (name, SqlSessionRegistry::default())).collect(),
         }
     }
 
@@ -96,7 +96,7 @@ impl InProcessSqlServerSimulator {
     /// Kills the instance's process.
     pub fn kill(&mut self, instance: &str) {
         self.alive.insert(instance.to_owned(), InstanceProcessState::Dead);
-        self.sessions.insert(instance.to_owned(), SqlSessionTable::default());
+        self.sessions.insert(instance.to_owned(), SqlSessionRegistry::default());
     }
 
     pub fn start(&mut self, instance: &str) {

@@ -57,8 +57,8 @@ fn add_job(world: &mut SimulationState, instance: &str, name: &str, kind: LogShi
     id
 }
 
-/// Restores a full backup on the secondary and writes the metadata on both instances. Panics if `plan` does not match
-/// the simulation.
+/// Sets up log shipping: restores a full backup on the secondary, and writes the log shipping metadata on both
+/// instances. Panics if `plan` does not match the simulation.
 pub(super) fn establish(world: &mut SimulationState, plan: &LogShippingSpec) {
     for directory in [&plan.share, &plan.destination] {
         std::fs::create_dir_all(disk::local_path(directory)).expect("the log shipping directories can be created");

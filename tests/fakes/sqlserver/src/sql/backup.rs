@@ -193,7 +193,7 @@ pub fn take_backup(
     let now = world.clock;
     let (set_id, own) = (world.guid(), request.database);
     let is_primary = world.accepts_writes(instance, own);
-    // A backup writes a log record itself, so a second log backup is never empty.
+    // Taking a backup itself writes a log record, so the next log backup is never empty.
     if is_primary {
         let database = world.database(instance, own).expect("the database exists, as checked above");
         let (family, fork) = (database.family, database.fork);
@@ -323,7 +323,8 @@ fn record_backup(
     }
 }
 
-/// Returns the STANDBY undo file, after checking that it is writable.
+/// Returns the path of the undo file for `RESTORE … WITH STANDBY`, after checking that it is writable. Returns `None`
+/// for other restores.
 fn standby_file(
     batch: &SqlBatchExecutor,
     host: &SqlExecutionContext<'_>,

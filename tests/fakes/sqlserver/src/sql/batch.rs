@@ -10,7 +10,7 @@ use super::evaluate::RowEvaluationScope;
 use super::parse;
 use super::reader::{SqlQueryContext, SqlVariableScope};
 use super::run;
-use super::session::{RunningSqlStatement, SqlClientSession, SqlSessionTable};
+use super::session::{RunningSqlStatement, SqlClientSession, SqlSessionRegistry};
 use super::syntax::{SqlStatement, SqlStatementKind};
 use super::value::cast;
 use crate::interface::{SqlResponsePart, SqlRpcParameter, SqlSessionId, SqlSessionRequest, SqlType, SqlValue};
@@ -21,7 +21,7 @@ use crate::world::{ProcessStates, SimulationState, SqlError};
 /// The state that a statement can read and modify.
 pub struct SqlExecutionContext<'a> {
     pub world: &'a mut SimulationState,
-    pub sessions: &'a mut SqlSessionTable,
+    pub sessions: &'a mut SqlSessionRegistry,
     pub alive: &'a ProcessStates,
     pub instance: &'a str,
     pub spid: SqlSessionId,
@@ -48,12 +48,13 @@ pub enum SqlBatchProgress {
 pub enum SqlStatementResult {
     Answers(Vec<SqlResponsePart>),
     Pending(PendingSqlOperation),
-    /// The statement pushed nested statements onto the execution stack. Their results follow.
+    /// The statement contains nested statements, which are now on the execution stack. They run next and produce the
+    /// results.
     Entered,
 }
 
 pub enum PendingSqlOperation {
-    /// Commits waiting for acknowledgement from replicas.
+    /// The statement has committed, and is waiting for the replicas to acknowledge the commit.
     Commit {
         commits: Vec<PendingCommit>,
         answers: Vec<SqlResponsePart>,
@@ -80,8 +81,8 @@ struct SqlStackFrame {
 
 enum SqlStackFrameKind {
     Block,
-    /// A call to `sp_executesql` or EXEC. Variables and changes of the current database last only until the call
-    /// returns.
+    /// A call to `sp_executesql` or EXEC. Its variables, and any change of the current database, last only until the
+    /// call returns.
     Procedure {
         outputs: Vec<String>,
         into: Option<String>,
@@ -168,7 +169,7 @@ impl SqlBatchExecutor {
         self.push(vec![statement], SqlStackFrameKind::Block);
     }
 
-    /// Handles the client's attention signal by cancelling the pending operation.
+    /// Cancels the pending operation at the client's request (TDS attention).
     pub fn cancel(&mut self, context: &mut SqlExecutionContext<'_>) {
         match self.pending.take() {
             Some(PendingSqlOperation::Restore(job)) => job.cancel(context),

@@ -433,7 +433,8 @@ pub fn return_type(
         "concat" | "upper" | "lower" | "ltrim" | "rtrim" | "trim" | "left" | "right" | "substring" | "replace"
         | "reverse" | "replicate" | "quotename" => nvarchar(4000),
         "char" | "nchar" => nvarchar(1),
-        // These functions return sql_variant, so the result type is the type of the returned value.
+        // These functions return `sql_variant`, which can hold any type. Call the function and use the type of its
+        // result.
         "serverproperty" | "databasepropertyex" | "connectionproperty" | "session_context" => {
             match type_of(&call(reader, name, arguments, scope)?) {
                 SqlType::NVarChar { .. } => nvarchar(4000),

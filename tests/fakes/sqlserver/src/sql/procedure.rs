@@ -145,7 +145,7 @@ fn execute_sql(
         let Some((_, value, argument)) = found else { return Err(SqlError::new(8178, &[&text, name])) };
         variables.insert(name.to_lowercase(), (*kind, cast(value, *kind)?));
         if argument.output {
-            // An output parameter's value is assigned to the caller's variable if there is one. Otherwise it is sent to
+            // Record where to return this output parameter: to the caller's variable if there is one, and otherwise to
             // the client under the parameter's name.
             outputs.push(match &argument.value {
                 SqlExpression::Variable(outer) if outer.eq_ignore_ascii_case(name) => outer.clone(),

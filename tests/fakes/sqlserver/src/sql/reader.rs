@@ -1,6 +1,6 @@
 //! Read-only access to the simulation state at one point in time, as one session sees it.
 
-use super::session::{SqlClientSession, SqlSessionTable};
+use super::session::{SqlClientSession, SqlSessionRegistry};
 use crate::interface::{SqlSessionId, SqlType, SqlValue};
 use crate::world::access::DatabaseAccessIntent;
 use crate::world::log::{UserTables, apply};
@@ -13,7 +13,7 @@ pub type SqlVariableScope = BTreeMap<String, (SqlType, SqlValue)>;
 #[derive(Clone)]
 pub struct SqlQueryContext<'a> {
     pub world: &'a SimulationState,
-    pub sessions: &'a SqlSessionTable,
+    pub sessions: &'a SqlSessionRegistry,
     pub alive: &'a ProcessStates,
     pub instance: &'a str,
     pub spid: SqlSessionId,

@@ -92,7 +92,8 @@ impl SqlQueryContext<'_> {
             Some(source) => self.source(source, outer)?,
             None => FromClauseRows { columns: Vec::new(), rows: vec![Vec::new()] },
         };
-        // An unknown column is an error even if there are no rows.
+        // Check the column names against an empty row first, so that an unknown column is an error even if the query
+        // returns no rows.
         let empty_scope = RowEvaluationScope { columns: &joined.columns, row: &[], group: Some(&[]), outer };
         let all = select.items.iter().filter_map(|item| match item {
             SelectListItem::Expression { value, .. } | SelectListItem::Assign { value, .. } => Some(value),

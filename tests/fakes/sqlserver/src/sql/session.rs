@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 pub const FIRST_USER_SPID: SqlSessionId = 51;
 
 #[derive(Debug, Clone, Default)]
-pub struct SqlSessionTable {
+pub struct SqlSessionRegistry {
     pub all: BTreeMap<SqlSessionId, SqlClientSession>,
 }
 
@@ -24,8 +24,8 @@ pub struct SqlClientSession {
     pub read_only_intent: bool,
     pub encrypted: bool,
     pub database: String,
-    /// The value of the current database's `epoch` counter when the session began using that database. The counter
-    /// increases when the database changes role or state, and the session must then be closed.
+    /// The database's `epoch` counter at the time when this session began using the database. The counter increases
+    /// when the database changes role or state. The session must be closed once the two values differ.
     pub epoch: u64,
     pub connected_at: i64,
     pub last_batch: i64,
@@ -57,12 +57,12 @@ pub struct OpenTransaction {
     pub since: i64,
     /// Uncommitted changes, keyed by lower-case database name.
     pub changes: BTreeMap<String, Vec<TableChange>>,
-    /// The databases that the transaction has written to, each with the value of its `epoch` counter at the time. If
-    /// one of them changes role, its counter increases and the transaction is aborted.
+    /// The databases that the transaction has written to, each with its `epoch` counter at the time of the write. A
+    /// role change increases that counter, which aborts the transaction.
     pub touched: BTreeMap<String, u64>,
 }
 
-impl SqlSessionTable {
+impl SqlSessionRegistry {
     /// Opens a session with the lowest free session id.
     pub fn open(&mut self, login: &SqlLoginRequest, database: &str, now: i64) -> SqlSessionId {
         let spid = (FIRST_USER_SPID..).find(|spid| !self.all.contains_key(spid)).unwrap_or(SqlSessionId::MAX);

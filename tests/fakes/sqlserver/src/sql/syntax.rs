@@ -149,8 +149,8 @@ pub enum AlterAvailabilityGroupAction {
         options: Vec<AvailabilityReplicaOption>,
     },
     Set(Vec<AvailabilityGroupOption>),
-    /// `SET (WRITE_LEASE_VALIDITY = n)`, with which an external cluster manager renews the write lease. The simulator
-    /// accepts and ignores it.
+    /// The clause `SET (WRITE_LEASE_VALIDITY = n)`. An external cluster manager uses it to renew the primary's write
+    /// lease. The simulator accepts and ignores it.
     WriteLease,
     AddDatabases(Vec<String>),
     RemoveDatabases(Vec<String>),

@@ -1,5 +1,5 @@
-//! Turns DML and DDL statements on user tables into transaction log changes. Key and NOT NULL constraints are checked
-//! here, because the transaction log does not validate changes.
+//! Turns DML and DDL statements on user tables into changes to be written to the transaction log. Key and NOT NULL
+//! constraints are checked here, because the transaction log does not validate changes.
 
 use super::evaluate::{QualifiedColumn, RowEvaluationScope};
 use super::reader::SqlQueryContext;
@@ -13,7 +13,7 @@ use crate::world::log::{TableChange, TableColumn, UserTable, UserTables};
 const NOW: SqlValue = SqlValue::DateTime(i64::MIN);
 
 /// The changes that a statement makes to one database.
-pub struct SqlStatementChanges {
+pub struct RowChangesOfStatement {
     pub changes: Vec<TableChange>,
     pub rows: u64,
     pub identity: Option<i64>,
@@ -41,7 +41,7 @@ pub fn insert(
     database: &str,
     table: &str,
     insert: &InsertStatement,
-) -> Result<SqlStatementChanges, SqlError> {
+) -> Result<RowChangesOfStatement, SqlError> {
     let tables = reader.tables(database)?;
     let table = find(&tables, table)?;
     let insertable: Vec<&TableColumn> = table.columns.iter().filter(|column| !column.identity).collect();
@@ -71,7 +71,7 @@ pub fn insert(
         .position(|column| column.identity)
         .map(|at| table.rows.values().filter_map(|row| integer(&row[at])).max().unwrap_or(0) + 1);
     let mut updated = table.clone();
-    let mut changed = SqlStatementChanges { changes: Vec::new(), rows: 0, identity: None };
+    let mut changed = RowChangesOfStatement { changes: Vec::new(), rows: 0, identity: None };
     for given in rows {
         if !matches!(insert.source, SqlInsertSource::Defaults) && given.len() != targets.len() {
             let number = match (insert.columns.is_empty(), given.len() < targets.len()) {
@@ -183,7 +183,7 @@ pub fn update(
     table: &str,
     assignments: &[(String, SqlExpression)],
     filter: Option<&SqlExpression>,
-) -> Result<SqlStatementChanges, SqlError> {
+) -> Result<RowChangesOfStatement, SqlError> {
     let tables = reader.tables(database)?;
     let table = find(&tables, table)?;
     let columns = columns_of(table);
@@ -205,7 +205,7 @@ pub fn update(
         updated.rows.insert(id, values.clone());
         changes.push(TableChange::Update { table: table.name.clone(), row: id, values });
     }
-    Ok(SqlStatementChanges { rows: changes.len() as u64, changes, identity: None })
+    Ok(RowChangesOfStatement { rows: changes.len() as u64, changes, identity: None })
 }
 
 pub fn delete(
@@ -213,14 +213,14 @@ pub fn delete(
     database: &str,
     table: &str,
     filter: Option<&SqlExpression>,
-) -> Result<SqlStatementChanges, SqlError> {
+) -> Result<RowChangesOfStatement, SqlError> {
     let tables = reader.tables(database)?;
     let table = find(&tables, table)?;
     let changes: Vec<TableChange> = matching_row_ids(reader, table, &columns_of(table), filter)?
         .into_iter()
         .map(|row| TableChange::Delete { table: table.name.clone(), row })
         .collect();
-    Ok(SqlStatementChanges { rows: changes.len() as u64, changes, identity: None })
+    Ok(RowChangesOfStatement { rows: changes.len() as u64, changes, identity: None })
 }
 
 pub fn create(
@@ -228,7 +228,7 @@ pub fn create(
     database: &str,
     table: &str,
     columns: &[TableColumn],
-) -> Result<SqlStatementChanges, SqlError> {
+) -> Result<RowChangesOfStatement, SqlError> {
     if table.starts_with('#') {
         return Err(SqlError::unsupported("temporary tables"));
     }
@@ -236,7 +236,7 @@ pub fn create(
         return Err(SqlError::new(2714, &[table]));
     }
     let changes = vec![TableChange::Create { table: table.to_owned(), columns: columns.to_vec() }];
-    Ok(SqlStatementChanges { changes, rows: 0, identity: None })
+    Ok(RowChangesOfStatement { changes, rows: 0, identity: None })
 }
 
 pub fn drop(
@@ -244,14 +244,14 @@ pub fn drop(
     database: &str,
     table: &str,
     if_exists: bool,
-) -> Result<SqlStatementChanges, SqlError> {
+) -> Result<RowChangesOfStatement, SqlError> {
     let exists = reader.tables(database)?.contains_key(&table.to_lowercase());
     match (exists, if_exists) {
         (true, _) => {
             let changes = vec![TableChange::Drop { table: table.to_owned() }];
-            Ok(SqlStatementChanges { changes, rows: 0, identity: None })
+            Ok(RowChangesOfStatement { changes, rows: 0, identity: None })
         }
-        (false, true) => Ok(SqlStatementChanges { changes: Vec::new(), rows: 0, identity: None }),
+        (false, true) => Ok(RowChangesOfStatement { changes: Vec::new(), rows: 0, identity: None }),
         (false, false) => Err(SqlError::new(3701, &["drop", "table", table])),
     }
 }

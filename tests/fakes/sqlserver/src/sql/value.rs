@@ -366,8 +366,8 @@ pub fn like(text: &str, pattern: &str, escape: Option<char>) -> bool {
             other => SqlLikePatternElement::Literal(other.to_lowercase().next().unwrap_or(other)),
         });
     }
-    // Track which text positions can be reached after each pattern element. This avoids backtracking, which is very
-    // slow for some patterns.
+    // After each pattern element, `positions[i]` says whether the pattern so far matches the first `i` characters. This
+    // avoids backtracking, which is very slow for some patterns.
     let mut positions = vec![false; text.len() + 1];
     positions[0] = true;
     for part in &parts {

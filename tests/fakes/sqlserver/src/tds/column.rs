@@ -198,7 +198,7 @@ fn put_integer(out: &mut BytesMut, kind: SqlType, number: i128) -> Option<()> {
     Some(())
 }
 
-/// Encodes a string or binary value. The outer `None` means a type mismatch, and the inner `None` means NULL.
+/// Encodes a string or binary value. Returns `None` for a type mismatch, and `Some(None)` for NULL.
 fn long_bytes(kind: SqlType, value: &SqlValue) -> Option<Option<Vec<u8>>> {
     match (kind, value) {
         (_, SqlValue::Null) => Some(None),

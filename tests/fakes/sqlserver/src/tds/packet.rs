@@ -111,8 +111,9 @@ impl TdsMessageAssembler {
         Self { bytes_max, partial: None }
     }
 
-    /// Adds a packet and returns the message if it is now complete. An attention packet discards a partial message. A
-    /// message whose last packet has the IGNORE flag is discarded without a response.
+    /// Adds a packet, and returns the message if it is now complete. An attention packet (the client's cancel request)
+    /// discards a partial message. If a message's last packet has the IGNORE flag, the message is discarded without a
+    /// response.
     pub fn add(&mut self, packet: TdsPacket) -> Result<Option<TdsClientMessage>, MessageAssemblyError> {
         if packet.kind == TdsPacketType::Attention {
             self.partial = None;

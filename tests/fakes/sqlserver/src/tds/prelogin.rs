@@ -12,8 +12,8 @@ const TERMINATOR: u8 = 0xFF;
 /// The server's encryption setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum ServerEncryptionMode {
-    /// Encrypts the whole connection if the client requests it, and otherwise only the login if the client supports
-    /// that.
+    /// Encryption is optional. If the client requests it, the whole connection is encrypted. If the client merely
+    /// supports it, only the login is encrypted.
     #[default]
     Available,
     /// The server requires encryption, and refuses clients that do not support it.

@@ -1,5 +1,5 @@
-//! Prepared statements, which a client executes by handle. The engine supports only `sp_executesql`, so the session
-//! maps each handle to its statement. No I/O.
+//! Prepared statements, which a client executes by handle. The SQL engine knows nothing of handles, so the session maps
+//! each handle to its statement and runs it with `sp_executesql`. This module does no I/O.
 
 use std::collections::BTreeMap;
 
@@ -21,9 +21,9 @@ struct PreparedStatement {
 
 /// The action that a session takes for an RPC call.
 #[derive(Debug, Clone, PartialEq)]
-pub enum RpcCallAction {
-    /// Passes the request to the SQL engine. `handle_output` is the statement handle to return if this call also
-    /// prepared the statement.
+pub enum ResolvedRpcCall {
+    /// Passes the request to the SQL engine. If the call also prepared the statement, `handle_output` holds the new
+    /// handle to return to the client.
     Execute {
         request: SqlSessionRequest,
         handle_output: Option<SqlRpcParameter>,
@@ -41,38 +41,38 @@ const HANDLES_MAX: usize = 1000;
 impl PreparedStatements {
     /// Decides what the session must do for an RPC call. Calls that manage prepared statements are handled here, and
     /// other calls become requests to the SQL engine.
-    pub fn resolve_call(&mut self, call: RpcCall) -> RpcCallAction {
+    pub fn resolve_call(&mut self, call: RpcCall) -> ResolvedRpcCall {
         let bare = call.name.rsplit('.').next().unwrap_or_default().trim_matches(['[', ']']).to_ascii_lowercase();
         match bare.as_str() {
             "sp_executesql" => execute_action(execute_sql(call.parameters)),
             "sp_prepare" => match self.prepare(&call.parameters) {
-                Ok((handle, _)) => RpcCallAction::ReturnHandle(handle),
-                Err(refusal) => RpcCallAction::Refused(refusal),
+                Ok((handle, _)) => ResolvedRpcCall::ReturnHandle(handle),
+                Err(refusal) => ResolvedRpcCall::Refused(refusal),
             },
             "sp_prepexec" => match self.prepare(&call.parameters) {
                 Ok((handle, statement)) => {
                     let values = call.parameters.into_iter().skip(3).collect();
-                    RpcCallAction::Execute { request: statement.request(values), handle_output: Some(handle) }
+                    ResolvedRpcCall::Execute { request: statement.request(values), handle_output: Some(handle) }
                 }
-                Err(refusal) => RpcCallAction::Refused(refusal),
+                Err(refusal) => ResolvedRpcCall::Refused(refusal),
             },
             "sp_execute" => match handle_of(&call.parameters).and_then(|handle| self.statements.get(&handle)) {
                 Some(statement) => {
                     let statement = statement.clone();
                     execute_action(statement.request(call.parameters.into_iter().skip(1).collect()))
                 }
-                None => RpcCallAction::Refused(no_such_handle(&call.parameters)),
+                None => ResolvedRpcCall::Refused(no_such_handle(&call.parameters)),
             },
             "sp_unprepare" => match handle_of(&call.parameters).and_then(|handle| self.statements.remove(&handle)) {
-                Some(_) => RpcCallAction::Nothing,
-                None => RpcCallAction::Refused(no_such_handle(&call.parameters)),
+                Some(_) => ResolvedRpcCall::Nothing,
+                None => ResolvedRpcCall::Refused(no_such_handle(&call.parameters)),
             },
             "sp_reset_connection" => {
                 *self = Self::default();
-                RpcCallAction::Reset
+                ResolvedRpcCall::Reset
             }
             name if name.starts_with("sp_cursor") || name == "sp_prepexecrpc" => {
-                RpcCallAction::Refused(error(2812, format!("Could not find stored procedure '{name}'.")))
+                ResolvedRpcCall::Refused(error(2812, format!("Could not find stored procedure '{name}'.")))
             }
             _ => execute_action(SqlSessionRequest::Procedure { name: call.name, parameters: call.parameters }),
         }
@@ -104,8 +104,8 @@ impl PreparedStatements {
     }
 }
 
-fn execute_action(request: SqlSessionRequest) -> RpcCallAction {
-    RpcCallAction::Execute { request, handle_output: None }
+fn execute_action(request: SqlSessionRequest) -> ResolvedRpcCall {
+    ResolvedRpcCall::Execute { request, handle_output: None }
 }
 
 fn handle_of(parameters: &[SqlRpcParameter]) -> Option<i32> {
@@ -135,8 +135,8 @@ fn text(text: String) -> SqlRpcParameter {
     SqlRpcParameter { name: String::new(), value: SqlValue::Text(text), output: false }
 }
 
-/// Builds an `sp_executesql` request in which the parameters have names. The first two are named `@stmt` and `@params`.
-/// Other unnamed parameters take their names from the declaration list in `@params`.
+/// Builds an `sp_executesql` request, giving a name to each unnamed parameter. The first two are named `@stmt` and
+/// `@params`. The others take their names from the declaration list in `@params`.
 fn execute_sql(mut parameters: Vec<SqlRpcParameter>) -> SqlSessionRequest {
     for (parameter, name) in parameters.iter_mut().zip(["@stmt", "@params"]) {
         name.clone_into(&mut parameter.name);

@@ -35,8 +35,8 @@ enum ResponseForwardingMode {
     Everything,
     /// Forward only server messages and session state changes, and drop result sets.
     Messages,
-    /// The client has cancelled the request. Results are dropped as in `Messages`, and the response ends with the
-    /// acknowledgement of the cancellation.
+    /// The client has cancelled the request. Result sets are dropped, as in the `Messages` mode, and the response ends
+    /// by acknowledging the cancellation.
     Cancelled,
 }
 
@@ -73,7 +73,8 @@ impl<'a> ResponseEncoder<'a> {
         self.mode = ResponseForwardingMode::Cancelled;
     }
 
-    /// Stops forwarding results. Only messages and the success status are still sent.
+    /// Stops forwarding result sets. Server messages are still sent, and so is the final status that says whether the
+    /// request succeeded.
     pub fn suppress_results(&mut self) {
         if self.mode == ResponseForwardingMode::Everything {
             self.mode = ResponseForwardingMode::Messages;
@@ -90,7 +91,7 @@ impl<'a> ResponseEncoder<'a> {
         self.severe
     }
 
-    /// Whether the last statement failed or, if results are suppressed, whether any statement failed.
+    /// Whether the last statement failed. While results are suppressed, a failure of any statement counts.
     pub fn has_failed(&self) -> bool {
         self.failed
     }
@@ -158,7 +159,8 @@ impl<'a> ResponseEncoder<'a> {
     /// the same message.
     pub fn finish(mut self, out: &mut BytesMut, more: bool) -> Result<(), ResponseEncodeError> {
         if self.is_cancelled() {
-            // A client that has cancelled a request of any type waits for a DONE token with the attention flag.
+            // After cancelling a request, a client waits for a DONE token with the attention flag. This is the same for
+            // every request type.
             token::put_done(
                 out,
                 DoneTokenType::Statement,

@@ -18,7 +18,7 @@ use super::handshake::{self, AuthenticatedTdsSession, HandshakeError};
 use super::login::TdsVersion;
 use super::packet::{PacketWriter, TdsClientMessage, TdsMessageAssembler, TdsPacket, TdsPacketType};
 use super::parameter::RpcParameterError;
-use super::prepared::{PreparedStatements, RpcCallAction};
+use super::prepared::{PreparedStatements, ResolvedRpcCall};
 use super::request::{self, RpcCall, TransactionManagerRequest};
 use super::response::ResponseEncoder;
 use super::token::{self, DoneTokenStatus, DoneTokenType, SessionStateChange};
@@ -40,8 +40,8 @@ where
     tokio::select! {
         biased;
         () = context.shutdown.cancelled() => return,
-        // `wait_for` fails only if the sender was dropped. The last admission policy then stays in effect, so the error
-        // is ignored.
+        // Hold the connection without responding for as long as the policy is `Unresponsive`. `wait_for` fails only if
+        // the sender was dropped. The last policy then stays in effect, so the error is ignored.
         _ = admission.wait_for(|admission| *admission != ConnectionAdmissionPolicy::Unresponsive) => {}
     }
     let mut wire = TdsTransport::new(socket);
@@ -242,20 +242,20 @@ where
         for (index, call) in calls.into_iter().enumerate() {
             let more = index < last;
             let response_part = match self.prepared.resolve_call(call) {
-                RpcCallAction::Execute { request, handle_output } => {
+                ResolvedRpcCall::Execute { request, handle_output } => {
                     match self.run(request, TdsRequestKind::Procedure { handle_output, more }).await? {
                         RequestCompletionStatus::Completed => continue,
                         // A cancellation also applies to the remaining RPC calls in this message, so skip them.
                         RequestCompletionStatus::Cancelled => break,
                     }
                 }
-                RpcCallAction::ReturnHandle(handle) => SqlResponsePart::Output(handle),
-                RpcCallAction::Reset => {
+                ResolvedRpcCall::ReturnHandle(handle) => SqlResponsePart::Output(handle),
+                ResolvedRpcCall::Reset => {
                     self.reset().await;
                     SqlResponsePart::ReturnStatus(0)
                 }
-                RpcCallAction::Nothing => SqlResponsePart::ReturnStatus(0),
-                RpcCallAction::Refused(message) => SqlResponsePart::Message(message),
+                ResolvedRpcCall::Nothing => SqlResponsePart::ReturnStatus(0),
+                ResolvedRpcCall::Refused(message) => SqlResponsePart::Message(message),
             };
             let mut response = ResponseEncoder::new(self.context.server.name(), self.version, true, &mut self.database);
             let out = &mut self.outbox.body;
@@ -290,7 +290,7 @@ where
             | TransactionManagerRequest::Commit { next: true }
             | TransactionManagerRequest::Rollback { next: true } => {
                 self.transactions += 1;
-                // The session id makes the transaction descriptor unique across sessions.
+                // Include the session id, so that the transaction's id (its TDS descriptor) is unique across sessions.
                 self.transaction = u64::from(self.spid) << 32 | self.transactions;
                 token::put_change(out, SessionStateChange::Began(self.transaction));
             }
@@ -483,8 +483,8 @@ where
         tokio::select! {
             biased;
             sent = self.wire.write(&packets) => Ok(sent?),
-            // A disconnect may interrupt the write in the middle of a packet, so nothing more can be sent on this
-            // connection.
+            // Closing the session may interrupt the write in the middle of a packet. Nothing more can then be sent on
+            // this connection.
             () = self.disconnect.cancelled() => Err(SessionEndReason::Broken),
             () = self.context.shutdown.cancelled() => Err(SessionEndReason::Broken),
         }

@@ -43,7 +43,8 @@ pub fn put_message(out: &mut BytesMut, server: &str, message: &SqlServerMessage)
     put_with_length(out, token, |body| {
         body.put_i32_le(message.number);
         body.put_u8(message.state);
-        // SQL Server sends class 10 as 0 "for compatibility reasons". Some clients treat 10 as an error.
+        // SQL Server sends severity class 10 as 0, "for compatibility reasons". Do the same, because some clients treat
+        // class 10 as an error.
         body.put_u8(if message.class == 10 { 0 } else { message.class });
         put_us_varchar(body, &message.text, TEXT_UNITS_MAX);
         put_b_varchar(body, server);

@@ -38,8 +38,8 @@ pub struct TdsTransport<S> {
     /// Plaintext TDS bytes not yet consumed.
     plain: BytesMut,
     tls: Option<Box<ServerConnection>>,
-    /// Whether incoming TLS records may still be wrapped in TDS packets. It is true until the first unwrapped record
-    /// arrives.
+    /// Whether incoming TLS records may still be wrapped in TDS packets, as they are during the TDS 7 handshake. It
+    /// becomes false when the first record arrives without a TDS header.
     reads_wrapped: bool,
     writes_wrapped: bool,
     /// Whether the client has closed the TLS session. This also ends the connection, unless TLS was used only for the
@@ -154,14 +154,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TdsTransport<S> {
         }
     }
 
-    /// Converts the buffered socket bytes to plaintext, as far as they have arrived completely.
+    /// Converts the buffered socket bytes to plaintext. Incomplete data stays buffered until the rest arrives.
     fn decode_raw(&mut self) -> Result<(), TdsTransportError> {
         let Some(tls) = &mut self.tls else {
             self.plain.unsplit(self.raw.split());
             return Ok(());
         };
-        // Check each packet separately for TDS wrapping, because the last wrapped handshake record and the first
-        // unwrapped TLS record may arrive together.
+        // Check for a TDS header before each record. One read may contain both the last handshake record, which is
+        // wrapped in a TDS packet, and the first ordinary TLS record, which is not.
         while self.reads_wrapped && self.raw.first().is_some_and(|byte| *byte == TdsPacketType::Prelogin.code()) {
             match packet::split(&mut self.raw)? {
                 Some(packet) => self.tls_ended = feed(tls, &packet.body, &mut self.plain)?,

@@ -1,7 +1,7 @@
 //! Advances the SQL Server simulation to a given time, by applying the rules for recovery, failover and replication.
 //!
-//! The order in which the rules are applied matters. The same state, time and process states always give the same
-//! result. A second call with the same time makes no significant change.
+//! The order in which the rules are applied matters. The result is deterministic: it depends only on the simulation
+//! state, the time and the process states. A second call with the same time makes no significant change.
 
 use super::database::DatabaseState;
 use super::group::{AvailabilityGroupClusterType, AvailabilityReplica, ReplicaOperationalState, ReplicaRole};
@@ -85,7 +85,8 @@ impl SimulationState {
         }
     }
 
-    /// Once a secondary is connected to its primary, opens the databases that were left closed at instance start.
+    /// Opens the availability databases of each secondary that has connected to its primary. These databases stay
+    /// closed after an instance starts.
     fn open_secondaries(&mut self, group: &str, now: i64, alive: &ProcessStates) {
         let Some(found) = self.groups.get(group) else { return };
         let follows = |replica: &AvailabilityReplica| {

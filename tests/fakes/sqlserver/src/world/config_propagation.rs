@@ -1,4 +1,5 @@
-//! Propagates a group's configuration to its replicas, through the WSFC store or directly from the primary.
+//! Propagates an availability group's configuration to its replicas, either through the Windows failover cluster (WSFC)
+//! or directly from the primary.
 
 use super::database::DatabaseSynchronizationState;
 use super::group::{AvailabilityGroupClusterType, ReplicaAvailabilityMode, ReplicaRole};
@@ -61,8 +62,8 @@ impl SimulationState {
         }
     }
 
-    /// Applies a replica's availability mode to its databases. A secondary that learns that it is in
-    /// asynchronous-commit mode stops being SYNCHRONIZED.
+    /// Applies a replica's commit mode (synchronous or asynchronous) to its databases. When a secondary learns that
+    /// replication is now asynchronous, its databases leave the SYNCHRONIZED state.
     fn apply_availability_mode(&mut self, group: &str, instance: &str) {
         let since = self.clock;
         let Some(replica) = self.replica(instance, group) else { return };

@@ -40,8 +40,8 @@ impl SimulationState {
     /// Checks that `instance` is the primary of the availability group and may change its configuration. Returns the
     /// group's canonical name.
     ///
-    /// A Windows failover cluster stores the configuration itself, so it rejects changes without quorum even before the
-    /// primary has noticed the quorum loss.
+    /// In a Windows failover cluster, a change also requires quorum, because the cluster stores the configuration. This
+    /// applies even if the primary has not yet noticed that quorum is lost.
     pub fn require_primary(&self, instance: &str, group: &str) -> Result<String, SqlError> {
         let group = self.resolve_group_name(instance, group)?;
         let replica = self.replica(instance, &group).expect("the replica exists, as checked above");

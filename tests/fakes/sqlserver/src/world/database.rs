@@ -1,7 +1,8 @@
 //! One copy of a simulated database on one SQL Server instance: its position in the transaction log, its state, and its
 //! availability group membership.
 //!
-//! A database need not belong to an availability group. It never reports SYNCHRONIZED while data movement is suspended.
+//! Membership in an availability group is optional. A database never reports SYNCHRONIZED while its replication (data
+//! movement) is suspended.
 
 use super::log::{ForkId, Guid};
 use super::lsn::Lsn;
@@ -12,19 +13,20 @@ pub struct SimulatedDatabase {
     pub name: String,
     pub id: i32,
     pub created: i64,
-    /// The logical names of the database's additional files, excluding its first two files.
+    /// The logical names of files that were added to the database, besides its initial data file and log file.
     pub added: Vec<String>,
-    /// The database family GUID, which is the key of this database's transaction log in `SimulationState::logs`.
+    /// The GUID shared by all copies and backups of this database (its family). It is the key of their transaction log
+    /// in `SimulationState::logs`.
     pub family: Guid,
     pub fork: ForkId,
-    /// The last hardened LSN. On a writable database, this is the end of the log.
+    /// The last LSN written to disk (hardened). On a writable database, this is the end of the log.
     pub end: Lsn,
     pub redone: Lsn,
     pub state: DatabaseState,
     /// The path of the undo file, if the database is in SQL Server's STANDBY mode. In that mode it is online and
     /// read-only, and more log backups can be restored onto it.
     pub standby: Option<String>,
-    /// Whether a restore of this database is in progress, so that further backups can be applied to it.
+    /// Whether the database has been restored but not yet recovered, so that further backups can be applied to it.
     pub ready_to_roll_forward: bool,
     pub read_only: bool,
     pub access: DatabaseUserAccessMode,
@@ -32,13 +34,13 @@ pub struct SimulatedDatabase {
     /// The LSN at which the next transaction log backup starts. `None` before the first full backup.
     pub log_backed_up_to: Option<Lsn>,
     pub last_full_backup: Option<Lsn>,
-    pub hadr: Option<AvailabilityGroupMembership>,
+    pub hadr: Option<AvailabilityDatabaseState>,
     /// Incremented whenever the sessions using this database must be closed.
     pub epoch: u64,
-    /// A fraction that is carried over to the next simulation step, in thousandths.
+    /// A remainder that is carried over to the next simulation step. Its meaning depends on the database's role.
     ///
-    /// On a writable database, it is the part of a log record that the simulated write load has yet to generate. On a
-    /// secondary, it is the unused part of the send rate limit, in thousandths of a KB.
+    /// On a writable database, it is the simulated write load that has not yet added up to a whole log record, in
+    /// thousandths of a record. On a secondary, it is the unused part of the send rate limit, in thousandths of a KB.
     pub owed: u64,
     /// The unused part of the redo rate limit, carried over to the next simulation step, in thousandths of a KB.
     pub redo_owed: u64,
@@ -128,10 +130,10 @@ impl DatabaseRecoveryModel {
     }
 }
 
-/// A database's data movement state in its availability group. On a primary, only `suspended` and `recovery` are
+/// The replication state of a database in its availability group. On a primary, only `suspended` and `recovery` are
 /// meaningful.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct AvailabilityGroupMembership {
+pub struct AvailabilityDatabaseState {
     pub group: String,
     pub database: Guid,
     pub movement: DatabaseSynchronizationState,

@@ -10,9 +10,10 @@ use super::group::{
 };
 use super::{NetworkLinkState, ProcessStates, SimulationState, SqlError};
 
-/// Whether this session has run `sp_set_session_context external_cluster = yes`.
+/// Whether this session has run `sp_set_session_context external_cluster = yes`, by which an external cluster manager
+/// such as Pacemaker identifies itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ExternalClusterSessionFlag(pub bool);
+pub struct SessionAllowsExternalFailover(pub bool);
 
 impl SimulationState {
     /// Returns the group's canonical name, or an error if this instance has no replica of it.
@@ -28,7 +29,7 @@ impl SimulationState {
         &mut self,
         instance: &str,
         group: &str,
-        context: ExternalClusterSessionFlag,
+        context: SessionAllowsExternalFailover,
         alive: &ProcessStates,
     ) -> Result<(), SqlError> {
         let group = self.resolve_group_name(instance, group)?;
@@ -58,7 +59,7 @@ impl SimulationState {
         &mut self,
         instance: &str,
         group: &str,
-        context: ExternalClusterSessionFlag,
+        context: SessionAllowsExternalFailover,
         alive: &ProcessStates,
     ) -> Result<(), SqlError> {
         let group = self.resolve_group_name(instance, group)?;
@@ -88,7 +89,7 @@ impl SimulationState {
         instance: &str,
         group: &str,
         cluster: AvailabilityGroupClusterType,
-        context: ExternalClusterSessionFlag,
+        context: SessionAllowsExternalFailover,
     ) -> Result<(), SqlError> {
         let doubts = &self.doubts;
         if cluster == AvailabilityGroupClusterType::External && !context.0 {
@@ -134,8 +135,8 @@ impl SimulationState {
             .map(|(name, _)| name.clone())
     }
 
-    /// Whether `instance` could become primary now without data loss. If a primary is running, its state is used to
-    /// decide. Otherwise the state stored in the cluster is used.
+    /// Whether `instance` could become primary now without data loss. If a primary is running, this compares against
+    /// its current log. Otherwise it relies on the readiness flags last stored in the cluster.
     fn can_fail_over_without_loss(&self, instance: &str, group: &str, primary: Option<&str>) -> bool {
         let Some(replica) = self.replica(instance, group) else { return false };
         if !self.all_databases_joined_and_active(group, instance) || !replica.known.all_ready(instance) {
@@ -171,7 +172,7 @@ impl SimulationState {
         let cluster = self.groups.get(group).map(|found| found.cluster);
         let keeps_primary_role =
             cluster == Some(AvailabilityGroupClusterType::External) && self.doubts.external_old_primary_stays;
-        // WSFC demotes the old primary even if the replicas cannot reach each other.
+        // A Windows failover cluster (WSFC) demotes the old primary even if the replicas cannot reach each other.
         let old_primaries: Vec<String> = self
             .groups
             .get(group)
@@ -359,8 +360,8 @@ impl SimulationState {
         hadr.movement = DatabaseSynchronizationState::NotSynchronizing;
     }
 
-    /// Aborts a failover if its target replica `to` is no longer being promoted. In a Windows failover cluster, the old
-    /// primary `instance` then becomes primary again.
+    /// Aborts a failover from `instance` to `to` if the promotion of `to` has stopped, for example because its process
+    /// died. In a Windows failover cluster, `instance` then becomes primary again.
     fn abort_failed_handover(&mut self, group: &str, instance: &str, to: &str, now: i64, alive: &ProcessStates) {
         let still_promoting = self.is_running(alive, to)
             && self.replica(to, group).is_some_and(|replica| {

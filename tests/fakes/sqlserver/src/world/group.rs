@@ -42,9 +42,9 @@ pub enum AvailabilityGroupClusterType {
 }
 
 impl AvailabilityGroupClusterType {
-    /// Returns the number shown in `sys.availability_groups.cluster_type`. The numbers follow the
-    /// `AvailabilityGroupClusterType` enum of SQL Server Management Objects; an older Microsoft page has 1 and 2
-    /// swapped.
+    /// Returns the number shown in `sys.availability_groups.cluster_type`. The numbers follow Microsoft's client
+    /// library, SQL Server Management Objects (enum `AvailabilityGroupClusterType`). An older Microsoft documentation
+    /// page has 1 and 2 swapped.
     pub fn code(self) -> u8 {
         match self {
             AvailabilityGroupClusterType::Wsfc => 0,
@@ -162,10 +162,11 @@ pub struct AvailabilityReplica {
     pub known: AvailabilityGroupConfig,
     /// The name of the instance that this replica believes to be the primary.
     pub primary: Option<String>,
-    /// Sessions with other replicas: on the primary with every secondary, on a secondary with its primary.
-    pub sessions: BTreeMap<String, ReplicaSession>,
+    /// This replica's sessions with other replicas. A primary has one with every secondary, and a secondary has one
+    /// with its primary.
+    pub sessions: BTreeMap<String, ReplicaToReplicaConnection>,
     /// On the primary: the last report from each secondary, keyed by instance and database.
-    pub reports: BTreeMap<(String, String), SecondaryDatabaseReport>,
+    pub reports: BTreeMap<(String, String), SecondaryReplicationProgress>,
     /// Whether this replica was primary when its process exited.
     pub was_primary: bool,
     /// After a start, the replica stays RESOLVING until this time.
@@ -250,16 +251,17 @@ pub enum ReplicaRoleChange {
 
 /// A connection between two replicas.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ReplicaSession {
+pub struct ReplicaToReplicaConnection {
     pub connected: bool,
-    /// The time at which the other replica stopped responding, if the session has not been marked as disconnected yet.
+    /// The time at which the other replica stopped responding. It is set only while the session is silent but still
+    /// counts as connected.
     pub silent_since: Option<i64>,
     pub error: Option<(i32, String, i64)>,
 }
 
 /// A secondary's last report to its primary about one database.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct SecondaryDatabaseReport {
+pub struct SecondaryReplicationProgress {
     pub movement: DatabaseSynchronizationState,
     pub suspended: Option<DataMovementSuspension>,
     pub state: super::database::DatabaseState,
@@ -268,7 +270,8 @@ pub struct SecondaryDatabaseReport {
     pub redone: Lsn,
     pub recovery: Lsn,
     pub times: super::database::ReplicationTimestamps,
-    /// The LSN and commit time of the last hardened record, by the primary's clock.
+    /// The LSN and commit time of the last log record that the secondary has written to disk. The time is from the
+    /// primary's clock.
     pub last_commit: Option<(Lsn, i64)>,
     pub redo_commit: Option<(Lsn, i64)>,
     /// The size of the primary's send queue at the time of the report.

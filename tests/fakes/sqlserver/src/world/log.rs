@@ -2,13 +2,13 @@
 //!
 //! The log branches into recovery forks, which are like PostgreSQL timelines. The copies (primary, secondaries,
 //! restored copies) differ only in their fork and position. Each fork has only one writer: a copy that becomes writable
-//! starts a new fork. The log keeps every row that some copy can still reach.
+//! starts a new fork. A row stays in the log as long as it is part of any copy's history.
 
 mod records;
 
 use super::lsn::Lsn;
 use crate::interface::{SqlType, SqlValue};
-pub use records::RecoveryForkRecords;
+pub use records::LogRecordsOfRecoveryFork;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ pub type ForkId = usize;
 pub struct TransactionLog {
     /// `FamilyGUID`: the same in every backup and copy of the database.
     pub family: Guid,
-    /// The contents of the user tables at the log position `base_at` on the first recovery fork.
+    /// The contents of the user tables as of the LSN `base_at` on the first recovery fork.
     pub base: UserTables,
     pub base_at: Lsn,
     pub forks: Vec<RecoveryFork>,
@@ -32,7 +32,7 @@ pub struct RecoveryFork {
     pub id: Guid,
     /// The parent fork and the LSN at which this fork branched from it.
     pub parent: Option<(ForkId, Lsn)>,
-    pub records: RecoveryForkRecords,
+    pub records: LogRecordsOfRecoveryFork,
 }
 
 /// A committed transaction.
@@ -110,13 +110,13 @@ impl TransactionLog {
             forks: vec![RecoveryFork {
                 id: first_fork,
                 parent: None,
-                records: RecoveryForkRecords::from_iter([first]),
+                records: LogRecordsOfRecoveryFork::from_iter([first]),
             }],
         }
     }
 
-    /// Returns the ancestors of the recovery fork `fork` and the fork itself, oldest first. Each comes with the LSN up
-    /// to which its records are part of the history that ends at `upto`.
+    /// Returns the history that leads to LSN `upto` on the recovery fork `fork`, oldest fork first. Each entry is a
+    /// fork and the last LSN of that fork that belongs to this history.
     pub fn path(&self, fork: ForkId, upto: Lsn) -> Vec<(ForkId, Lsn)> {
         let mut segments = vec![(fork, upto)];
         let mut at = fork;
@@ -146,8 +146,8 @@ impl TransactionLog {
         }
     }
 
-    /// Returns the last LSN that the recovery fork `fork` has in common with a database copy that is at LSN `end` on
-    /// `own_fork`.
+    /// Returns the last LSN shared by two histories. One is that of a database copy at LSN `end` on `own_fork`. The
+    /// other is that of the recovery fork `fork`.
     pub fn last_common_lsn(&self, own_fork: ForkId, end: Lsn, fork: ForkId) -> Lsn {
         let theirs = self.path(fork, Lsn(u64::MAX));
         let mut common = Lsn(0);
@@ -168,7 +168,7 @@ impl TransactionLog {
         })
     }
 
-    /// The highest LSN up to `upto` that was committed at or before `time`.
+    /// Returns the LSN of the last commit made at or before `time`, ignoring records after LSN `upto`.
     pub fn committed_by(&self, fork: ForkId, upto: Lsn, time: i64) -> Lsn {
         self.path(fork, upto)
             .into_iter()
@@ -194,7 +194,7 @@ impl TransactionLog {
 
     /// Creates a recovery fork that branches from the fork `from` at LSN `at`.
     pub fn fork(&mut self, from: ForkId, at: Lsn, id: Guid) -> ForkId {
-        self.forks.push(RecoveryFork { id, parent: Some((from, at)), records: RecoveryForkRecords::default() });
+        self.forks.push(RecoveryFork { id, parent: Some((from, at)), records: LogRecordsOfRecoveryFork::default() });
         self.forks.len() - 1
     }
 
@@ -208,8 +208,8 @@ impl TransactionLog {
         tables
     }
 
-    /// Adds the records from a backup's recovery forks that this log does not have yet. Returns the index in this log
-    /// of each of `forks`.
+    /// Merges a backup's recovery forks into this log, adding any forks and records that are missing. Returns the index
+    /// that each of `forks` has in this log.
     pub fn merge(&mut self, forks: &[RecoveryFork]) -> Vec<ForkId> {
         let mut fork_ids: Vec<ForkId> = Vec::new();
         for incoming in forks {
@@ -217,7 +217,11 @@ impl TransactionLog {
                 Some(fork_id) => fork_id,
                 None => {
                     let parent = incoming.parent.map(|(parent, at)| (fork_ids.get(parent).copied().unwrap_or(0), at));
-                    self.forks.push(RecoveryFork { id: incoming.id, parent, records: RecoveryForkRecords::default() });
+                    self.forks.push(RecoveryFork {
+                        id: incoming.id,
+                        parent,
+                        records: LogRecordsOfRecoveryFork::default(),
+                    });
                     self.forks.len() - 1
                 }
             };

@@ -1,12 +1,12 @@
 //! Log sequence numbers (LSNs), and how SQL Server displays them.
 //!
-//! SQL Server has two notations, which cannot be compared with each other. It shows the hardened, sent, received,
-//! end-of-log and recovery LSNs as zero-padded log block ids. It shows the redone and commit LSNs as actual record
-//! numbers. The simulation uses a single notation internally.
+//! SQL Server has two LSN notations, which cannot be compared with each other. Zero-padded log block ids are used for
+//! the hardened (written to disk), sent, received, end-of-log and recovery LSNs. Record numbers are used for the redone
+//! and commit LSNs. The simulation uses a single notation internally.
 
 use serde::{Deserialize, Serialize};
 
-/// The log position after the last record, in 512-byte blocks.
+/// A position in the transaction log, counted in 512-byte blocks. It points just past the end of a record.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Lsn(pub u64);
 

@@ -3,8 +3,8 @@
 //! are suspended.
 
 use super::database::{
-    AvailabilityGroupMembership, DataMovementSuspendReason, DataMovementSuspension, DatabaseRecoveryModel,
-    DatabaseState, DatabaseSynchronizationState, ReplicationTimestamps,
+    AvailabilityDatabaseState, DataMovementSuspendReason, DataMovementSuspension, DatabaseRecoveryModel, DatabaseState,
+    DatabaseSynchronizationState, ReplicationTimestamps,
 };
 use super::group::{AvailabilityGroupConfig, ReplicaRole};
 use super::{ProcessStates, SimulationState, SqlError};
@@ -102,7 +102,7 @@ impl SimulationState {
         database.ready_to_roll_forward = false;
         database.redone = database.end;
         database.epoch += 1;
-        database.hadr = Some(AvailabilityGroupMembership {
+        database.hadr = Some(AvailabilityDatabaseState {
             group,
             database: hadr_id,
             movement: DatabaseSynchronizationState::Initializing { until },
@@ -146,7 +146,7 @@ impl SimulationState {
         let (own_name, end) = (database.name.clone(), database.end);
         let id = self.guid();
         let database = self.database_mut(instance, name).expect("the database exists, as checked above");
-        database.hadr = Some(AvailabilityGroupMembership {
+        database.hadr = Some(AvailabilityDatabaseState {
             group: group.clone(),
             database: id,
             movement: DatabaseSynchronizationState::NotSynchronizing,

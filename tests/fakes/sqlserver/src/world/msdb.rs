@@ -12,7 +12,8 @@ pub struct MsdbDatabaseState {
     pub backups: Vec<BackupSet>,
     pub restores: Vec<RestoreHistoryEntry>,
     pub shipped_from: Vec<LogShippingPrimary>,
-    /// The primaries that this instance receives logs from, with their secondary databases.
+    /// This instance's configuration as a log shipping secondary. Each entry names a primary that sends logs here, and
+    /// the local databases that receive them.
     pub shipped_to: Vec<LogShippingSecondary>,
     pub history: Vec<LogShippingHistoryEntry>,
     pub jobs: Vec<SqlAgentJob>,

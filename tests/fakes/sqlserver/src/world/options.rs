@@ -1,5 +1,5 @@
-//! Simulation timing settings, and switches for SQL Server behaviour that could not be confirmed. Tests run with both
-//! settings of each switch.
+//! Simulation timing settings, and switches for cases in which SQL Server's real behaviour could not be confirmed.
+//! Tests run with both settings of each switch.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -84,10 +84,11 @@ impl SimulationTimings {
     }
 }
 
-/// SQL Server behaviour that could not be confirmed. Each field selects one of the documented alternatives.
+/// Switches for cases in which SQL Server's real behaviour could not be confirmed. Each field selects one of the
+/// documented alternatives.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct UnconfirmedSqlServerBehavior {
+pub struct SqlServerBehaviorAssumptions {
     /// The error for a planned or forced failover without quorum: 35220, 41131 or 41134.
     pub without_quorum: i32,
     /// The error for an unknown availability group: 15151 or 41100.
@@ -103,10 +104,11 @@ pub struct UnconfirmedSqlServerBehavior {
     /// Whether a forced failover to a synchronized replica also demotes the running primary, in an availability group
     /// with `CLUSTER_TYPE = NONE`. This was observed once, with SQL Server 2025.
     pub none_force_swaps_roles: bool,
-    /// After a planned failover of an EXTERNAL group, the old primary still reports PRIMARY until it is explicitly
-    /// demoted.
+    /// If true, the old primary still reports PRIMARY after a planned failover, until it is explicitly demoted. Applies
+    /// to availability groups with `CLUSTER_TYPE = EXTERNAL`.
     pub external_old_primary_stays: bool,
-    /// With CLUSTER_TYPE = NONE, a restarted primary becomes primary again; otherwise it stays RESOLVING.
+    /// If true, a restarted primary becomes primary again. If false, it stays RESOLVING. Applies to availability groups
+    /// with `CLUSTER_TYPE = NONE`.
     pub none_primary_returns: bool,
     /// If true, the secondaries in a Windows failover cluster report the role RESOLVING after their primary dies. If
     /// false, they keep reporting SECONDARY.
@@ -124,9 +126,9 @@ pub struct UnconfirmedSqlServerBehavior {
     pub planned_failover_suspends_old_primary: bool,
 }
 
-impl Default for UnconfirmedSqlServerBehavior {
-    fn default() -> UnconfirmedSqlServerBehavior {
-        UnconfirmedSqlServerBehavior {
+impl Default for SqlServerBehaviorAssumptions {
+    fn default() -> SqlServerBehaviorAssumptions {
+        SqlServerBehaviorAssumptions {
             without_quorum: 41131,
             unknown_group: 15151,
             single_user_on_standby: true,
@@ -144,10 +146,10 @@ impl Default for UnconfirmedSqlServerBehavior {
     }
 }
 
-impl UnconfirmedSqlServerBehavior {
+impl SqlServerBehaviorAssumptions {
     /// Selects the non-default alternative for every field.
-    pub fn opposite() -> UnconfirmedSqlServerBehavior {
-        UnconfirmedSqlServerBehavior {
+    pub fn opposite() -> SqlServerBehaviorAssumptions {
+        SqlServerBehaviorAssumptions {
             without_quorum: 35220,
             unknown_group: 41100,
             single_user_on_standby: false,

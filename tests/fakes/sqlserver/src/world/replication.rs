@@ -6,14 +6,14 @@
 
 use super::database::{DataMovementSuspendReason, DataMovementSuspension, DatabaseState, DatabaseSynchronizationState};
 use super::group::{
-    AvailabilityGroupClusterType, ReplicaAvailabilityMode, ReplicaOperationalState, ReplicaRole, ReplicaSession,
-    SecondaryDatabaseReport,
+    AvailabilityGroupClusterType, ReplicaAvailabilityMode, ReplicaOperationalState, ReplicaRole,
+    ReplicaToReplicaConnection, SecondaryReplicationProgress,
 };
 use super::lsn::Lsn;
 use super::{NetworkLinkState, ProcessStates, SimulationState};
 
 impl SimulationState {
-    /// Updates the sessions between primaries and secondaries: connects, stalls, timeouts and disconnects.
+    /// Updates the sessions between primaries and secondaries. A session may connect, stall, time out or disconnect.
     pub(super) fn update_replica_sessions(&mut self, group: &str, now: i64, alive: &ProcessStates) {
         let Some(found) = self.groups.get(group) else { return };
         let instances: Vec<String> = found.replicas.keys().cloned().collect();
@@ -69,7 +69,7 @@ impl SimulationState {
         let Some(replica) = self.replica_mut(instance, group) else { return };
         replica.primary = Some(primary.clone());
         replica.sessions.retain(|other, _| *other == primary);
-        let connected_session = ReplicaSession { connected: true, silent_since: None, error: None };
+        let connected_session = ReplicaToReplicaConnection { connected: true, silent_since: None, error: None };
         let is_new = replica.sessions.insert(primary.clone(), connected_session).is_none_or(|before| !before.connected);
         if is_new {
             self.stop_group_movement(instance, group);
@@ -80,8 +80,8 @@ impl SimulationState {
     /// Maintains a primary's session with one of its secondaries.
     fn maintain_session(&mut self, group: &str, primary: &str, other: &str, now: i64, alive: &ProcessStates) {
         let path = match self.replica(other, group).map(|replica| replica.role) {
-            // Only a replica in the SECONDARY role can receive log from the primary, so the network state matters only
-            // in that case.
+            // Only a replica in the SECONDARY role can receive log from the primary. For any other role the link counts
+            // as closed, unless it is unresponsive.
             Some(ReplicaRole::Secondary) => self.link_state(alive, primary, other),
             _ if self.link_state(alive, primary, other) == NetworkLinkState::Unresponsive => {
                 NetworkLinkState::Unresponsive
@@ -91,9 +91,10 @@ impl SimulationState {
         let follows = self.replica(other, group).and_then(|replica| replica.primary.clone());
         if path == NetworkLinkState::Open && follows.as_deref().is_none_or(|name| name == primary) {
             if let Some(replica) = self.replica_mut(primary, group) {
-                replica
-                    .sessions
-                    .insert(other.to_owned(), ReplicaSession { connected: true, silent_since: None, error: None });
+                replica.sessions.insert(
+                    other.to_owned(),
+                    ReplicaToReplicaConnection { connected: true, silent_since: None, error: None },
+                );
             }
         } else {
             self.expire_session(
@@ -112,7 +113,7 @@ impl SimulationState {
         let Some(replica) = self.replica_mut(instance, group) else { return };
         let timeout_ms =
             replica.known.members.get(other).map_or(10_000, |entry| i64::from(entry.session_timeout_seconds) * 1000);
-        let session = replica.sessions.entry(other.to_owned()).or_insert(ReplicaSession {
+        let session = replica.sessions.entry(other.to_owned()).or_insert(ReplicaToReplicaConnection {
             connected: false,
             silent_since: None,
             error: None,
@@ -257,7 +258,8 @@ impl SimulationState {
         let Some(hadr) = copy.hadr.as_mut().filter(|hadr| hadr.group == group && hadr.suspended.is_none()) else {
             return;
         };
-        // The primary moved to another recovery fork while this copy was not replicating.
+        // If the primary has moved to another recovery fork since this copy last replicated, the copy stops receiving
+        // log and must reconnect.
         if hadr.movement.is_receiving_log() && own_fork != fork {
             hadr.movement = DatabaseSynchronizationState::NotSynchronizing;
         }
@@ -329,7 +331,7 @@ impl SimulationState {
             let hadr = copy.hadr.as_ref()?;
             let log = self.log_of(copy);
             let unsent_kb = source.map_or(0, |(_, end)| end.kilobytes_since(copy.end));
-            Some(SecondaryDatabaseReport {
+            Some(SecondaryReplicationProgress {
                 movement: hadr.movement,
                 suspended: hadr.suspended,
                 state: copy.state,
@@ -451,8 +453,8 @@ impl SimulationState {
     }
 }
 
-/// Returns the LSN that a log stream reaches after `elapsed` ms under a rate limit in KB per second. Any unused part of
-/// the limit carries over to the next log record.
+/// Returns the LSN that sending or replaying the log reaches after `elapsed` ms, at no more than `limit` KB per second.
+/// Any unused part of the limit is kept in `allowance` for the next log record.
 fn advance_rate_limited(
     log: &super::log::TransactionLog,
     fork: usize,

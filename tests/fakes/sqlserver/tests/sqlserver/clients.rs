@@ -20,8 +20,8 @@ pub enum SqlClientDriver {
     Tiberius,
     /// The Python client python-tds. It reports every error and informational message.
     PyTds,
-    /// The Python client pymssql, which uses FreeTDS. It reports a single error: the first one with the highest
-    /// severity, combined with the texts of all errors. For a successful statement, it reports all informational
+    /// The Python client pymssql, which uses FreeTDS. It merges all errors into one, which has the number of the first
+    /// most severe error and the texts of all of them. For a successful statement, it reports all informational
     /// messages.
     PyMsSql,
 }
@@ -41,8 +41,8 @@ pub struct SqlConnectionSettings {
     /// The CA certificate file. If set, the client connects to `localhost` with TLS and verifies the server certificate
     /// for that name. If unset, the client does not use TLS, except for pymssql, which decides on its own.
     pub ca_file: Option<std::path::PathBuf>,
-    /// If true, the Python clients keep their default settings, with which they open a transaction immediately. If
-    /// false, they use autocommit.
+    /// If true, the Python clients keep their default settings, and therefore open a transaction immediately. If false,
+    /// they use autocommit.
     pub defaults: bool,
     /// Time in seconds after which the Python clients cancel a query.
     pub timeout_s: Option<u32>,
@@ -92,8 +92,8 @@ impl SqlConnectionSettings {
 pub enum SqlClientStatement {
     /// A statement that is sent as a plain SQL batch, without parameters.
     Batch(String),
-    /// A parameterized query with numbers, strings, booleans or null. Placeholders are `@P1`, `@P2` for tiberius and
-    /// `%s` for Python. pymssql interpolates the values into the text.
+    /// A parameterized query and its values, which may be numbers, strings, booleans or null. Placeholders are `@P1`,
+    /// `@P2` for tiberius and `%s` for the Python clients. pymssql substitutes the values into the SQL text itself.
     Parameters(String, Vec<Json>),
     /// A call of a stored procedure by name, with its arguments. Only the Python clients support this.
     Procedure(String, Vec<Json>),
@@ -148,7 +148,8 @@ pub struct SqlClientError {
 }
 
 impl SqlClientError {
-    /// The error numbers that the client reports, or `[0]` if the server returned none.
+    /// Returns the SQL Server error numbers that the client reported. Returns `[0]` if the failure has no server error,
+    /// such as a failed connection.
     pub fn numbers(&self) -> Vec<i32> {
         if self.errors.is_empty() { vec![0] } else { self.errors.iter().map(|error| error.number).collect() }
     }

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use baton_sqlserver::world::UnconfirmedSqlServerBehavior;
+use baton_sqlserver::world::SqlServerBehaviorAssumptions;
 
 mod cases;
 mod fixture;
@@ -19,7 +19,7 @@ use fixture::ConformanceFixture;
 const CONCURRENT_CASES: usize = 4;
 const DEADLINE: Duration = Duration::from_secs(90);
 
-async fn run_all_cases(client: SqlClientDriver, behavior: UnconfirmedSqlServerBehavior) {
+async fn run_all_cases(client: SqlClientDriver, behavior: SqlServerBehaviorAssumptions) {
     use futures::StreamExt as _;
     let results: Vec<(u8, bool)> = futures::stream::iter(cases::table())
         .map(|case| {
@@ -45,30 +45,30 @@ async fn run_all_cases(client: SqlClientDriver, behavior: UnconfirmedSqlServerBe
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn conformance_cases_pass_with_tiberius_client() {
-    run_all_cases(SqlClientDriver::Tiberius, UnconfirmedSqlServerBehavior::default()).await;
+    run_all_cases(SqlClientDriver::Tiberius, SqlServerBehaviorAssumptions::default()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn conformance_cases_pass_with_tiberius_when_unconfirmed_behaviors_are_inverted() {
-    run_all_cases(SqlClientDriver::Tiberius, UnconfirmedSqlServerBehavior::opposite()).await;
+async fn conformance_cases_pass_with_tiberius_under_opposite_sql_server_assumptions() {
+    run_all_cases(SqlClientDriver::Tiberius, SqlServerBehaviorAssumptions::opposite()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn conformance_cases_pass_with_pytds_client() {
-    run_all_cases(SqlClientDriver::PyTds, UnconfirmedSqlServerBehavior::default()).await;
+    run_all_cases(SqlClientDriver::PyTds, SqlServerBehaviorAssumptions::default()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn conformance_cases_pass_with_pytds_when_unconfirmed_behaviors_are_inverted() {
-    run_all_cases(SqlClientDriver::PyTds, UnconfirmedSqlServerBehavior::opposite()).await;
+async fn conformance_cases_pass_with_pytds_under_opposite_sql_server_assumptions() {
+    run_all_cases(SqlClientDriver::PyTds, SqlServerBehaviorAssumptions::opposite()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn conformance_cases_pass_with_pymssql_client() {
-    run_all_cases(SqlClientDriver::PyMsSql, UnconfirmedSqlServerBehavior::default()).await;
+    run_all_cases(SqlClientDriver::PyMsSql, SqlServerBehaviorAssumptions::default()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn conformance_cases_pass_with_pymssql_when_unconfirmed_behaviors_are_inverted() {
-    run_all_cases(SqlClientDriver::PyMsSql, UnconfirmedSqlServerBehavior::opposite()).await;
+async fn conformance_cases_pass_with_pymssql_under_opposite_sql_server_assumptions() {
+    run_all_cases(SqlClientDriver::PyMsSql, SqlServerBehaviorAssumptions::opposite()).await;
 }

@@ -341,7 +341,7 @@ async fn query_parameters_are_passed_to_sql_engine() {
 }
 
 #[test]
-fn create_option_builds_simulator_state_from_json_file() {
+fn create_flag_initializes_simulator_from_json_file() {
     let directory = tempfile::tempdir().unwrap();
     let (file, simulator) = (directory.path().join("world.json"), directory.path().join("world"));
     let builder = SqlServerSimulationBuilder::new().instance("S1", &address().to_string(), PASSWORD);

@@ -10,7 +10,7 @@ use baton_sqlserver::world::database::DatabaseSynchronizationState;
 use baton_sqlserver::world::group::{
     AvailabilityGroupClusterType, ReplicaAvailabilityMode, ReplicaFailoverMode, ReplicaRole,
 };
-use baton_sqlserver::world::{InstanceProcessState, SimulationState, SimulationTimings, UnconfirmedSqlServerBehavior};
+use baton_sqlserver::world::{InstanceProcessState, SimulationState, SimulationTimings, SqlServerBehaviorAssumptions};
 use proptest::prelude::*;
 
 const NOW: i64 = 1_795_230_000_000;
@@ -77,7 +77,7 @@ fn outage_event() -> impl Strategy<Value = RandomClusterEvent> {
 fn build_simulator(
     cluster: AvailabilityGroupClusterType,
     seed: u64,
-    doubts: UnconfirmedSqlServerBehavior,
+    doubts: SqlServerBehaviorAssumptions,
 ) -> InProcessSqlServerSimulator {
     let external = |name: &str, mode| AvailabilityReplicaSpec::new(name, mode, ReplicaFailoverMode::External);
     let replicas = match cluster {
@@ -324,7 +324,7 @@ proptest! {
         invert_behavior in any::<bool>(),
         events in proptest::collection::vec(any_event(), 1..60),
     ) {
-        let doubts = if invert_behavior { UnconfirmedSqlServerBehavior::opposite() } else { UnconfirmedSqlServerBehavior::default() };
+        let doubts = if invert_behavior { SqlServerBehaviorAssumptions::opposite() } else { SqlServerBehaviorAssumptions::default() };
         let mut simulator = build_simulator(AvailabilityGroupClusterType::Wsfc, seed, doubts);
         let mut history = ClusterEventHistory::default();
         for one in &events {
@@ -333,13 +333,13 @@ proptest! {
         }
     }
 
-    /// Models an outage: rows are written while links fail and primaries crash, with no forced failover.
+    /// Writes rows while links fail and primaries crash. No failover is forced, so no acknowledged row may be lost.
     #[test]
     fn acknowledged_rows_survive_unforced_failovers(
         seed in any::<u64>(),
         events in proptest::collection::vec(outage_event(), 5..60),
     ) {
-        let mut simulator = build_simulator(AvailabilityGroupClusterType::Wsfc, seed, UnconfirmedSqlServerBehavior::default());
+        let mut simulator = build_simulator(AvailabilityGroupClusterType::Wsfc, seed, SqlServerBehaviorAssumptions::default());
         let mut history = ClusterEventHistory::default();
         for one in &events {
             apply_event(&mut simulator, &mut history, one);
@@ -354,7 +354,7 @@ proptest! {
         invert_behavior in any::<bool>(),
         events in proptest::collection::vec(any_event(), 1..60),
     ) {
-        let doubts = if invert_behavior { UnconfirmedSqlServerBehavior::opposite() } else { UnconfirmedSqlServerBehavior::default() };
+        let doubts = if invert_behavior { SqlServerBehaviorAssumptions::opposite() } else { SqlServerBehaviorAssumptions::default() };
         let cluster = if external { AvailabilityGroupClusterType::External } else { AvailabilityGroupClusterType::None };
         let mut simulator = build_simulator(cluster, seed, doubts);
         // Allow data loss if the cluster type is EXTERNAL. A planned failover may then lose rows, because this test has
@@ -372,7 +372,7 @@ proptest! {
         events in proptest::collection::vec(any_event(), 1..25),
     ) {
         let play = || {
-            let mut simulator = build_simulator(AvailabilityGroupClusterType::Wsfc, seed, UnconfirmedSqlServerBehavior::default());
+            let mut simulator = build_simulator(AvailabilityGroupClusterType::Wsfc, seed, SqlServerBehaviorAssumptions::default());
             let mut history = ClusterEventHistory::default();
             for one in &events {
                 apply_event(&mut simulator, &mut history, one);

@@ -10,7 +10,7 @@ use baton_sqlserver::control::in_process::InProcessSqlServerSimulator;
 use baton_sqlserver::control::{AvailabilityGroupSpec, AvailabilityReplicaSpec, SqlServerSimulationBuilder};
 use baton_sqlserver::world::group::{AvailabilityGroupClusterType, ReplicaAvailabilityMode, ReplicaFailoverMode};
 use baton_sqlserver::world::server::{ServerPermission, SqlLoginAccount};
-use baton_sqlserver::world::{SimulationTimings, UnconfirmedSqlServerBehavior};
+use baton_sqlserver::world::{SimulationTimings, SqlServerBehaviorAssumptions};
 
 /// A fixed timestamp on 2026-11-21.
 pub const NOW: i64 = 1_795_230_000_000;
@@ -19,7 +19,7 @@ pub const NOW: i64 = 1_795_230_000_000;
 /// secondary and S3 an asynchronous one.
 pub fn three_replicas(
     cluster: AvailabilityGroupClusterType,
-    unconfirmed_behavior: UnconfirmedSqlServerBehavior,
+    unconfirmed_behavior: SqlServerBehaviorAssumptions,
 ) -> InProcessSqlServerSimulator {
     let (first, second) = match cluster {
         AvailabilityGroupClusterType::Wsfc => {
@@ -64,7 +64,7 @@ pub fn three_replicas(
 }
 
 pub fn wsfc() -> InProcessSqlServerSimulator {
-    three_replicas(AvailabilityGroupClusterType::Wsfc, UnconfirmedSqlServerBehavior::default())
+    three_replicas(AvailabilityGroupClusterType::Wsfc, SqlServerBehaviorAssumptions::default())
 }
 
 /// Advances the clock until the condition holds. Fails after one simulated minute.

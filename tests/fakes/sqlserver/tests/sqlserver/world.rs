@@ -61,7 +61,7 @@ fn merging_same_log_backup_twice_changes_nothing() {
 }
 
 #[test]
-fn log_compaction_keeps_all_rows_and_recent_lsns() {
+fn compacting_transaction_log_preserves_all_rows_and_recent_lsns() {
     let mut log = log();
     let mut end = Lsn(0);
     for n in 0..5000 {
@@ -93,7 +93,7 @@ fn compacted_transaction_log_can_be_serialized_and_merged() {
     let mut read: TransactionLog = postcard::from_bytes(&bytes).expect("read");
     read.share(&log);
     assert_eq!(read, log);
-    // Merge a backup that has additional, earlier records.
+    // Merge the full log into a copy that has only some of its records. The result must equal the full log.
     let mut later = TransactionLog::new([1; 16], [2; 16], 0);
     let records = log.forks[0].records.iter();
     later.forks[0].records = records.filter(|record| record.time % 3 == 0).cloned().collect();

@@ -13,7 +13,7 @@ use baton_model::{
 
 use super::{ActiveTaskState, DispatchModelHost, HostModelSettings, ModelHostOutput, starts_service};
 use crate::orders::{
-    ActionObservability, DisabledDispatchSafeguard,
+    ActionEffectDetectability, DisabledDispatchSafeguard,
     message::{LeaderIdentity, ModelNetworkMessage},
     record::report,
 };
@@ -26,7 +26,7 @@ impl DispatchModelHost {
         };
         let observation = self.observe(task, rules);
         // In this model, an action is safe to repeat only if its effect can be observed.
-        let repeatable = rules.actions == ActionObservability::Observed;
+        let repeatable = rules.actions == ActionEffectDetectability::Observed;
         if interrupted {
             match decide::recover(&observation, repeatable, false, !superseded && !cancelled) {
                 CrashRecoveryDecision::Act => {}
@@ -43,8 +43,8 @@ impl DispatchModelHost {
             }
         }
         let stale = self.is_stale(task, rules);
-        // During the grace period after a leader change, keep a stale task waiting, because the new leader may still
-        // confirm it.
+        // A task from a previous leader is stale. Keep it waiting during the grace period after the leader change,
+        // because the new leader may still confirm it.
         if stale && self.grace_period {
             return;
         }
@@ -60,11 +60,11 @@ impl DispatchModelHost {
 
     fn observe(&self, task: &TaskId, rules: HostModelSettings) -> DryRunObservation {
         match rules.actions {
-            ActionObservability::Blind => DryRunObservation::CannotTell { why: String::new() },
-            ActionObservability::Observed if self.serves == starts_service(task) => {
+            ActionEffectDetectability::Blind => DryRunObservation::CannotTell { why: String::new() },
+            ActionEffectDetectability::Observed if self.serves == starts_service(task) => {
                 DryRunObservation::InPlace { note: String::new() }
             }
-            ActionObservability::Observed => DryRunObservation::Differs { change: String::new() },
+            ActionEffectDetectability::Observed => DryRunObservation::Differs { change: String::new() },
         }
     }
 
@@ -82,7 +82,7 @@ impl DispatchModelHost {
     /// the agent cannot observe the action's effect, and "failed" otherwise.
     pub(super) fn fail(&mut self, task: &TaskId, rules: HostModelSettings, outputs: &mut Vec<ModelHostOutput>) {
         let cancelled = self.active.get(task) == Some(&ActiveTaskState::Begun { cancelled: true });
-        let outcome = if cancelled && rules.actions == ActionObservability::Blind {
+        let outcome = if cancelled && rules.actions == ActionEffectDetectability::Blind {
             TaskOutcome::Unknown
         } else {
             TaskOutcome::Failed

@@ -1,18 +1,18 @@
-//! Scenarios with faulty hosts: no watchdog or start condition, services that fail to stop, maximum clock drift, or
-//! paused machines.
+//! Scenarios with faulty hosts. A host may lack a watchdog, start services without the agent's permission, fail to stop
+//! a service, have the maximum clock drift, or be paused.
 //!
 //! These scenarios are never combined with a scripted fault sequence. Half of them also get the usual random faults. In
-//! the other half, the primary role of the group `pair` moves away from the member `west` while exactly one fault is
-//! active on that member. Services that fail to stop get dedicated scenarios, because random selection produced them
-//! too rarely.
+//! the other half, the member `west` of the group `pair` has exactly one fault while the primary role moves away from
+//! it. Services that fail to stop get dedicated scenarios, because random selection produced them too rarely.
 
 use super::{AGENTS, FaultScenario, InjectedFault, ScenarioBuilder, members, pick_name};
 use crate::{operator::OperatorCommand, product, random_streams::NamedRandomStream, simulated_hosts::ServiceStopFault};
 
-/// One in this many simulations without a scripted fault sequence has faulty hosts.
+/// The chance that a simulation has faulty hosts is 1 in this number. Simulations with a scripted fault sequence are
+/// excluded.
 const ONE_IN: u64 = 2;
-/// Of the simulations that have no other scenario, one in this many has services that fail to stop. That is about one
-/// in ten of all simulations.
+/// The chance that services fail to stop is 1 in this number, for a simulation that has no other scenario. That amounts
+/// to about one in ten of all simulations.
 const UNSTOPPED_ONE_IN: u64 = 3;
 const STOP_FAILURE_MODES: [ServiceStopFault; 3] =
     [ServiceStopFault::Hangs, ServiceStopFault::EndsEarly, ServiceStopFault::ComesBack];
@@ -21,8 +21,8 @@ const HOLDERS: [&str; 2] = ["w1", "w2"];
 /// The number of ticks after which the lease of the group `pair` has definitely expired and the other member is
 /// serving.
 const TAKEOVER_TICKS: u64 = 2_500;
-/// A long lease duration, in seconds. Over this duration, the 8 % error of a slow clock exceeds all other safety
-/// margins of the lease.
+/// A long lease duration, in seconds. A clock that runs 8 % slow loses more time during this lease than all other
+/// safety margins cover.
 const LONG_LEASE: u64 = 120;
 const LONG_LEASE_TAKEOVER_TICKS: u64 = 14_500;
 /// The drift of a slow clock, in parts per million. A real clock can run up to one twelfth slower while it is being

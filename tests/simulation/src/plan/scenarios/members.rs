@@ -8,18 +8,19 @@
 use super::{FaultScenario, InjectedFault, ScenarioBuilder, others};
 use crate::{coordinator, operator::OperatorCommand, product, random_streams::NamedRandomStream};
 
-/// The lowest seed that may have a membership scenario. Such a scenario adds minutes of simulated time, so the lower
-/// seeds, which `tests/run` uses, have none.
+/// Only seeds from this one up may change the cluster's membership. Such a scenario adds minutes of simulated time,
+/// which is too slow for the lower seeds that `tests/run` uses.
 const FIRST_MEMBERSHIP_SEED: u64 = 100;
-/// One in this many simulations without another scenario has a membership scenario.
+/// The chance that a simulation changes the cluster's membership is 1 in this number. Simulations with another scenario
+/// are excluded.
 const ONE_IN: u64 = 2;
-/// The number of kinds of membership scenario. Kinds numbered `FIRST_EXCLUSIVE_KIND` and higher lose a majority of the
-/// coordinators. They run without other faults, because Baton gives no guarantees for data that is lost with that
-/// majority.
+/// The number of different membership scenarios. In those numbered `FIRST_EXCLUSIVE_KIND` and higher, a majority of the
+/// coordinators is lost. They run without other faults, because Baton gives no guarantees for data that is lost with
+/// that majority.
 const KINDS: u64 = 6;
 const FIRST_EXCLUSIVE_KIND: u64 = 3;
-/// The seed chooses one of a coordinator's first `SYNCS` disk syncs for the power cut. A membership change may make
-/// more syncs than that; `cargo sim --entries` tests all of them.
+/// The power cut happens at one of a coordinator's first `SYNCS` disk syncs. The seed decides which one. A membership
+/// change may need more syncs than that; `cargo sim --entries` tests all of them.
 const SYNCS: u64 = 40;
 /// A disk sync number that no simulation reaches, so a power cut scheduled for it never happens.
 const NEVER: u64 = 1 << 40;
@@ -36,7 +37,7 @@ const OUTAGE_TICKS: u64 = 8_500;
 /// Says which coordinator leads, which leaves and which crashes in a membership scenario. Force-quorum scenarios ignore
 /// this: their survivor is always `c3`.
 #[derive(Debug, Clone, Copy)]
-struct MembershipScenarioRoles {
+struct CoordinatorRolesInScenario {
     leader: &'static str,
     /// The coordinator that is replaced or removed, or loses its disk.
     leaving: &'static str,
@@ -44,12 +45,12 @@ struct MembershipScenarioRoles {
     crashing: &'static str,
 }
 
-/// The tested combinations of leading, leaving and crashing coordinator. If the leader is the one that leaves, it first
-/// transfers leadership to the first of the other coordinators.
-static ROLE_ASSIGNMENTS: [MembershipScenarioRoles; 3] = [
-    MembershipScenarioRoles { leader: "c2", leaving: "c3", crashing: "c2" },
-    MembershipScenarioRoles { leader: "c2", leaving: "c2", crashing: "c1" },
-    MembershipScenarioRoles { leader: "c2", leaving: "c2", crashing: "c2" },
+/// The tested combinations of which coordinator leads, which leaves the cluster, and which crashes. A leader that
+/// leaves first transfers leadership to the first of the other coordinators.
+static ROLE_ASSIGNMENTS: [CoordinatorRolesInScenario; 3] = [
+    CoordinatorRolesInScenario { leader: "c2", leaving: "c3", crashing: "c2" },
+    CoordinatorRolesInScenario { leader: "c2", leaving: "c2", crashing: "c1" },
+    CoordinatorRolesInScenario { leader: "c2", leaving: "c2", crashing: "c2" },
 ];
 
 /// Generates the membership scenario for a seed. Uses its own random stream, so it does not affect the rest of the
@@ -63,7 +64,7 @@ pub(super) fn generate(seed: u64) -> FaultScenario {
     let exclusive = kind >= FIRST_EXCLUSIVE_KIND || rng.one_in(2);
     let leads = *rng.pick(&coordinator::NAMES[1..]);
     let &leaves = rng.pick(&coordinator::NAMES);
-    let roles = MembershipScenarioRoles { leader: leads, leaving: leaves, crashing: leads };
+    let roles = CoordinatorRolesInScenario { leader: leads, leaving: leaves, crashing: leads };
     FaultScenario { exclusive, ..of_kind(kind, sync, roles, rng) }
 }
 
@@ -77,14 +78,14 @@ pub(in crate::plan) fn undisturbed() -> impl Iterator<Item = (u64, FaultScenario
     })
 }
 
-fn role_assignments(kind: u64) -> &'static [MembershipScenarioRoles] {
+fn role_assignments(kind: u64) -> &'static [CoordinatorRolesInScenario] {
     match kind {
         0..=2 => &ROLE_ASSIGNMENTS,
         _ => &ROLE_ASSIGNMENTS[..1],
     }
 }
 
-fn of_kind(kind: u64, sync: u64, roles: MembershipScenarioRoles, rng: NamedRandomStream) -> FaultScenario {
+fn of_kind(kind: u64, sync: u64, roles: CoordinatorRolesInScenario, rng: NamedRandomStream) -> FaultScenario {
     let mut builder = ScenarioBuilder { begin: 300, events: Vec::new(), rng };
     let duration = match kind {
         0 => builder.replace_member(sync, roles),
@@ -101,7 +102,7 @@ fn of_kind(kind: u64, sync: u64, roles: MembershipScenarioRoles, rng: NamedRando
 
 impl ScenarioBuilder {
     /// A new coordinator replaces another, possibly the leader, during a switchover.
-    fn replace_member(&mut self, sync: u64, roles: MembershipScenarioRoles) -> u64 {
+    fn replace_member(&mut self, sync: u64, roles: CoordinatorRolesInScenario) -> u64 {
         let at = self.schedule_power_cut(sync, roles);
         self.fault(0, InjectedFault::Waits { who: "c4".to_owned() });
         self.operator_command(
@@ -114,7 +115,7 @@ impl ScenarioBuilder {
     }
 
     /// The cluster grows to five coordinators, and shrinks to three again.
-    fn grow_and_shrink(&mut self, sync: u64, roles: MembershipScenarioRoles) -> u64 {
+    fn grow_and_shrink(&mut self, sync: u64, roles: CoordinatorRolesInScenario) -> u64 {
         let at = self.schedule_power_cut(sync, roles);
         for name in coordinator::SPARE_COORDINATORS.map(str::to_owned) {
             self.fault(0, InjectedFault::Waits { who: name });
@@ -125,7 +126,7 @@ impl ScenarioBuilder {
     }
 
     /// A coordinator loses its disk, restarts and is re-added.
-    fn empty_disk(&mut self, sync: u64, roles: MembershipScenarioRoles) -> u64 {
+    fn empty_disk(&mut self, sync: u64, roles: CoordinatorRolesInScenario) -> u64 {
         let at = self.schedule_power_cut(sync, roles);
         self.replace_disk(at, roles.leaving)
     }
@@ -151,8 +152,8 @@ impl ScenarioBuilder {
         self.force_quorum(at, requested_at)
     }
 
-    /// Makes an operator force a quorum on coordinator `c3`, while the other two coordinators are unavailable from tick
-    /// `at`. Returns the tick by which those two have rejoined with empty disks.
+    /// Makes an operator run `baton cluster force-quorum` on coordinator `c3`. The other two coordinators are
+    /// unavailable from tick `at`. Returns the tick by which they have rejoined with empty disks.
     fn force_quorum(&mut self, at: u64, requested_at: u64) -> u64 {
         let lost = others("c3").collect();
         self.operator_command(0, requested_at, OperatorCommand::GoOnAlone { who: "c3".to_owned(), gone: lost });
@@ -163,8 +164,8 @@ impl ScenarioBuilder {
         others("c3").fold(back, |at, name| self.replace_disk(at, &name))
     }
 
-    /// Scenario: all coordinators lose their disks after a switchover that the last backup does not contain.
-    /// Coordinator `c3` restores that backup, and the other two then rejoin the cluster.
+    /// Scenario: a switchover happens after the last backup, and then all coordinators lose their disks. Coordinator
+    /// `c3` restores the backup, and the other two rejoin the cluster.
     fn restore_from_backup(&mut self, sync: u64) -> u64 {
         self.operator_command(0, self.begin, OperatorCommand::BackUp);
         let run = self.begin + ELECTION_TICKS;
@@ -200,9 +201,9 @@ impl ScenarioBuilder {
         at + off + ELECTION_TICKS + CHANGE_TICKS
     }
 
-    /// Transfers leadership to `roles.leader`, and schedules a power cut for `roles.crashing` at its disk sync number
-    /// `sync`. Returns the tick from which syncs are counted.
-    fn schedule_power_cut(&mut self, sync: u64, roles: MembershipScenarioRoles) -> u64 {
+    /// Transfers leadership to the coordinator `roles.leader`. Then schedules a power cut for the coordinator
+    /// `roles.crashing`, at its disk sync number `sync`. Returns the tick from which its syncs are counted.
+    fn schedule_power_cut(&mut self, sync: u64, roles: CoordinatorRolesInScenario) -> u64 {
         self.operator_command(0, self.begin, OperatorCommand::Lead { to: roles.leader.to_owned() });
         let at = self.begin + ELECTION_TICKS;
         let ticks = self.rng.between(100, 1_500);
@@ -222,7 +223,7 @@ mod tests {
     use crate::plan::{PlannedEventKind, SimulationPlan};
 
     #[test]
-    fn each_membership_scenario_has_exactly_one_power_cut() {
+    fn each_membership_change_scenario_schedules_exactly_one_power_cut() {
         let cuts = |plan: &SimulationPlan| -> Vec<u64> {
             let cuts = plan.events.iter().filter_map(|event| match &event.what {
                 PlannedEventKind::Fault(InjectedFault::CutAtSync { n, .. }) => Some(*n),

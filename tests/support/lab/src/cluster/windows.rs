@@ -45,7 +45,7 @@ pub fn windows_path(unix_path: &Path) -> String {
     format!("Z:{}", unix_path.display()).replace('/', r"\")
 }
 
-/// Adds the program to a [`WINE`] command. The program runs as the spawned process itself, so signals reach it.
+/// Makes a [`WINE`] command run `program`. No wrapper process sits in between, so signals reach the program.
 pub(super) fn wine_command(mut wine: Command, program: &Path) -> Command {
     wine.env("WINE_TIMEOUT", "0").arg(program);
     wine
@@ -83,9 +83,11 @@ impl WineServer {
         Ok(wine)
     }
 
-    /// Resets Wine's record of the last started Windows service, to avoid a startup delay for agents. Each agent checks
-    /// whether it runs as a service by connecting to that service's pipe, which takes ten seconds in Wine if the
-    /// service is running. Call this after Wine's own services have started.
+    /// Makes Wine forget which Windows service it started last, so that agents start without delay. Call this after
+    /// Wine's own services have started.
+    ///
+    /// At startup, an agent checks whether it is running as a Windows service. Under Wine, that check connects to the
+    /// pipe of the last started service, and takes ten seconds if that service is running.
     pub fn forget_last_service(&self) -> Result<()> {
         let key = r"HKLM\SYSTEM\CurrentControlSet\Control\ServiceCurrent";
         let mut registry = wine_command(Command::new(WINE), Path::new("reg"));

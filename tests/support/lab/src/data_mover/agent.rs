@@ -1,5 +1,6 @@
-//! A simulated Teradata Data Mover agent, which listens on its port and stays connected to its broker. The simulated
-//! DSA service and synchronization monitor only listen on their ports.
+//! A simulated Teradata Data Mover agent, which listens on its port and stays connected to its broker. This module also
+//! simulates the DSA (Data Stream Architecture) service and the synchronization monitor, which do nothing but listen on
+//! their ports.
 
 use std::net::{Ipv4Addr, SocketAddr};
 

@@ -33,9 +33,9 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone, Default)]
 pub struct DataMoverJobHistory {
     pub acknowledged: Vec<AcknowledgedJob>,
-    /// Jobs that were sent and neither accepted nor refused.
+    /// Jobs with an unknown outcome: they were sent, but the client saw no acceptance or refusal.
     pub unknown: Vec<i64>,
-    /// The number of jobs that were refused or could not connect.
+    /// The number of jobs that were refused, or not sent because the connection failed.
     pub refused: usize,
 }
 

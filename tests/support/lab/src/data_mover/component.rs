@@ -47,8 +47,8 @@ impl DataMoverComponent {
         }
     }
 
-    /// Runs the component until SIGTERM. Calls `started` once the component has bound its port, which guarantees that
-    /// it is the only running instance.
+    /// Runs the component until SIGTERM. Calls `started` after binding the component's port. A successful bind proves
+    /// that no other instance is running.
     pub async fn serve(
         self,
         address: Ipv4Addr,

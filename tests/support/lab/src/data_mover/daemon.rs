@@ -1,9 +1,13 @@
-//! The simulated Data Mover daemon. It accepts a job if an agent is connected to ActiveMQ and the repository stores the
-//! job. The response contains its host name, epoch and time, for the split-brain checker.
+//! The simulated Data Mover daemon. It accepts a job if a Data Mover agent is connected to ActiveMQ and the repository
+//! database stores the job. The response contains the daemon's host name, the epoch and the time, for the split-brain
+//! checker.
 //!
 //! According to the vendor's documentation, a running daemon is always active, so two running daemons are a split
-//! brain. The real daemon has no epoch; it is added here so that the checker can tell which server accepted a job. The
-//! daemon reads the epoch once at startup, and accepts no jobs before the first epoch is written.
+//! brain.
+//!
+//! The epoch is a number that Baton increases whenever the primary changes. The real daemon has none; it is added here
+//! so that the checker can tell which server accepted a job. The daemon reads the epoch once at startup, and accepts no
+//! jobs before the first epoch is written.
 
 use std::{
     fs,

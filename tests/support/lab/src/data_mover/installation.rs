@@ -115,7 +115,8 @@ impl DataMoverInstallation {
         Ok(installation)
     }
 
-    /// Applies the group with its configured automatic failover mode, which is off during setup.
+    /// Switches automatic failover to the mode in the test's options, and runs `baton apply`. Automatic failover is off
+    /// during setup.
     pub fn arm(&self) -> Result<()> {
         self.write_files(&self.options)?;
         self.apply("configuration complete")
@@ -170,7 +171,8 @@ impl DataMoverInstallation {
         Ok(alerts.map(|alert| (text(&alert["key"]), text(&alert["says"]))).collect())
     }
 
-    /// Waits for the alert that an automatic failover was not started, with `expected` in its text. Returns the text.
+    /// Waits for an alert that says an automatic failover was not started and that contains `expected`. Returns the
+    /// alert's text.
     pub fn wait_for_missed_failover(&self, expected: &str) -> Result<String> {
         poll_until(STATUS_TIMEOUT, "alert about the failover", || {
             let alerts = self.alerts()?;
@@ -179,8 +181,8 @@ impl DataMoverInstallation {
         })
     }
 
-    /// Waits until `baton status` shows the given `assessment` for the standby, with `expected` in its reason. Returns
-    /// the reason.
+    /// Waits until `baton status` rates the standby as `assessment` and gives a reason that contains `expected`.
+    /// Returns that reason.
     pub fn wait_for_standby(&self, assessment: &str, expected: &str) -> Result<String> {
         poll_until(STATUS_TIMEOUT, &format!("assessment {assessment} with {expected:?}"), || {
             let group = command::group(&self.cluster, NAME)?;
@@ -254,8 +256,8 @@ impl DataMoverInstallation {
         );
         let replication = format!("subscription: {SUBSCRIPTION}, slot: {SUBSCRIPTION}, publication: {PUBLICATION}");
         ensure!(GROUP_FILE.contains(&replication), "the sample group has unexpected replication names");
-        // Running scripts twice a second on eight machines would saturate the CPU, so the probes check for processes
-        // instead.
+        // Make the health probes look for processes instead of running scripts. Scripts that run twice a second on
+        // eight machines would saturate the CPU.
         let components = ["daemon", "agent", "dsa"].map(|service| (service, "components"));
         for (service, manager) in components.into_iter().chain([("sync", "sync")]) {
             replace(
@@ -271,8 +273,8 @@ impl DataMoverInstallation {
         let probe_timing = format!("    every: {}\n    timeout: 2s\n", options.probe_interval);
         replace("    exclusive: true\n", &format!("    exclusive: true\n{probe_timing}"))?;
         replace("  repository:\n    on: repository\n", &format!("  repository:\n    on: repository\n{probe_timing}"))?;
-        // Sample replication every 2 seconds. This interval is also the sampling timeout, so it must be long enough for
-        // a busy machine.
+        // Check the replication status every 2 seconds. This interval is also the timeout of each check, so it must be
+        // long enough for a busy machine.
         replace("    every: 10s\n", &format!("    every: 2s\n    max_lag: {}\n", options.max_lag))?;
         replace("mode: observe\n", &format!("mode: {}\n", options.automatic))?;
         replace("for: 30s", "for: 1s")?;

@@ -1,7 +1,7 @@
 //! The simulated REST service. `POST /datamover/jobs` forwards a job to the daemon.
 //!
-//! From the vendor's User Guide 17.12 and 20.01: port 1443, the resource path, the mandatory `Accept` header, and the
-//! lack of a health endpoint. The status code for a missing header is assumed. TLS is not simulated.
+//! The vendor's User Guide (17.12 and 20.01) specifies port 1443, the resource path and the mandatory `Accept` header,
+//! and has no health endpoint. The status code for a missing header is assumed. TLS is not simulated.
 
 use std::{net::SocketAddr, time::Duration};
 

@@ -14,7 +14,7 @@ pub const AGENT: &str = "dmagent";
 pub const BROKER: &str = "activemq";
 pub const DSA: &str = "dsc";
 pub const SYNC: &str = "dmsync";
-/// The services on a server other than its repository, in start order.
+/// The services that run on a Data Mover server, in start order. The repository database is not included.
 pub const SERVER_SERVICES: [&str; 5] = [BROKER, DSA, DAEMON, REST, SYNC];
 
 pub const DAEMON_PORT: u16 = 25168;
@@ -59,8 +59,8 @@ impl DataMoverSite {
         [self.server(), one, two, three]
     }
 
-    /// Returns the last IP address octet of one of this site's machines, where machine 0 is the server. The two servers
-    /// get 1 and 2, because the ports on those addresses are known to be free.
+    /// Returns the last octet of a machine's IP address at this site. Machine 0 is the Data Mover server. The two
+    /// sites' servers get octets 1 and 2, because the ports on those addresses are known to be free.
     pub(super) fn host(self, machine: usize) -> u8 {
         let (server, agents) = if self == Self::Primary { (1, 10) } else { (2, 20) };
         if machine == 0 { server } else { agents + machine as u8 }

@@ -203,8 +203,8 @@ impl SimulatedDataMover {
         Ok(())
     }
 
-    /// Starts a service without using Baton. A Baton agent may stop the service before the init script sees it running.
-    /// The start therefore counts as successful if it appears in the machine's log of service starts.
+    /// Starts a service without using Baton. Succeeds if the machine's service log records the start, even if the init
+    /// script fails. The script can fail because a Baton agent stops the service before the script sees it running.
     pub async fn start_service(&self, machine: &str, service: &str) -> Result<()> {
         let started = || -> Result<usize> {
             let effects = self.effects()?;
@@ -268,7 +268,8 @@ impl SimulatedDataMover {
         Ok(self.servers[&side].start().await?)
     }
 
-    /// Lists all service starts and stops in chronological order, as (machine, service, verb).
+    /// Lists all service starts and stops in chronological order. Each entry has the machine, the service, and `start`
+    /// or `stop`.
     pub fn effects(&self) -> Result<Vec<(String, String, String)>> {
         let mut effects = Vec::new();
         for machine in self.fleet.machines().filter(|machine| machine.effects().exists()) {

@@ -1,14 +1,14 @@
 //! Runs one simulated Genesys Framework component as a process. The component listens on its port while its
-//! dependencies are available, and keeps a TCP connection to its upstream server.
-//!
-//! A client of the Configuration Servers tries them in turn, and moves on to the next one automatically when its server
-//! is gone.
+//! dependencies are available, and keeps a TCP connection to its upstream server. If it has several Configuration
+//! Servers, it tries them in turn, and moves on to the next when its server is gone.
 //!
 //! According to the vendor's documentation, the backup server of a pair connects to its primary, and accepts no clients
 //! until it has taken over. The simulation assumes that the backup's port is closed until then, and that the backup
-//! steps down when the primary returns. A Configuration Server accepts no clients while the databases of its own SQL
-//! Server instance are not writable. No Solution Control Server starts anything automatically, as the product's page
-//! requires.
+//! steps down when the primary returns.
+//!
+//! A Configuration Server accepts clients only while the databases of its own SQL Server instance are writable. The
+//! Solution Control Servers never start other components automatically, because Baton's Genesys documentation requires
+//! that setup.
 
 use std::{
     fs,
@@ -51,7 +51,8 @@ pub struct RequiredWritableDatabases {
     pub password: String,
 }
 
-/// A component always binds its port plus this offset, even while not serving, to prevent a second instance.
+/// A component binds a second port as a lock, to prevent a second instance. That port is its own port plus this offset,
+/// and stays bound even while the component is not serving.
 const LOCK_PORT_OFFSET: u16 = 20_000;
 const GREETING: &[u8] = b"welcome\n";
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(700);
@@ -65,8 +66,8 @@ pub fn peer_file(root: &Path, name: &str) -> PathBuf {
 }
 
 impl GenesysComponent {
-    /// Runs the component until SIGTERM. Calls `started` once the component has bound its lock port, which guarantees
-    /// that it is the only running instance.
+    /// Runs the component until SIGTERM. Calls `started` after binding the port that serves as a lock. A successful
+    /// bind proves that no other instance is running.
     pub async fn serve(
         self,
         root: &Path,

@@ -1,9 +1,9 @@
 //! Simulates DNS for the host names of the active Genesys Configuration Servers.
 //!
-//! According to the vendor's documentation, each site has a pair of these servers with its own addresses, and both
-//! pairs use the same two names. All other components find the active pair by these names. After a disaster, an
-//! operator points the names to the other site. The simulation assumes that a component resolves the names again when
-//! it loses its server, and that nothing caches old records.
+//! According to the vendor's documentation, each site has a primary and a backup Configuration Server. Two DNS names
+//! point to the pair at the active site, and all other components connect by these names. After a disaster, an operator
+//! points the names to the other site. The simulation assumes that a component resolves the names again when it loses
+//! its server, and that nothing caches old records.
 
 use std::{
     fs,

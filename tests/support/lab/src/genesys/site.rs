@@ -12,7 +12,7 @@ pub enum GenesysSite {
 pub const GROUP: &str = "Framework";
 /// The Configuration database, and the Log databases of both sites.
 pub const DATABASES: [&str; 3] = ["config", "logs1", "logs2"];
-/// The DNS name of the active primary Configuration Server. Its backup server has a separate name.
+/// The DNS name of the primary Configuration Server at the active site. The backup server has a separate name.
 pub const CONFIG_NAME: &str = "config.framework.lab";
 pub const CONFIG_BACKUP_NAME: &str = "config-backup.framework.lab";
 /// The name of a database that is created later on site 1's SQL Server, to test `add-database`.

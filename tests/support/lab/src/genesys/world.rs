@@ -106,7 +106,7 @@ impl SimulatedGenesys {
         fs::read_to_string(peer_file(&self.fleet.machine(machine).root, service)).ok()?.parse().ok()
     }
 
-    /// Lists all service starts and stops as (machine, service, verb).
+    /// Lists all service starts and stops. Each entry has the machine, the service, and `start` or `stop`.
     pub fn effects(&self) -> Result<Vec<(String, String, String)>> {
         let mut effects: Vec<(String, String, String, String)> = Vec::new();
         for machine in self.fleet.machines() {

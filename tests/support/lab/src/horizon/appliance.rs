@@ -1,5 +1,6 @@
-//! Describes a Horizon DaaS appliance: its name, organisation, position in its pair, address, databases and file paths.
-//! Only the log of service starts and stops is read from disk.
+//! Describes a Horizon DaaS appliance (one of the product's virtual machines): its name, organisation, address,
+//! databases and file paths, and whether it is the first or second of its pair. This module reads only one file, the
+//! log of service starts and stops.
 
 use std::{
     fmt,
@@ -35,12 +36,12 @@ impl fmt::Display for ApplianceDatabase {
     }
 }
 
-/// The organisation that owns an appliance.
+/// The Horizon DaaS organisation that owns an appliance: the service provider or its tenant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum HorizonOrganization {
     /// The service provider, organisation 1000.
     Provider,
-    /// The one tenant, organisation 1001.
+    /// The only tenant in the simulation, organisation 1001.
     Tenant,
 }
 
@@ -64,7 +65,7 @@ impl HorizonOrganization {
 
 /// Identifies one of an organisation's two appliances, called A and B. Appliance A is the initial primary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum AppliancePairMember {
+pub enum PositionInAppliancePair {
     /// The first appliance of the pair, which is Slony node 1.
     A,
     /// The second appliance of the pair, which is Slony node 2.
@@ -118,12 +119,12 @@ pub struct HorizonAppliance {
     /// `appliance` table uses the same name.
     pub name: String,
     pub organization: HorizonOrganization,
-    pub side: AppliancePairMember,
+    pub side: PositionInAppliancePair,
     /// The appliance's loopback address.
     pub address: Ipv4Addr,
     /// The PostgreSQL port.
     pub database_port: u16,
-    /// The address of the other appliance of the organisation.
+    /// The address of the other appliance in this appliance's pair.
     pub peer: Ipv4Addr,
     /// The appliance's simulated root directory.
     pub root: PathBuf,
@@ -202,12 +203,13 @@ impl HorizonAppliance {
         self.path("/pgdata")
     }
 
-    /// Returns the libpq password file for the appliance's slons, scripts and services.
+    /// Returns the libpq password file that the appliance's Slony daemons, scripts and services use.
     pub fn pgpass(&self) -> PathBuf {
         self.path("/etc/pgpass")
     }
 
-    /// Returns the file that contains only the database password, the expected value of `DB_PASSWORD`.
+    /// Returns the file that contains only the database password. The environment variable `DB_PASSWORD` is expected to
+    /// match it.
     pub fn password_file(&self) -> PathBuf {
         self.path("/etc/database-password")
     }

@@ -1,11 +1,12 @@
-//! Simulates the Horizon DaaS services dtService, av-manager and diagnose. Each runs as a hidden subcommand of
+//! Simulates the Horizon DaaS services `dtService`, `av-manager` and `diagnose`. Each runs as a hidden subcommand of
 //! `baton-lab`.
 //!
 //! A simulated service depends on the databases as the real one does. Its health endpoint returns 200 only while it can
-//! write to the database named in its configuration file. The file is read on every request. The service tries the
-//! hosts in the sequence listed, and uses the first that accepts a write. If the file still names an old primary that
-//! has come back, the service therefore really writes to the wrong server. `/console` returns a redirect, like a web
-//! console.
+//! write to the database named in its configuration file. On every request, it reads that file, tries the listed hosts
+//! in order, and uses the first that accepts a write. So if the file still names an old primary that has come back, the
+//! service really writes to the wrong server.
+//!
+//! `/console` returns a redirect, like a web console.
 
 use std::{
     fs,
@@ -64,8 +65,8 @@ async fn serve(root: &Path, service: ApplianceService) -> std::io::Result<()> {
         std::io::Error::other(format!("{} does not set a valid ADDRESS", root.join("etc/appliance.sh").display()))
     })?;
     let listener = TcpListener::bind(SocketAddr::from((address, service.port()))).await?;
-    // The service logs its own start. Only one process can bind the port, so each start is logged exactly once, even if
-    // the init script fails.
+    // The service logs its own start, after it has bound its port. Only one process can do that, so each start is
+    // logged exactly once, even if the init script fails.
     let mut terminated = signal(SignalKind::terminate())?;
     fs::write(root.join(format!("run/{}.pid", service.name())), format!("{}\n", std::process::id()))?;
     log_effect(root, service, "start")?;
@@ -119,7 +120,8 @@ async fn handle_request(mut stream: TcpStream, root: &Path, service: ApplianceSe
     stream.shutdown().await
 }
 
-/// Returns the databases that a service can write to now, as `ADDRESS/DATABASE`, or the reason why it cannot.
+/// Returns the databases that a service can write to now, as `ADDRESS/DATABASE`. If a database that it needs is not
+/// writable, returns the reason.
 async fn check_health(root: &Path, service: ApplianceService) -> Result<Vec<String>, String> {
     let password = fs::read_to_string(root.join("etc/database-password")).map_err(|error| error.to_string())?;
     let password = password.trim();

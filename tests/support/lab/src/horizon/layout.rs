@@ -8,10 +8,11 @@ use std::{
 
 use super::{
     TestEnvironmentError,
-    appliance::{ApplianceDatabase, AppliancePairMember, HorizonAppliance, HorizonOrganization},
+    appliance::{ApplianceDatabase, HorizonAppliance, HorizonOrganization, PositionInAppliancePair},
 };
 
-/// The values substituted into an appliance's file templates, besides those of the appliance itself.
+/// The values to substitute into the templates of an appliance's files. The appliance's own values, such as its name
+/// and address, are not included.
 pub struct ApplianceTemplateValues<'a> {
     /// The path of the `baton-lab` program, which also implements the simulated appliance services.
     pub helper: &'a Path,
@@ -21,11 +22,12 @@ pub struct ApplianceTemplateValues<'a> {
     pub psql: &'a Path,
     /// The path of the file that lists the test environment's processes.
     pub registry: &'a Path,
-    /// The value that marks this environment's processes. See [`crate::processes::WORLD_VARIABLE`].
+    /// The random identifier that every process of this test environment has in the environment variable
+    /// [`crate::processes::WORLD_VARIABLE`].
     pub mark: &'a str,
     /// The command-line options for every Slony daemon, for example `-s 200 -t 1000`.
     pub slon_options: &'a str,
-    /// The password of the role `desktone`: `DB_PASSWORD`.
+    /// The password of the application's database role `desktone`. The vendor's procedure calls it `DB_PASSWORD`.
     pub database_password: &'a str,
     /// The password of the role `slony`.
     pub slony_password: &'a str,
@@ -72,8 +74,8 @@ pub fn write(appliance: &HorizonAppliance, values: &ApplianceTemplateValues<'_>)
 
 fn fill_template(template: &str, appliance: &HorizonAppliance, values: &ApplianceTemplateValues<'_>) -> String {
     let (a, b) = match appliance.side {
-        AppliancePairMember::A => (appliance.address, appliance.peer),
-        AppliancePairMember::B => (appliance.peer, appliance.address),
+        PositionInAppliancePair::A => (appliance.address, appliance.peer),
+        PositionInAppliancePair::B => (appliance.peer, appliance.address),
     };
     let databases: Vec<&str> = appliance.databases().iter().map(|database| database.name()).collect();
     let av_database = match appliance.organization {
@@ -126,12 +128,12 @@ mod tests {
     use crate::horizon::properties;
 
     #[test]
-    fn generated_appliance_properties_files_parse_to_expected_values() {
+    fn generated_horizon_properties_files_contain_expected_values() {
         let directory = tempfile::tempdir().unwrap();
         let appliance = HorizonAppliance {
             name: "ta-b".into(),
             organization: HorizonOrganization::Tenant,
-            side: AppliancePairMember::B,
+            side: PositionInAppliancePair::B,
             address: [127, 0, 11, 4].into(),
             database_port: 15432,
             peer: [127, 0, 11, 3].into(),

@@ -1,4 +1,5 @@
-//! Fault injection for appliances: power failure, boot, freeze and thaw.
+//! Injects faults into the simulated Horizon DaaS machines (appliances): powers them off, boots them, and suspends or
+//! resumes their processes.
 
 use std::{fs, time::Duration};
 
@@ -21,7 +22,7 @@ pub struct ApplianceBootOptions {
 impl ApplianceBootOptions {
     /// Boot options that start only the database server.
     pub const SERVER: Self = Self { slons: false, watchdog: false, services: false };
-    /// Everything that a real appliance starts when it boots.
+    /// Boot options that start everything that a real appliance would start.
     pub const EVERYTHING: Self = Self { slons: true, watchdog: true, services: true };
 }
 

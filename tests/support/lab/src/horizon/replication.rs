@@ -13,8 +13,8 @@ use super::{
     postgres::PostgresEndpoint,
 };
 
-/// The slon sync intervals: how often the origin creates a SYNC, and how long an idle slon sleeps. Both limit the
-/// number of rows that a crash can lose.
+/// The timing settings of a Slony daemon (slon): how often the origin creates a SYNC event, and how long an idle daemon
+/// sleeps. Both limit the number of rows that a crash can lose.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SlonSyncIntervals {
     /// The slon's sync check interval (option `-s`), in milliseconds.
@@ -46,7 +46,7 @@ pub struct SlonyReplicationPair<'a> {
     pub database: ApplianceDatabase,
 }
 
-/// The tables and sequences that Slony replicates: all in the catalogue, except Slony's own.
+/// The tables and sequences that Slony replicates. These are all that the system catalogue lists, except Slony's own.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ReplicatedRelations {
     /// The schema-qualified names of the replicated tables.
@@ -99,8 +99,8 @@ impl SlonyReplicationPair<'_> {
         format!("cluster name = {CLUSTER};\nnode 1 admin conninfo = '{one}';\nnode 2 admin conninfo = '{two}';\n")
     }
 
-    /// Returns the slonik script that creates the Slony nodes, paths and replication set. Run it before starting the
-    /// slon daemons, which otherwise wait ten seconds for a path.
+    /// Returns the slonik script that creates the Slony nodes, their connection paths and the replication set. Run it
+    /// before starting the Slony daemons. A daemon that starts without a path waits ten seconds.
     pub fn initialization(&self, relations: &ReplicatedRelations) -> String {
         let (one, two) = (self.conninfo(self.origin), self.conninfo(self.subscriber));
         let (a, b) = (&self.origin.name, &self.subscriber.name);

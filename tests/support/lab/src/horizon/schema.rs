@@ -1,9 +1,9 @@
 //! The schema and test data of the appliance databases: tables with keys and sequences, a few megabytes each.
 
-use super::appliance::{ApplianceDatabase, AppliancePairMember, HorizonAppliance, HorizonOrganization};
+use super::appliance::{ApplianceDatabase, HorizonAppliance, HorizonOrganization, PositionInAppliancePair};
 
-/// The SQL that creates the test tables common to all databases. They hold the test clients' writes, replication canary
-/// rows and `av-setup` runs.
+/// The SQL that creates the test tables that every database has. These tables hold the test clients' writes, the rows
+/// that test replication, and a record of each run of the `av-setup` script.
 const COMMON: &str = "
 create table canary(id text primary key, written_at timestamptz not null default now());
 create table ledger_entry(writer text, number bigint, payload text not null, written_at timestamptz not null default now(),
@@ -52,15 +52,15 @@ pub fn tables(database: ApplianceDatabase) -> String {
     format!("set role desktone; {COMMON} {own} reset role;")
 }
 
-/// Returns the SQL that fills a database, on the origin only. `thousands` is the size of the large tables in thousands
-/// of rows, at about half a megabyte per thousand.
+/// Returns the SQL that fills a database with test data. Run it only on the Slony origin. `thousands` is the size of
+/// the large tables, in thousands of rows. A thousand rows take about half a megabyte.
 pub fn rows(database: ApplianceDatabase, appliances: &[HorizonAppliance], thousands: u32) -> String {
     let row_count = thousands * 1000;
     match database {
         ApplianceDatabase::Fdb => {
             let mut sql = String::from("insert into organization values (1000, 'provider'), (1001, 'tenant');");
             for appliance in appliances {
-                let primary = if appliance.side == AppliancePairMember::A { PRIMARY_CAPABILITIES } else { 0 };
+                let primary = if appliance.side == PositionInAppliancePair::A { PRIMARY_CAPABILITIES } else { 0 };
                 sql += &format!(
                     "insert into appliance(name, organization_id, address, capabilities) values ('{}', {}, '{}', {});",
                     appliance.name,

@@ -1,8 +1,8 @@
 //! Checks whether a database really replicates.
 //!
-//! The vendor's verification query is not enough: it returns the expected row even for an empty replication set, a
-//! failing initial copy or a split brain. So this module also compares table counts with the catalogue, checks the
-//! subscription and the triggers, and waits for a fresh row to arrive.
+//! The vendor's verification query is not enough. It returns the expected row even if the replication set is empty, the
+//! initial copy is failing, or there is a split brain. So this module also checks that the set has as many tables as
+//! the system catalogue, inspects the subscription and the triggers, and waits for a new row to arrive.
 
 use std::{
     collections::BTreeMap,
@@ -79,13 +79,14 @@ pub struct SlonyNodeStatus {
     pub subscriptions: Vec<SlonySubscription>,
     /// The id and comment of each known node.
     pub nodes: Vec<(i32, String)>,
-    /// The number of enabled and disabled triggers, by trigger name without the table id (`_slony_logtrigger`).
+    /// For each Slony trigger name, such as `_slony_logtrigger`, how many triggers are enabled and how many are
+    /// disabled. The table id is removed from the name.
     pub triggers: BTreeMap<String, (i64, i64)>,
     /// The number of tables in the catalogue that should be replicated.
     pub catalogue_tables: i64,
     /// The number of sequences in the catalogue that should be replicated.
     pub catalogue_sequences: i64,
-    /// Tables and sequences that are in no set.
+    /// Tables and sequences that belong to no Slony replication set.
     pub unreplicated: Vec<String>,
 }
 
@@ -96,7 +97,7 @@ pub enum SlonyRole {
     Standalone,
     /// The set's origin, which accepts writes.
     Origin,
-    /// The origin of a locked set.
+    /// The origin of a replication set that is locked against writes.
     LockedOrigin,
     /// A subscriber, which rejects writes.
     Subscriber,
@@ -303,9 +304,11 @@ pub async fn verify_replication(
     })
 }
 
-/// Reads the names of the primary appliances, by organisation, from one fabric database (`fdb`). An appliance is
-/// primary if both primary bits are set in its `capabilities`. Each organisation must have exactly one, and the
-/// database of the provider's primary is authoritative.
+/// Returns the names of each organisation's primary appliances, according to one fabric database (`fdb`). An appliance
+/// is primary if its `capabilities` column has both `PRIMARY_CAPABILITIES` bits set.
+///
+/// Each organisation must have exactly one primary. If the databases disagree, the one on the service provider's
+/// primary appliance is authoritative.
 pub async fn primaries(endpoint: &PostgresEndpoint) -> Result<BTreeMap<i32, Vec<String>>, TestEnvironmentError> {
     let bits = PRIMARY_CAPABILITIES;
     let sql = "select organization_id, name, capabilities & $1 = $1 from appliance order by 1, 2";
@@ -356,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn slony_role_is_derived_from_set_and_trigger_state() {
+    fn slony_role_is_derived_from_replication_set_and_table_triggers() {
         let writes: [(&str, i64, i64); 2] = [("logtrigger", 3, 0), ("denyaccess", 0, 3)];
         let refuses: [(&str, i64, i64); 2] = [("logtrigger", 0, 3), ("denyaccess", 3, 0)];
         let locked: [(&str, i64, i64); 3] = [("logtrigger", 3, 0), ("denyaccess", 0, 3), ("lockedset", 3, 0)];

@@ -9,7 +9,7 @@ use futures::future::try_join_all;
 use rand::RngExt;
 
 use super::{
-    ApplianceDatabase, AppliancePairMember, HorizonAppliance, HorizonOrganization, LoopbackAddressRange,
+    ApplianceDatabase, HorizonAppliance, HorizonOrganization, LoopbackAddressRange, PositionInAppliancePair,
     PostgresEndpoint, TestEnvironmentError,
     appliance::{ApplianceService, ServiceEventLogEntry, read_effects},
     application,
@@ -32,8 +32,8 @@ pub struct HorizonBuildOptions {
     pub network: LoopbackAddressRange,
     /// The PostgreSQL and Slony binaries.
     pub programs: DatabaseBinaries,
-    /// The path of the `baton-lab` binary. Its hidden subcommands implement the simulated services and the cleanup
-    /// process.
+    /// The path of the `baton-lab` binary. Its hidden subcommands run the simulated services, and the process that
+    /// kills leftovers if the test dies.
     pub helper: PathBuf,
     /// Whether there is a tenant besides the service provider.
     pub tenant: bool,
@@ -45,8 +45,8 @@ pub struct HorizonBuildOptions {
 }
 
 impl HorizonBuildOptions {
-    /// Creates default options that resemble a real installation: a tenant, watchdogs, services and tuned Slony
-    /// daemons.
+    /// Creates default options that resemble a real installation. It has a tenant, running services, and Slony daemons
+    /// with watchdogs and the recommended sync intervals.
     pub fn new(directory: PathBuf, network: LoopbackAddressRange, programs: DatabaseBinaries, helper: PathBuf) -> Self {
         let (tenant, boot, tuning) = (true, ApplianceBootOptions::EVERYTHING, SlonSyncIntervals::TUNED);
         Self { directory, network, programs, helper, tenant, boot, tuning, thousands: 10 }
@@ -66,8 +66,8 @@ pub struct SimulatedHorizon {
     slonik: SlonikRunner,
     passwords: DatabasePasswords,
     timings: BuildPhaseTimings,
-    // Dropping the registry kills all processes. The cleanup process is dropped afterwards, so it has nothing left to
-    // do.
+    // Dropping this registry kills all processes of the test environment. The fallback cleanup process in `_keeper` is
+    // dropped afterwards, so it has nothing left to kill.
     registry: TestProcessRegistry,
     _keeper: CleanupProcess,
 }
@@ -148,7 +148,7 @@ impl SimulatedHorizon {
 
     /// Returns one of an organisation's two appliances. Panics if a tenant appliance is requested and there is no
     /// tenant.
-    pub fn appliance(&self, organization: HorizonOrganization, side: AppliancePairMember) -> &HorizonAppliance {
+    pub fn appliance(&self, organization: HorizonOrganization, side: PositionInAppliancePair) -> &HorizonAppliance {
         let wanted = |appliance: &&HorizonAppliance| appliance.organization == organization && appliance.side == side;
         self.appliances.iter().find(wanted).expect("the environment has this organisation")
     }
@@ -164,7 +164,8 @@ impl SimulatedHorizon {
         &self.options.directory
     }
 
-    /// The value for `DB_PASSWORD`: the password of the application's role `desktone`.
+    /// Returns the password of the application's database role `desktone`. The vendor's procedure calls it
+    /// `DB_PASSWORD`.
     pub fn database_password(&self) -> &str {
         &self.passwords.desktone
     }
@@ -200,10 +201,10 @@ impl SimulatedHorizon {
 
     /// Returns the replicated databases in their initial configuration, with appliance A as the Slony origin.
     pub fn pairs(&self) -> Vec<SlonyReplicationPair<'_>> {
-        let origins = self.appliances.iter().filter(|appliance| appliance.side == AppliancePairMember::A);
+        let origins = self.appliances.iter().filter(|appliance| appliance.side == PositionInAppliancePair::A);
         origins
             .flat_map(|origin| {
-                let subscriber = self.appliance(origin.organization, AppliancePairMember::B);
+                let subscriber = self.appliance(origin.organization, PositionInAppliancePair::B);
                 origin.databases().iter().map(move |database| SlonyReplicationPair {
                     origin,
                     subscriber,
@@ -269,7 +270,7 @@ impl SimulatedHorizon {
         try_join_all(scripts.map(|path| async move { replication::run_script(&path, &[]).await })).await.map(drop)
     }
 
-    /// Returns the starts and stops of an appliance's services and slons, as logged by its own scripts.
+    /// Returns the starts and stops of an appliance's services and Slony daemons, as logged on the appliance itself.
     pub fn effects(&self, appliance: &HorizonAppliance) -> Result<Vec<ServiceEventLogEntry>, TestEnvironmentError> {
         let path = appliance.effects();
         read_effects(&path).map_err(|source| TestEnvironmentError::File { verb: "read", path, source })
@@ -333,7 +334,7 @@ impl SimulatedHorizon {
             // Give the `public` schema to the database's owner, so that the owner can create tables in it as before
             // PostgreSQL 15.
             let mut sql = "alter schema public owner to desktone;".to_owned() + &schema::tables(*database);
-            if appliance.side == AppliancePairMember::A {
+            if appliance.side == PositionInAppliancePair::A {
                 sql += &schema::rows(*database, &known, self.options.thousands);
             }
             self.superuser(appliance, *database).run("fill the database", &sql).await?;
@@ -370,8 +371,8 @@ impl SimulatedHorizon {
 
 impl Drop for SimulatedHorizon {
     fn drop(&mut self) {
-        // Kill the remaining processes now. The cleanup process would do so too, but only after this process has
-        // exited.
+        // Kill the remaining processes now. The fallback cleanup process would kill them too, but only after the test
+        // process has exited.
         if let Err(error) = self.registry.sweep() {
             tracing::error!(%error, "cannot kill the lab's processes");
         }
@@ -392,7 +393,7 @@ fn appliances(options: &HorizonBuildOptions) -> Vec<HorizonAppliance> {
             peer: options.network.address(peer),
             root: options.directory.join(format!("{short}-{name}")),
         };
-        [one("a", AppliancePairMember::A, a, b), one("b", AppliancePairMember::B, b, a)]
+        [one("a", PositionInAppliancePair::A, a, b), one("b", PositionInAppliancePair::B, b, a)]
     };
     organizations.flat_map(both).collect()
 }

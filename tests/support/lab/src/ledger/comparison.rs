@@ -5,19 +5,19 @@ use std::{
     net::SocketAddr,
 };
 
-use super::{CommitLedgerEntry, CommitLedgerTable, CommitOutcome};
+use super::{CommitLedgerEntry, CommitOutcome, TestWriteTargetTable};
 use crate::horizon::{PostgresEndpoint, TestEnvironmentError};
 
 /// A row read from a server's ledger tables.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StoredLedgerRow {
-    pub table: CommitLedgerTable,
+    pub table: TestWriteTargetTable,
     /// The name of the client that wrote the row.
     pub writer: String,
-    /// The writer's attempt number.
+    /// The sequence number of the client's write attempt that created the row.
     pub number: i64,
     pub payload: String,
-    /// The key that the database sequence generated. Set only for rows in [`CommitLedgerTable::LedgerSession`].
+    /// The key that the database sequence generated. Set only for rows in [`TestWriteTargetTable::LedgerSession`].
     pub id: Option<i64>,
 }
 
@@ -36,8 +36,8 @@ pub struct CommitLedgerComparison {
     pub unexpected: Vec<StoredLedgerRow>,
     /// The number of commits with an unknown outcome whose rows exist.
     pub unknown_present: usize,
-    /// The sequence values of acknowledged rows that other rows also use, because the sequence repeated them after a
-    /// failover.
+    /// The generated keys that an acknowledged row shares with another row. This happens when a database sequence
+    /// repeats values after a failover.
     pub reused_ids: BTreeSet<i64>,
 }
 
@@ -79,7 +79,7 @@ async fn rows(endpoint: &PostgresEndpoint) -> Result<Vec<StoredLedgerRow>, TestE
     let read =
         endpoint.connect().await?.query(sql, &[]).await.map_err(endpoint.sql_error("read the ledger's tables"))?;
     let row = |row: &tokio_postgres::Row| StoredLedgerRow {
-        table: if row.get(0) { CommitLedgerTable::LedgerSession } else { CommitLedgerTable::LedgerEntry },
+        table: if row.get(0) { TestWriteTargetTable::LedgerSession } else { TestWriteTargetTable::LedgerEntry },
         writer: row.get(1),
         number: row.get(2),
         payload: row.get(3),
@@ -178,7 +178,7 @@ mod tests {
             place: "sp/fdb".into(),
             writer: "w".into(),
             number,
-            table: if session { CommitLedgerTable::LedgerSession } else { CommitLedgerTable::LedgerEntry },
+            table: if session { TestWriteTargetTable::LedgerSession } else { TestWriteTargetTable::LedgerEntry },
             id: session.then_some(number * 10),
             payload: format!("payload {number}"),
             server: "127.0.11.1:5432".parse().unwrap(),
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn ledger_comparison_accepts_unacknowledged_commit_whether_present_or_absent() {
+    fn unacknowledged_commit_is_neither_lost_nor_unexpected() {
         let entries = [entry(1, CommitOutcome::Unknown), entry(2, CommitOutcome::Unknown)];
         let result = compare_rows(entries.iter(), &[row(&entries[1])]);
         assert!(result.is_exact());

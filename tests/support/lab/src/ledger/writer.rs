@@ -14,7 +14,7 @@ use tokio::{task::JoinHandle, time::timeout};
 use tokio_postgres::Client;
 use tokio_util::sync::CancellationToken;
 
-use super::{CommitLedger, CommitLedgerEntry, CommitLedgerError, CommitLedgerTable, CommitOutcome};
+use super::{CommitLedger, CommitLedgerEntry, CommitLedgerError, CommitOutcome, TestWriteTargetTable};
 use crate::horizon::PostgresEndpoint;
 
 /// The timeout for one write. After it expires, the client drops its connection.
@@ -131,7 +131,8 @@ async fn write_loop(
         };
         // Every attempt gets its own number, so that each row identifies one attempt.
         number += 1;
-        let table = if number % 2 == 0 { CommitLedgerTable::LedgerSession } else { CommitLedgerTable::LedgerEntry };
+        let table =
+            if number % 2 == 0 { TestWriteTargetTable::LedgerSession } else { TestWriteTargetTable::LedgerEntry };
         let payload = format!("{} {number} {:08x}", target.writer, rand::random::<u32>());
         let mut id = None;
         let written = write(client, table, &target.writer, number, &payload, &mut id).await;
@@ -170,7 +171,7 @@ enum LedgerWriteOutcome {
 /// Writes in a transaction with an explicit COMMIT, so that any failure before the COMMIT is a definite failure.
 async fn write(
     client: &mut Client,
-    table: CommitLedgerTable,
+    table: TestWriteTargetTable,
     writer: &str,
     number: i64,
     payload: &str,
@@ -179,11 +180,11 @@ async fn write(
     let inserted = timeout(WRITE_TIMEOUT, async {
         let transaction = client.transaction().await?;
         match table {
-            CommitLedgerTable::LedgerEntry => {
+            TestWriteTargetTable::LedgerEntry => {
                 let sql = "insert into ledger_entry(writer, number, payload) values ($1, $2, $3)";
                 transaction.execute(sql, &[&writer, &number, &payload]).await?;
             }
-            CommitLedgerTable::LedgerSession => {
+            TestWriteTargetTable::LedgerSession => {
                 let sql = "insert into ledger_session(writer, number, payload) values ($1, $2, $3) returning id";
                 *id = Some(transaction.query_one(sql, &[&writer, &number, &payload]).await?.get(0));
             }

@@ -46,7 +46,7 @@ impl AvailabilityMonitor {
         }
     }
 
-    /// Returns the longest gap between successful responses that ended after `since`.
+    /// Returns the longest gap between two successful responses. Only gaps that ended after `since` count.
     pub fn outage(&self, since: Instant) -> Duration {
         outage(&self.served(), since)
     }
@@ -67,7 +67,7 @@ async fn poll_endpoint(address: SocketAddr, stop: CancellationToken, served: Arc
     }
 }
 
-/// Returns the longest gap between successful responses that ended after `since`.
+/// Returns the longest gap between two successful responses. Only gaps that ended after `since` count.
 pub fn outage(served: &[Instant], since: Instant) -> Duration {
     let ended = served.windows(2).filter(|pair| pair[1] > since);
     ended.map(|pair| pair[1].duration_since(pair[0])).max().unwrap_or_default()
@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn outage_includes_only_gaps_ending_after_start_time() {
+    fn outage_measurement_ignores_gaps_that_ended_before_given_time() {
         let started = Instant::now();
         let at = |ms: u64| started + Duration::from_millis(ms);
         let served = [0, 10, 5_000, 5_010, 5_910, 5_920].map(at);

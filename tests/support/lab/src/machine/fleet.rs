@@ -32,7 +32,8 @@ pub struct SimulatedMachineFleet {
     _keeper: CleanupProcess,
 }
 
-/// The policy entries and secrets of a machine's agent, in addition to the machine's own services.
+/// The permissions and secrets of a machine's agent. The agent may always control the machine's own services, so they
+/// are not listed here.
 #[derive(Debug, Clone, Default)]
 pub struct TestAgentPolicy {
     /// The databases that the agent may access, in policy file syntax: `master` or `10.0.0.1:1433/master`.
@@ -207,8 +208,8 @@ impl SimulatedMachineFleet {
 
 impl Drop for SimulatedMachineFleet {
     fn drop(&mut self) {
-        // Kill the remaining processes now. The cleanup process would do so too, but only after this process has
-        // exited.
+        // Kill the remaining processes now. The fallback cleanup process would kill them too, but only after the test
+        // process has exited.
         if let Err(error) = self.registry.sweep() {
             tracing::error!(%error, "cannot kill the lab's processes");
         }

@@ -144,7 +144,7 @@ struct SimulatedApplication {
 }
 
 impl SimulatedApplication {
-    /// Starts the sub-services in order, each once all of the service's dependencies are available.
+    /// Starts the sub-services in order. Before each start, waits until all dependencies of the service are available.
     async fn warm_up(self: Arc<Self>, each: Duration) {
         for part in self.parts.iter().chain(self.parts.is_empty().then_some(&self.name)) {
             tokio::time::sleep(each).await;

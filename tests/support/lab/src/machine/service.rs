@@ -20,11 +20,12 @@ pub enum SimulatedServiceKind {
     /// and otherwise 503 with the reason. `GET /NAME` reports on one sub-service.
     Application {
         port: u16,
-        /// The names of the sub-services, which `service NAME status` can query individually. They start in order, each
-        /// once all dependencies are available, and run until the whole service stops.
+        /// The names of the sub-services, which `service NAME status` can query individually. They start in order, and
+        /// each waits until all dependencies are available. They run until the whole service stops.
         parts: Vec<String>,
         needs: Vec<ServiceDependency>,
-        /// How long each sub-service takes to start. If there are none, how long the service itself takes.
+        /// How long each sub-service takes to start, in milliseconds. For a service without sub-services, this is its
+        /// own startup time.
         warm_up_ms: u64,
     },
     /// A simulated SQL Server instance. It counts as started once it listens.

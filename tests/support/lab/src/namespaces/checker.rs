@@ -3,12 +3,12 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-/// The epoch recorded for a component that was started manually rather than by Baton.
+/// The epoch recorded when the test service was started manually rather than by Baton.
 pub const MANUAL_START_EPOCH: u64 = 0;
 
 /// One period in which the primary-only test service ran on a host, from its first log line to its last.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ComponentRunPeriod {
+pub struct TestServiceActivePeriod {
     pub host: String,
     pub epoch: u64,
     pub first_ns: u64,
@@ -19,7 +19,7 @@ pub struct ComponentRunPeriod {
 
 /// A write that the primary-only test service acknowledged to a client.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ComponentWriteAck {
+pub struct WriteAcknowledgedByTestService {
     pub host: String,
     pub epoch: u64,
     pub at_ns: u64,
@@ -32,7 +32,7 @@ pub struct SplitBrainCheckSummary {
     /// host.
     pub gaps: Vec<Duration>,
     /// All periods in which the service ran, sorted by start time. Periods that began with a manual start are excluded.
-    pub run_periods: Vec<ComponentRunPeriod>,
+    pub run_periods: Vec<TestServiceActivePeriod>,
 }
 
 impl SplitBrainCheckSummary {
@@ -50,10 +50,10 @@ impl SplitBrainCheckSummary {
 /// Checks that the primary-only service never ran on two hosts at once. Manually started instances are ignored, because
 /// other tests check how quickly Baton stops those.
 pub fn check_exclusivity(
-    periods: &[ComponentRunPeriod],
-    acks: &[ComponentWriteAck],
+    periods: &[TestServiceActivePeriod],
+    acks: &[WriteAcknowledgedByTestService],
 ) -> Result<SplitBrainCheckSummary, String> {
-    let mut periods: Vec<ComponentRunPeriod> =
+    let mut periods: Vec<TestServiceActivePeriod> =
         periods.iter().filter(|run| run.epoch != MANUAL_START_EPOCH).cloned().collect();
     periods.sort_by_key(|run| run.first_ns);
     for ack in acks.iter().filter(|ack| ack.epoch != MANUAL_START_EPOCH) {
@@ -93,12 +93,12 @@ pub fn check_exclusivity(
 mod tests {
     use super::*;
 
-    fn ran(host: &str, epoch: u64, first_ns: u64, last_ns: u64) -> ComponentRunPeriod {
-        ComponentRunPeriod { host: host.to_owned(), epoch, first_ns, last_ns, event_count: 1 }
+    fn ran(host: &str, epoch: u64, first_ns: u64, last_ns: u64) -> TestServiceActivePeriod {
+        TestServiceActivePeriod { host: host.to_owned(), epoch, first_ns, last_ns, event_count: 1 }
     }
 
-    fn ack(host: &str, epoch: u64, at_ns: u64) -> ComponentWriteAck {
-        ComponentWriteAck { host: host.to_owned(), epoch, at_ns }
+    fn ack(host: &str, epoch: u64, at_ns: u64) -> WriteAcknowledgedByTestService {
+        WriteAcknowledgedByTestService { host: host.to_owned(), epoch, at_ns }
     }
 
     #[test]
@@ -111,12 +111,12 @@ mod tests {
 
     #[test]
     fn split_brain_is_detected_from_logs_or_client_acknowledgements() {
-        let violation = |ran: &[ComponentRunPeriod], acks: &[ComponentWriteAck]| {
+        let violation = |ran: &[TestServiceActivePeriod], acks: &[WriteAcknowledgedByTestService]| {
             check_exclusivity(ran, acks).expect_err("a violation")
         };
         assert!(violation(&[ran("h1", 1, 0, 10), ran("h2", 2, 10, 20)], &[]).contains("both were active"));
-        // h1 has a long active period that overlaps h2's. A second, short h1 period sorts between the two, so the check
-        // must compare more than adjacent periods.
+        // Host h1 is active for a long period that overlaps h2's period. In start order, a second, short period on h1
+        // lies between those two. The check must therefore compare more than adjacent periods.
         let within = [ran("h1", 1, 0, 100), ran("h1", 1, 10, 11), ran("h2", 2, 50, 60)];
         assert!(violation(&within, &[]).contains("both were active for 10ns"), "{}", violation(&within, &[]));
         // The hosts' activity logs do not overlap. Only a late write acknowledgement from h1 reveals the split brain.
@@ -128,7 +128,7 @@ mod tests {
 
     #[test]
     fn split_brain_check_rejects_duplicate_or_decreasing_epochs() {
-        let violation = |ran: &[ComponentRunPeriod]| check_exclusivity(ran, &[]).expect_err("a violation");
+        let violation = |ran: &[TestServiceActivePeriod]| check_exclusivity(ran, &[]).expect_err("a violation");
         assert!(violation(&[ran("h1", 1, 0, 10), ran("h2", 1, 20, 30)]).contains("epoch 1 was served by h1 and by h2"));
         let back = [ran("h1", 1, 0, 10), ran("h2", 2, 20, 30), ran("h1", 1, 40, 50)];
         assert!(violation(&back).contains("an older epoch"));

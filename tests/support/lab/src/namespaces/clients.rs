@@ -19,7 +19,7 @@ use std::{
 use anyhow::{Context as _, Result};
 
 use super::{
-    checker::ComponentWriteAck,
+    checker::WriteAcknowledgedByTestService,
     component,
     network::{self, HOSTS, LinuxNamespaceNetwork, OUTSIDE, address},
 };
@@ -29,7 +29,7 @@ const IO_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// All write clients of the network namespace test environment. Dropping this value stops them.
 pub struct ContinuousWriteClients {
-    acks: Arc<Mutex<Vec<ComponentWriteAck>>>,
+    acks: Arc<Mutex<Vec<WriteAcknowledgedByTestService>>>,
     stop: Arc<AtomicBool>,
     threads: Vec<JoinHandle<()>>,
 }
@@ -60,17 +60,17 @@ impl ContinuousWriteClients {
         Ok(())
     }
 
-    fn lock(&self) -> MutexGuard<'_, Vec<ComponentWriteAck>> {
+    fn lock(&self) -> MutexGuard<'_, Vec<WriteAcknowledgedByTestService>> {
         self.acks.lock().expect("the mutex is not poisoned")
     }
 
     /// All acknowledged writes.
-    pub fn acks(&self) -> Vec<ComponentWriteAck> {
+    pub fn acks(&self) -> Vec<WriteAcknowledgedByTestService> {
         self.lock().clone()
     }
 
     /// Returns the writes acknowledged at or after `at_ns`.
-    pub fn acks_since(&self, at_ns: u64) -> Vec<ComponentWriteAck> {
+    pub fn acks_since(&self, at_ns: u64) -> Vec<WriteAcknowledgedByTestService> {
         self.lock().iter().filter(|ack| ack.at_ns >= at_ns).cloned().collect()
     }
 
@@ -90,7 +90,7 @@ impl Drop for ContinuousWriteClients {
 }
 
 /// Sends writes to `target` and records the acknowledgements, until an error occurs or `stop` is set.
-fn write_to(target: SocketAddr, acks: &Mutex<Vec<ComponentWriteAck>>, stop: &AtomicBool) -> Result<()> {
+fn write_to(target: SocketAddr, acks: &Mutex<Vec<WriteAcknowledgedByTestService>>, stop: &AtomicBool) -> Result<()> {
     let mut stream = TcpStream::connect_timeout(&target, IO_TIMEOUT)?;
     stream.set_nodelay(true)?;
     stream.set_read_timeout(Some(IO_TIMEOUT))?;
@@ -105,7 +105,7 @@ fn write_to(target: SocketAddr, acks: &Mutex<Vec<ComponentWriteAck>>, stop: &Ato
         let host = fields.next().context("empty response")?.to_owned();
         let epoch = fields.next().context("no epoch")?.parse()?;
         let at_ns = fields.next().context("no time")?.parse()?;
-        acks.lock().expect("the mutex is not poisoned").push(ComponentWriteAck { host, epoch, at_ns });
+        acks.lock().expect("the mutex is not poisoned").push(WriteAcknowledgedByTestService { host, epoch, at_ns });
         thread::sleep(PAUSE);
     }
     Ok(())

@@ -25,7 +25,8 @@ impl FakeClocks {
         Self { library, root }
     }
 
-    /// Sets a node's clock to an offset from the machine's: `+3600`, `-3600`, `+0`.
+    /// Sets a node's wall clock ahead of or behind the real clock. `offset` is in seconds, such as `+3600`, `-3600` or
+    /// `+0`.
     pub fn set(&self, node: &str, offset: &str) -> Result<()> {
         // Replace the file atomically, because the library reads it constantly.
         let temp_path = self.root.join("clock.new");

@@ -18,9 +18,9 @@ use std::{
 use anyhow::{Context as _, Result};
 use rustix::time::{ClockId, clock_gettime};
 
-use super::checker::ComponentRunPeriod;
+use super::checker::TestServiceActivePeriod;
 
-/// The hidden subcommand that runs the component: `baton-lab exclusive-component DIRECTORY HOST EPOCH`.
+/// The hidden subcommand that runs the primary-only test service: `baton-lab exclusive-component DIRECTORY HOST EPOCH`.
 pub const SUBCOMMAND: &str = "exclusive-component";
 pub const PORT: u16 = 7500;
 /// The interval between lines of the activity log.
@@ -61,7 +61,7 @@ fn run(directory: &Path, host: &str, epoch: &str) -> Result<()> {
         while record.write_all(format!("{}\n", now_ns()).as_bytes()).is_ok() {
             thread::sleep(LOG_INTERVAL);
         }
-        // Exit, because the component cannot be checked for split brain without its activity log.
+        // Exit, because the split-brain check cannot see this service without its activity log.
         std::process::exit(1);
     });
     let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, PORT)).context("listen")?;
@@ -84,25 +84,25 @@ fn serve(stream: &TcpStream, host_and_epoch: &str) -> std::io::Result<()> {
     Ok(())
 }
 
-/// An incremental reader of a component's activity log. Each read continues where the last one ended, because the log
-/// grows by 500 lines a second and is read 50 times a second.
+/// An incremental reader of the test service's activity log. Each read continues where the last one ended, because the
+/// log grows by 500 lines a second and is read 50 times a second.
 pub struct ActivityLogReader {
     directory: PathBuf,
     host: String,
     /// The number of bytes consumed, counting only complete lines.
     offset: u64,
-    periods: Vec<ComponentRunPeriod>,
+    periods: Vec<TestServiceActivePeriod>,
 }
 
 impl ActivityLogReader {
-    /// Creates a reader for the component in `directory`.
+    /// Creates a reader for the activity log in `directory`.
     pub fn new(directory: PathBuf, host: &str) -> Self {
         Self { directory, host: host.to_owned(), offset: 0, periods: Vec::new() }
     }
 
-    /// Returns the periods in which the component ran on the host.
-    pub fn run_periods(&mut self) -> Vec<ComponentRunPeriod> {
-        // A missing log means that the component has not run yet.
+    /// Returns the periods in which the test service ran on the host.
+    pub fn run_periods(&mut self) -> Vec<TestServiceActivePeriod> {
+        // A missing log means that the test service has not run yet.
         let text = self.read_new_text().unwrap_or_default();
         for line in text.split_inclusive('\n') {
             let Some(content) = line.strip_suffix('\n') else { break };
@@ -123,7 +123,7 @@ impl ActivityLogReader {
     fn parse_line(&mut self, line: &str) {
         if let Some((epoch, at)) = line.strip_prefix("start ").and_then(|rest| rest.split_once(' ')) {
             let (Ok(epoch), Ok(at)) = (epoch.parse(), at.parse()) else { return };
-            self.periods.push(ComponentRunPeriod {
+            self.periods.push(TestServiceActivePeriod {
                 host: self.host.clone(),
                 epoch,
                 first_ns: at,

@@ -16,12 +16,12 @@ pub const GROUP: &str = "svc";
 /// The name of the group member on each of the two hosts.
 pub const MEMBERS: [&str; 2] = ["a", "b"];
 
-/// The lease's `stop_within` setting: the time allowed for stopping the component. All timing profiles use the same
-/// value.
+/// The lease's `stop_within` setting: the time allowed for stopping the primary-only test service. It is the same in
+/// every set of test timings.
 pub const STOP_WITHIN: Duration = Duration::from_secs(1);
 
-/// A script that starts the component in its own session, and exits once the activity log grows. The agent kills any
-/// process left in the script's own session.
+/// A script that starts the test service, and exits once the service has written to its activity log. It uses `setsid`,
+/// because the agent kills any process that is left in the script's Unix session.
 const START_SCRIPT: &str = r#"#!/bin/sh
 size() { cat "$1/record" 2>/dev/null | wc -c; }
 before=$(size "$2")
@@ -56,12 +56,12 @@ pub struct GroupFailoverTimings {
     pub lease: String,
     pub automatic: String,
     pub every: String,
-    pub probe: ComponentProbeKind,
+    pub probe: TestServiceProbeKind,
 }
 
 /// The kind of health probe that checks whether the primary-only test service is running.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ComponentProbeKind {
+pub enum TestServiceProbeKind {
     /// A process probe, which detects a crash immediately.
     Process,
     /// A TCP probe, which detects a crash only at the next poll.
@@ -70,13 +70,13 @@ pub enum ComponentProbeKind {
 
 impl Default for GroupFailoverTimings {
     fn default() -> Self {
-        // The lease is longer than the failure detection time, so the tests catch a failover that does not wait for it
-        // to expire.
+        // The lease lasts longer than it takes to detect a failure. The tests would therefore notice a failover that
+        // does not wait for the lease to expire.
         Self {
             lease: "{ lasts: 4s, stop_within: 1s }".to_owned(),
             automatic: "for: 500ms, grace: 1s, cooldown: 1s".to_owned(),
             every: "500ms".to_owned(),
-            probe: ComponentProbeKind::Process,
+            probe: TestServiceProbeKind::Process,
         }
     }
 }
@@ -110,8 +110,8 @@ fn stop(unreachable: &str) -> String {
     )
 }
 
-/// Writes the group and runbooks into `files`. Each host's component uses the directory named after the host in `root`.
-/// `mode` is the automatic failover mode.
+/// Writes the group file and the runbooks to the directory `files`. On each host, the test service uses the directory
+/// `root/HOST`. `mode` is the automatic failover mode.
 pub fn write(files: &Path, root: &Path, helper: &Path, timings: &GroupFailoverTimings, mode: &str) -> Result<()> {
     fs::create_dir_all(files)?;
     let write = |name: &str, text: &str| fs::write(files.join(name), text);
@@ -140,8 +140,8 @@ pub fn write(files: &Path, root: &Path, helper: &Path, timings: &GroupFailoverTi
         component::SUBCOMMAND
     );
     let probe = match timings.probe {
-        ComponentProbeKind::Process => format!("    probe: {{ process: {{ {process_match} }} }}\n"),
-        ComponentProbeKind::Port => format!(
+        TestServiceProbeKind::Process => format!("    probe: {{ process: {{ {process_match} }} }}\n"),
+        TestServiceProbeKind::Port => format!(
             "    probe: {{ tcp: {{ host: 127.0.0.1, port: {} }} }}\n    stop: {{ process.stop: {{ {process_match}, grace: 2s, settle: 1ms }} }}\n",
             component::PORT
         ),

@@ -1,5 +1,5 @@
-//! Builds the network namespace test environment: Baton's release binaries, each in its own namespace, plus one group
-//! with a primary-only test service (the component) and its clients.
+//! Builds the network namespace test environment. It runs Baton's release binaries, each in its own namespace. It has
+//! one group with a primary-only test service, called the component, and clients that write to it.
 //!
 //! The helpers wait for conditions, never for fixed durations. Where possible, they read results from the service's own
 //! activity log rather than from Baton.
@@ -24,7 +24,7 @@ use crate::{
 };
 
 use super::{
-    checker::{self, ComponentRunPeriod, SplitBrainCheckSummary},
+    checker::{self, SplitBrainCheckSummary, TestServiceActivePeriod},
     clients::ContinuousWriteClients,
     clocks::{FakeClocks, FaketimeCleanupGuard},
     component, group,
@@ -138,8 +138,8 @@ impl NetworkNamespaceLab {
             world.cluster.add_agent(&world.registry, host, &setting)?;
         }
         world.cluster.wait_for_agents(&HOSTS, WAIT_TIMEOUT)?;
-        // Start with automatic failover off. The component is not running yet, which would otherwise trigger a
-        // failover.
+        // Start with automatic failover off. The test service is not running yet, and Baton would treat that as a
+        // failure of the primary.
         world.apply(&options.pace, "off")?;
         world.run("start", &[])?;
         world.until_active("h1")?;
@@ -167,12 +167,13 @@ impl NetworkNamespaceLab {
         self.cluster.add_coordinator(&self.registry)
     }
 
-    /// The component's directory on a host.
+    /// Returns the test service's directory on a host.
     pub fn component_dir(&self, host: &str) -> PathBuf {
         self.root.join(host)
     }
 
-    /// Sets the wall clock of an agent or coordinator to an offset from the machine's: `+3600`, `-3600`, `+0`.
+    /// Sets the wall clock of an agent or coordinator ahead of or behind the real clock. `offset` is in seconds, such
+    /// as `+3600`, `-3600` or `+0`.
     pub fn set_clock(&self, node: &str, offset: &str) -> Result<()> {
         self.clocks.as_ref().context("the lab was built without adjustable clocks")?.set(node, offset)
     }
@@ -198,23 +199,23 @@ impl NetworkNamespaceLab {
         self.cluster.json(&["status", group::GROUP])
     }
 
-    /// The periods in which the component was active, from its own activity log.
-    pub fn active_periods(&self) -> Vec<ComponentRunPeriod> {
+    /// Returns the periods in which the test service was active, according to its activity logs.
+    pub fn active_periods(&self) -> Vec<TestServiceActivePeriod> {
         let mut records = self.records.lock().unwrap_or_else(PoisonError::into_inner);
         records.iter_mut().flat_map(component::ActivityLogReader::run_periods).collect()
     }
 
-    /// The component instances that are active now, including manually started ones.
-    pub fn active(&self) -> Vec<ComponentRunPeriod> {
-        // Take the time before reading the activity logs. Reading can be slow, which would make an active component
-        // look idle.
+    /// Returns the instances of the test service that are active now, including manually started ones.
+    pub fn active(&self) -> Vec<TestServiceActivePeriod> {
+        // Read the clock before the activity logs. Reading the logs can be slow, and a later timestamp would make an
+        // active service look idle.
         let now = component::now_ns();
         let mut periods = self.active_periods();
         periods.retain(|entry| Duration::from_nanos(now.saturating_sub(entry.last_ns)) < ACTIVE_WINDOW);
         periods
     }
 
-    /// The highest epoch that the component has been started with.
+    /// Returns the highest epoch with which the test service has been started.
     pub fn epoch(&self) -> u64 {
         self.active_periods().iter().map(|entry| entry.epoch).max().unwrap_or(0)
     }
@@ -225,7 +226,7 @@ impl NetworkNamespaceLab {
         until(description, check).map_err(|error| error.context(self.diagnostics()))
     }
 
-    /// Waits until the component is active on this host and nowhere else, in the newest epoch. Returns the epoch.
+    /// Waits until the test service is active on this host and nowhere else, in the newest epoch. Returns the epoch.
     pub fn until_active(&self, host: &str) -> Result<u64> {
         self.until(&format!("{host} active"), || match self.active().as_slice() {
             [entry] if entry.host == host && entry.epoch == self.epoch() => Ok(entry.epoch),
@@ -233,7 +234,7 @@ impl NetworkNamespaceLab {
         })
     }
 
-    /// Waits until the component is active on this host in a newer epoch.
+    /// Waits until the test service is active on this host, in an epoch newer than `epoch`.
     pub fn until_taken_over(&self, host: &str, epoch: u64) -> Result<u64> {
         self.until(&format!("{host} active in an epoch after {epoch}"), || {
             let active = self.active();
@@ -252,8 +253,9 @@ impl NetworkNamespaceLab {
         })
     }
 
-    /// Waits until this host has acknowledged client writes in this epoch for `span`, measured by the write timestamps.
-    /// Returns the longest gap between acknowledgements. Fails if another host or epoch acknowledges a write.
+    /// Waits until this host has been acknowledging client writes in this epoch for the duration `span`, according to
+    /// the writes' timestamps. Returns the longest gap between acknowledgements. Fails if a write is acknowledged by
+    /// another host or in another epoch.
     pub fn until_served(&self, host: &str, epoch: u64, span: Duration) -> Result<Duration> {
         let started_ns = component::now_ns();
         let acks = self.until(&format!("writes acknowledged by {host} in epoch {epoch} for {span:?}"), || {
@@ -332,7 +334,7 @@ impl NetworkNamespaceLab {
         Some((head.split(' ').nth(1)?.parse().ok()?, serde_json::from_str(body).ok()?))
     }
 
-    /// Starts the component on this host manually, bypassing Baton.
+    /// Starts the test service on this host manually, bypassing Baton.
     pub fn start_component_manually(&self, host: &str) -> Result<()> {
         let mut command = Command::new("nsenter");
         command.arg(format!("--net={}", self.network.file(host).display())).arg("--").arg("/bin/sh");
@@ -347,7 +349,7 @@ impl NetworkNamespaceLab {
         Ok(())
     }
 
-    /// Kills the component of a host with SIGKILL. Returns false if it does not run.
+    /// Kills the test service on a host with SIGKILL. Returns false if it is not running.
     pub fn kill_component(&self, host: &str) -> bool {
         let dir = self.component_dir(host).display().to_string();
         let runs = |process: &ProcessInfo| process.command.iter().any(|word| *word == component::SUBCOMMAND);

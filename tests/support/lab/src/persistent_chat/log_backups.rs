@@ -1,5 +1,5 @@
-//! Test helpers for the log backups on the share and in the secondary's directory: create, rename and remove them, and
-//! read the restore history.
+//! Test helpers that create, rename and remove SQL Server log backups, and read the restore history. The backups are on
+//! the file share and in the secondary's copy directory.
 
 use std::{
     collections::BTreeSet,
@@ -38,7 +38,7 @@ impl PersistentChatLab {
         self.run_job(to, LogShippingJobType::Restore)
     }
 
-    /// The log backups on the share, by name.
+    /// Returns the paths of the log backups on the file share, sorted by name.
     pub fn backups_on_share(&self) -> Result<BTreeSet<PathBuf>> {
         let entries = fs::read_dir(self.share()).context("read the share")?;
         Ok(entries
@@ -49,8 +49,8 @@ impl PersistentChatLab {
     }
 
     /// Takes five log backups that contain test rows, without copying them to the secondary. Their file names and dates
-    /// deliberately do not reflect their order. Returns their paths in creation order, and the rows acknowledged before
-    /// the last backup began.
+    /// deliberately do not reflect their order. Returns their paths in creation order. Also returns the numbers of the
+    /// rows that were acknowledged before the last backup began.
     pub async fn take_five_uncopied_backups(&self, writer: &SqlServerWriter) -> Result<(Vec<PathBuf>, BTreeSet<i64>)> {
         let names = ["mgc_20240105.trn", "mgc_20240101.trn", "zz.trn", "mgc (copy).trn", "a.trn"];
         let mut made = Vec::new();
@@ -73,7 +73,7 @@ impl PersistentChatLab {
         Ok((made, covered))
     }
 
-    /// The restores into a database of an instance, in order, from its own msdb.
+    /// Returns the history of restores into a database, in order. Reads it from msdb on the site's SQL Server instance.
     pub fn restore_history(&self, site: PersistentChatSite, database: &str) -> Result<Vec<DatabaseRestoreRecord>> {
         let world = self.control().world()?;
         let msdb = &world.servers[&site.instance()].msdb;
@@ -95,8 +95,8 @@ impl PersistentChatLab {
             .collect())
     }
 
-    /// Restores the safety backups that a failback takes before it overwrites a database, following the steps in the
-    /// manual. Returns the rows in the restored database. `attempt` is the prefix of the backup file names.
+    /// Restores the backups that a failback took before it overwrote the chat database. Follows the restore steps in
+    /// Baton's manual, and returns the rows in the restored database. `attempt` is the prefix of the backup file names.
     pub async fn saved_rows(&self, site: PersistentChatSite, attempt: &str) -> Result<BTreeSet<i64>> {
         let [full, tail] =
             ["replaced.bak", "replaced-tail.diverged"].map(|end| self.share().join(format!("{attempt}-{end}")));

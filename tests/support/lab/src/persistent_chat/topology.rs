@@ -30,8 +30,8 @@ impl ChatPoolTopology {
         let shell_path = topology.shell();
         // Remove any fake PowerShell binary left by an earlier test.
         drop(fs::remove_file(&shell_path));
-        // A Windows shell binary cannot be installed as a symlink: Wine would resolve the link, and the agent's policy
-        // allows the shell only at this path.
+        // Copy a Windows shell binary instead of symlinking it. Wine would resolve the link to its target, but the
+        // agent's policy allows the shell only at this path.
         let installed = if windows::is_windows_binary(shell) {
             fs::copy(shell, &shell_path).map(drop)
         } else {
@@ -82,7 +82,7 @@ impl ChatPoolTopology {
         Ok(active)
     }
 
-    /// Returns the principal server of each mirror of the chat database (`mgc`).
+    /// Returns the principal (active) server of each mirrored pair that hosts the chat database (`mgc`).
     pub fn principals(&self) -> Result<Vec<String>> {
         let state = self.state()?;
         let mirrors = state["mirrors"].as_array().into_iter().flatten();

@@ -124,12 +124,12 @@ impl PostgresServer {
         table::all().into_iter().filter(belongs_to_server).collect()
     }
 
-    /// Kills the postmaster with SIGKILL, as the OOM killer would. Waits for its children to exit, but not for a server
-    /// that is restarted immediately.
+    /// Kills the postmaster with SIGKILL, as the OOM killer would, and waits for its children to exit. If a new server
+    /// starts in the meantime, this does not wait for the new processes.
     pub fn kill(&self) -> Result<()> {
         let running = self.processes();
         self.signal(libc::SIGKILL)?;
-        // Stopped (SIGSTOP) processes do not notice that the postmaster has died.
+        // Kill suspended (SIGSTOP) processes explicitly, because they cannot notice that the postmaster has died.
         for frozen in running.iter().filter(|process| process.stopped) {
             processes::signal(frozen.id, Signal::KILL);
         }
@@ -188,7 +188,7 @@ impl PostgresServer {
 
     fn signal(&self, signal: i32) -> Result<()> {
         let pid = self.postmaster().with_context(|| format!("{} is not running", self.name))?;
-        // SAFETY: no memory is involved; the process was started by this lab.
+        // SAFETY: `kill` takes no pointers, and this test environment started the process.
         let sent = unsafe { libc::kill(pid, signal) };
         ensure!(sent == 0, "cannot signal {} (PID {pid}): {}", self.name, std::io::Error::last_os_error());
         Ok(())

@@ -86,7 +86,8 @@ impl PostgresWriteClients {
         Ok(())
     }
 
-    /// The time from the last acknowledgement of `old` to the first one of `new` after `since`.
+    /// Returns the downtime of a switch from server `old` to server `new`. It ends with the first write that `new`
+    /// acknowledged after `since`, and starts with the last write that `old` acknowledged before that.
     pub fn outage(&self, old: usize, new: usize, since: Instant) -> Result<ObservedOutage> {
         let acks = self.acks();
         let first = acks.iter().find(|ack| ack.server == new && ack.at > since).map(|ack| ack.at);
@@ -101,9 +102,9 @@ impl PostgresWriteClients {
         Ok(ObservedOutage { duration: first - last, overlapping })
     }
 
-    /// Returns the downtime caused by a fault whose injection finished at `since`. It lasts from the last
-    /// acknowledgement before `since` to the first write that was both sent and acknowledged after it, by any server.
-    /// Returns `None` if there is no such write yet.
+    /// Returns the downtime caused by a fault that was fully injected at `since`. It ends when any server acknowledges
+    /// a write that was sent after `since`, and starts at the acknowledgement before that one. Returns `None` if there
+    /// is no such write yet.
     pub fn interruption(&self, since: Instant) -> Option<ObservedOutage> {
         let acks = self.acks();
         let first = acks.iter().filter(|ack| ack.sent_at > since).min_by_key(|ack| ack.at)?;
@@ -126,8 +127,8 @@ impl PostgresWriteClients {
     pub async fn lost(&self, primary: usize) -> Result<Vec<i64>> {
         let rows = self.servers[primary].client().await?.query("SELECT number FROM writes", &[]).await?;
         let present: BTreeSet<i64> = rows.iter().map(|row| row.get(0)).collect();
-        // Ignore writes newer than the newest row read. The acknowledgements are read after the table, so they may
-        // include later writes.
+        // Ignore writes that are newer than the newest row in the query result. They may have been acknowledged after
+        // the query ran.
         let newest = present.last().copied().unwrap_or_default();
         let acks = self.acks();
         Ok(acks.iter().map(|ack| ack.number).filter(|number| *number <= newest && !present.contains(number)).collect())

@@ -40,8 +40,8 @@ pub const APPLIANCE_VARIABLE: &str = "BATON_LAB_APPLIANCE";
 pub struct TestProcessRegistry {
     path: PathBuf,
     mark: String,
-    // This field is declared before `_lock` so that it is dropped first. Leftover processes are then killed while the
-    // lock is still held.
+    // The process that kills leftover test processes. It is declared before `_lock` so that it is dropped first, and
+    // kills them while the lock is still held.
     _keeper: Option<CleanupProcess>,
     // The open lock file. While it is held, no second test environment can use the same directory.
     _lock: File,
@@ -71,8 +71,8 @@ impl TestProcessRegistry {
             }
         }
         let path = directory.join("processes");
-        // Take the cleanup lock, because the cleanup process of a crashed earlier test may still be killing processes
-        // in this directory.
+        // Wait for the cleanup lock. If an earlier test in this directory crashed, its cleanup process may still be
+        // killing processes.
         let _sweep_lock = lock_for_sweep(directory)?;
         let swept = sweep(&path)?;
         let mark: String = (0..4).map(|_| format!("{:08x}", rand::rng().random::<u32>())).collect();
@@ -85,15 +85,16 @@ impl TestProcessRegistry {
         Ok((Self { path, mark, _keeper: None, _lock: lock }, swept))
     }
 
-    /// Like `create`, but also starts a [`CleanupProcess`], which kills all registered processes even if this process
-    /// is killed, for example by Ctrl-C. No cleanup process is started if the `baton-lab` binary has not been built.
+    /// Like `create`, but also starts a [`CleanupProcess`]. It kills all registered processes even if the test process
+    /// itself is killed, for example by Ctrl-C. No cleanup process is started if the `baton-lab` binary has not been
+    /// built.
     pub fn create_with_cleanup(directory: &Path) -> Result<(Self, usize), TestProcessError> {
         let (registry, swept) = Self::create(directory)?;
         let keeper = horizon::find_lab_binary().map(|helper| CleanupProcess::start(&helper, &registry)).transpose()?;
         Ok((Self { _keeper: keeper, ..registry }, swept))
     }
 
-    /// The path of the file, for scripts that register what they start.
+    /// Returns the path of the registry file. Scripts append the processes that they start to it.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -144,7 +145,7 @@ impl TestProcessRegistry {
 }
 
 impl ProcessRegistryContents {
-    /// Reads a registry. A missing file is an empty one.
+    /// Reads a registry file. A missing file counts as an empty registry.
     pub fn read(path: &Path) -> Result<Self, TestProcessError> {
         match fs::read_to_string(path) {
             Ok(text) => Ok(Self::parse(&text)),
@@ -218,8 +219,8 @@ pub fn survivors(path: &Path) -> Result<Vec<ProcessInfo>, TestProcessError> {
     Ok(ProcessRegistryContents::read(path)?.members(None))
 }
 
-/// Kills the registered processes, but only if the registry still has the identifier `mark`. A different identifier
-/// means that a newer test environment uses the directory, and its servers must not be killed.
+/// Kills the registered processes, but only if the registry file's random identifier is still `mark`. A different
+/// identifier means that a newer test environment uses the directory, and its servers must not be killed.
 pub fn sweep_own(path: &Path, mark: &str) -> Result<usize, TestProcessError> {
     let _sweep_lock = lock_for_sweep(path.parent().unwrap_or(Path::new(".")))?;
     if ProcessRegistryContents::read(path)?.mark == mark { sweep(path) } else { Ok(0) }
@@ -278,8 +279,9 @@ fn socket_lock(lock: &str) -> Option<PathBuf> {
     (!directory.is_empty()).then(|| Path::new(directory).join(format!(".s.PGSQL.{port}.lock")))
 }
 
-/// Removes the System V shared memory segment that a killed PostgreSQL server leaks, because a machine allows only a
-/// few thousand. The segment is removed only if `postmaster.pid` lists its ID and key and no process is attached.
+/// Removes the System V shared memory segment that a killed PostgreSQL server leaks. This matters because a machine
+/// allows only a few thousand segments. A segment is removed only if its ID and key match `postmaster.pid`, and no
+/// process is attached to it.
 fn free_shared_memory(data: &Path) {
     let Ok(lock) = fs::read_to_string(data.join("postmaster.pid")) else { return };
     let Some((key, id)) = lock.lines().nth(6).and_then(|line| {
@@ -337,7 +339,7 @@ mod tests {
         first.add(pid(&named), "a named sleeper").unwrap();
         let mut marked = sleeper(Some(first.mark()));
         let mut unrelated = sleeper(Some("another world"));
-        // A live PID with a different start time simulates PID reuse.
+        // Simulate PID reuse by registering the PID of a running process with the wrong start time.
         let reused = PidWithStartTime::of(pid(&unrelated)).unwrap();
         first.append(&format!("pid {} {} somebody else now\n", reused.pid, reused.started - 1)).unwrap();
         assert_eq!(first.members().unwrap().len(), 2);
@@ -354,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn delayed_cleanup_does_not_kill_processes_of_newer_registry() {
+    fn late_cleanup_of_old_test_spares_processes_of_newer_test() {
         let directory = tempfile::tempdir().unwrap();
         let (first, _) = TestProcessRegistry::create(directory.path()).unwrap();
         let earlier = first.mark().to_owned();
@@ -376,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn process_registry_written_before_reboot_matches_no_processes() {
+    fn processes_recorded_before_reboot_are_ignored() {
         let child = sleeper(Some("m"));
         let mut child = child;
         let contents = ProcessRegistryContents {

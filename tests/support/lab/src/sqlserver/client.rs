@@ -37,8 +37,8 @@ impl SqlServerEndpoint {
         Ok(SqlServerSession(Client::connect(config, stream.compat_write()).await.with_context(context)?))
     }
 
-    /// Whether the database is open for writing here: it is the primary replica, or in no availability
-    /// group.
+    /// Whether the database is writable on this instance. It is writable if it is the primary replica, or belongs to no
+    /// availability group.
     pub async fn is_writable(&self) -> Result<bool> {
         let mut session = self.connect().await?;
         let sql = "SELECT sys.fn_hadr_is_primary_replica(DB_NAME()) AS leads, \

@@ -54,7 +54,8 @@ impl SqlServerWriter {
         Self::start_after(any_of, pause, 0)
     }
 
-    /// Like [`Self::start`], but numbers the rows from above `last`, to continue after an earlier client.
+    /// Like [`Self::start`], but the row numbers start after `last`. Use this to continue where an earlier client
+    /// stopped.
     pub fn start_after(any_of: Vec<SqlServerEndpoint>, pause: Duration, last: i64) -> Self {
         let (stop, record) = (CancellationToken::new(), Arc::new(Mutex::new(SqlServerWriteOutcomes::default())));
         let task = tokio::spawn(write_loop(any_of, pause, last, stop.clone(), Arc::clone(&record)));
@@ -70,7 +71,7 @@ impl SqlServerWriter {
         self.record.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The longest gap between acknowledgements that ended after `since`.
+    /// Returns the longest gap between two acknowledgements. Only gaps that ended after `since` count.
     pub fn outage(&self, since: Instant) -> Duration {
         outage(&self.lock().ack_times, since)
     }

@@ -176,7 +176,8 @@ fn follow(
     }
 }
 
-/// Formats a finished step for display: its name, hosts and duration, plus the task summary of a SQL Server step.
+/// Formats a finished step for display: its name, hosts and duration. For a SQL Server step, also includes the summary
+/// that its task reported.
 fn format_step(step: &Value) -> String {
     let sign = if step["state"] == "done" { "✔" } else { "✘" };
     let tasks: Vec<&Value> = step["tasks"].as_array().into_iter().flatten().collect();
@@ -205,7 +206,8 @@ fn with_output_mode(mut command: Command, show: RunOutputVerbosity) -> Command {
     command
 }
 
-/// Runs `baton`, prints its output, and checks that it refuses with this code and mentions all the given strings.
+/// Runs `baton` and prints its output. Checks that it refuses the command with the error code `code`, and that the
+/// message contains every string in `parts`.
 pub fn check_refused(
     cluster: &TestBatonCluster,
     reporter: &mut ScenarioReporter,
@@ -257,7 +259,8 @@ pub fn run_and_print(
     arguments: &[&str],
 ) -> Result<String> {
     reporter.log(&format_command(arguments));
-    // Scenarios match symbols that `baton` prints only in a UTF-8 locale, which a fresh host may not have set.
+    // Set a UTF-8 locale, which a fresh host may lack. The scenarios look for symbols that `baton` prints only in such
+    // a locale.
     let output = cluster.command(arguments).env("LC_ALL", "C.UTF-8").output()?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     if !output.status.success() {

@@ -145,7 +145,7 @@ async fn check_manual_start_is_fenced(
     Ok(())
 }
 
-/// Checks that a group does not fail over automatically a second time before it is switched back, however long the
+/// Checks that after one automatic failover, no second one happens until the group has switched back, however long an
 /// outage lasts. Then restarts the failed service, as an operator would.
 async fn no_second_failover(
     lab: &DataMoverInstallation,
@@ -198,8 +198,8 @@ pub async fn configure_primary(
     };
     let all = [BROKER, DSA, DAEMON, REST].into_iter().all(restarted);
     reporter.check("the services on dm1 were restarted", all, "according to the service journals");
-    // The synchronization service was already running on the primary, so the REST service is the only one expected to
-    // start last.
+    // Only the REST service is expected at the end of the start order. The synchronization service is not started,
+    // because it was already running on the primary.
     check_start_order(reporter, &effects, &[REST]);
     check_sync_service(lab, reporter, Some(DataMoverSite::Primary));
     lab.arm()
@@ -351,8 +351,8 @@ pub async fn check_failed_over(
     let earlier = record.acknowledged.iter().filter(|entry| entry.epoch == epoch as i64 - 1);
     let lost: BTreeSet<i64> =
         earlier.map(|entry| entry.number).filter(|number| retention.missing.contains(number)).collect();
-    // Replicated jobs must be unchanged. Jobs that had not been replicated before the failover are missing, and are
-    // counted as lost.
+    // The jobs that reached the secondary must be unchanged. Missing jobs do not fail this check: they were not
+    // replicated before the failover, and are reported as lost.
     reporter.check(
         "the jobs on dm2 match their acknowledged contents",
         retention.altered.is_empty() && retention.present > 0,
@@ -420,7 +420,7 @@ pub async fn switch_back(
         lab.data_mover.repository(DataMoverSite::Primary).jobs().await?,
         lab.data_mover.repository(DataMoverSite::Secondary).jobs().await?,
     );
-    // The jobs from earlier epochs must be identical in the primary and secondary repositories.
+    // The jobs that were accepted before the switchback must be identical in the primary and secondary repositories.
     let earlier = |jobs: &BTreeMap<i64, _>| -> BTreeMap<i64, _> {
         jobs.iter()
             .filter(|(_, job): &(_, &crate::data_mover::repository::RepositoryJobRow)| job.epoch < epoch as i64)

@@ -108,7 +108,7 @@ async fn fail_site_one(
         lost.insert(name.clone(), writer.record().acknowledged.difference(&hardened).copied().collect());
         replicated.insert(name.clone(), hardened);
     }
-    let dead = actual_state::LogPositionsByDatabase::of(&lab.genesys)?;
+    let dead = actual_state::EndOfLogLsnsByDatabase::of(&lab.genesys)?;
     let details: Vec<String> = lost.iter().map(|(name, rows)| format!("{name} {}", rows.len())).collect();
     reporter.check(
         "some acknowledged rows are not replicated",
@@ -278,11 +278,12 @@ fn stage(effects: &[(&str, &str, &str)]) -> UnorderedServiceEvents {
     effects.iter().map(|(machine, name, verb)| (machine.to_string(), name.to_string(), verb.to_string())).collect()
 }
 
-/// A function that returns the name of one of a site's machines, and the name of a service on that machine.
+/// Identifies a Genesys service by its machine and its name. The machine is given as a function that returns its name
+/// for a site.
 type GenesysServiceLocation = (fn(GenesysSite) -> String, &'static str);
 
-/// Returns the expected stages of service starts, in the order of the vendor's procedure. Components that run at both
-/// sites are included only for the sites in `shared`.
+/// Returns the expected service starts, grouped into stages in the order of the vendor's procedure. Some components run
+/// at both sites. Their starts are included only for the sites listed in `shared`.
 pub fn startup(site: GenesysSite, shared: &[GenesysSite]) -> Vec<UnorderedServiceEvents> {
     let (conf, backup) = (site.conf(), site.backup());
     let mut stages = vec![

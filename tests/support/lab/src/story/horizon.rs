@@ -1,6 +1,7 @@
-//! The Horizon DaaS demo scenario. The primary appliances die, and the secondaries take over and are promoted. The old
-//! primaries then rejoin as standbys, and a planned switchover makes them primary again. The checks use the clients'
-//! own record of acknowledged commits.
+//! The Horizon DaaS demo scenario. The primary appliances (Horizon's virtual machines) die, and the secondaries take
+//! over. They are then promoted, which records them as primary in Horizon's own database. The old primaries rejoin as
+//! standbys, and a planned switchover makes them primary again. The checks use the clients' own record of acknowledged
+//! commits.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -9,7 +10,9 @@ use futures::future::join_all;
 
 use crate::{
     cluster::poll_until,
-    horizon::{ApplianceDatabase, AppliancePairMember, HorizonOrganization, power::ApplianceBootOptions, verification},
+    horizon::{
+        ApplianceDatabase, HorizonOrganization, PositionInAppliancePair, power::ApplianceBootOptions, verification,
+    },
     installation::{HorizonInstallation, ledger_database_name},
     ledger::{self, LedgerWriter},
     story::{
@@ -26,9 +29,9 @@ const EVENT_TIMEOUT: Duration = Duration::from_secs(120);
 /// The state of the appliances at the start of one failover and switchback round.
 struct StateBeforeFailover {
     epoch: u64,
-    /// The appliance whose `capabilities` column marks it as primary. Only a promotion changes that column; a
-    /// switchover does not.
-    promoted: AppliancePairMember,
+    /// The appliance that Horizon's own database marks as primary, in its `capabilities` column. Only a promotion
+    /// changes that column; a switchover does not.
+    promoted: PositionInAppliancePair,
 }
 
 pub async fn run_scenario(
@@ -50,7 +53,7 @@ pub async fn run_rounds(
     let writers = installation.start_writers();
     wait_for_writes(&writers, 60).await?;
     for round in 0..rounds {
-        let promoted = if round == 0 { AppliancePairMember::A } else { AppliancePairMember::B };
+        let promoted = if round == 0 { PositionInAppliancePair::A } else { PositionInAppliancePair::B };
         let start = StateBeforeFailover { epoch: 1 + 2 * round, promoted };
         run_round(installation, reporter, show, &writers, &start).await?;
     }
@@ -77,13 +80,13 @@ async fn run_round(
         check_capabilities(installation, reporter, *organization, start.promoted).await?;
         expect_ready_standby(installation, reporter, installation.group(*organization), "b");
         // Remember the rows that earlier rounds lost, so that they are not attributed to this round.
-        lost_earlier.extend(missing_on(installation, *organization, AppliancePairMember::A).await?);
+        lost_earlier.extend(missing_on(installation, *organization, PositionInAppliancePair::A).await?);
     }
 
     reporter.chapter("The primary appliances lose power");
     let lost_ms = now_ms();
     for organization in &organizations {
-        let appliance = installation.world.appliance(*organization, AppliancePairMember::A).clone();
+        let appliance = installation.world.appliance(*organization, PositionInAppliancePair::A).clone();
         let died = installation.world.crash(&appliance, &[])?;
         installation.cluster.kill_agent(&appliance.name);
         installation.clear_primary(*organization)?;
@@ -94,19 +97,19 @@ async fn run_round(
         let group = installation.group(*organization);
         reporter.chapter(&format!("Failover of {group}"));
         let mut arguments = vec!["failover", group, "--reason", "the primary appliance is dead"];
-        // The service provider's secondary is promoted during the same outage as its failover. The tenant's secondary
-        // is promoted by a separate run.
+        // For the service provider, the failover also promotes the secondary, which makes the change permanent. The
+        // tenant's secondary is promoted later, in a separate run.
         if *organization == HorizonOrganization::Provider {
             arguments.extend(["-i", "permanent=true"]);
         }
         let run = run(installation, reporter, show, &arguments)?;
-        installation.set_primary(*organization, AppliancePairMember::B)?;
-        expect_primary(installation, reporter, *organization, AppliancePairMember::B, start.epoch + 1)?;
+        installation.set_primary(*organization, PositionInAppliancePair::B)?;
+        expect_primary(installation, reporter, *organization, PositionInAppliancePair::B, start.epoch + 1)?;
         reporter.log(&format!(
             "clients write to {} from now on ({run})",
-            installation.world.appliance(*organization, AppliancePairMember::B).name
+            installation.world.appliance(*organization, PositionInAppliancePair::B).name
         ));
-        check_services(installation, reporter, *organization, AppliancePairMember::B).await?;
+        check_services(installation, reporter, *organization, PositionInAppliancePair::B).await?;
         properties_after_failover(installation, reporter, *organization, &before)?;
     }
     let counts = acknowledged_counts(writers);
@@ -122,20 +125,20 @@ async fn run_round(
         reporter.chapter(&format!("Promotion of {group}"));
         let provider = format!(
             "provider={}",
-            installation.world.appliance(HorizonOrganization::Provider, AppliancePairMember::B).name
+            installation.world.appliance(HorizonOrganization::Provider, PositionInAppliancePair::B).name
         );
         if *organization == HorizonOrganization::Tenant {
             let arguments = ["run", group, "promote", "-i", &provider, "--reason", "make it permanent"];
             run(installation, reporter, show, &arguments)?;
         }
-        check_capabilities(installation, reporter, *organization, AppliancePairMember::B).await?;
-        check_vendor_row(installation, reporter, *organization, AppliancePairMember::B).await?;
+        check_capabilities(installation, reporter, *organization, PositionInAppliancePair::B).await?;
+        check_vendor_row(installation, reporter, *organization, PositionInAppliancePair::B).await?;
     }
 
     for organization in &organizations {
         let group = installation.group(*organization);
         reporter.chapter(&format!("The old primary of {group} restarts"));
-        let appliance = installation.world.appliance(*organization, AppliancePairMember::A).clone();
+        let appliance = installation.world.appliance(*organization, PositionInAppliancePair::A).clone();
         installation.world.boot(&appliance, ApplianceBootOptions::EVERYTHING).await?;
         installation.cluster.start_agent(installation.world.registry(), &appliance.name)?;
         installation.cluster.wait_for_agents(&[&appliance.name], EVENT_TIMEOUT)?;
@@ -152,7 +155,7 @@ async fn run_round(
             &["run", group, "rejoin", "-i", "member=a", "--reason", "bring it back as a standby"],
         )?;
         check_lost_rows(installation, reporter, *organization, &id, &lost).await?;
-        check_replication(installation, reporter, *organization, AppliancePairMember::B).await?;
+        check_replication(installation, reporter, *organization, PositionInAppliancePair::B).await?;
     }
 
     let mut moved_ms = Vec::new();
@@ -162,13 +165,13 @@ async fn run_round(
         expect_ready_standby(installation, reporter, group, "a");
         let lost_before = missing(installation, *organization).await?;
         moved_ms.push((*organization, now_ms()));
-        let clients = installation.follow_services(*organization, AppliancePairMember::A);
+        let clients = installation.follow_services(*organization, PositionInAppliancePair::A);
         run(installation, reporter, show, &["switchover", group, "--to", "a", "--reason", "home again"])?;
         clients.await??;
-        expect_primary(installation, reporter, *organization, AppliancePairMember::A, start.epoch + 2)?;
-        check_services(installation, reporter, *organization, AppliancePairMember::A).await?;
-        check_replication(installation, reporter, *organization, AppliancePairMember::A).await?;
-        let lost_after = missing_on(installation, *organization, AppliancePairMember::A).await?;
+        expect_primary(installation, reporter, *organization, PositionInAppliancePair::A, start.epoch + 2)?;
+        check_services(installation, reporter, *organization, PositionInAppliancePair::A).await?;
+        check_replication(installation, reporter, *organization, PositionInAppliancePair::A).await?;
+        let lost_after = missing_on(installation, *organization, PositionInAppliancePair::A).await?;
         let same = lost_before.iter().all(|(database_name, keys)| lost_after.get(database_name) == Some(keys));
         reporter.check(
             &format!("{group}: the planned switchover lost no rows"),
@@ -190,9 +193,10 @@ fn now_ms() -> i64 {
     jiff::Timestamp::now().as_millisecond()
 }
 
-/// Records the longest write outage of any database that ended after `since`. During a switchover, clients write
-/// whenever the appliance's dtService is running. After a failover, they move to the new primary once the run has
-/// finished.
+/// Records the longest write outage across all databases, counting only outages that ended after `since_ms`.
+///
+/// During a switchover, the clients write whenever Horizon's main service, `dtService`, is running. After a failover,
+/// they move to the new primary only when the run has finished.
 fn record_outage(
     installation: &HorizonInstallation,
     reporter: &mut ScenarioReporter,
@@ -201,7 +205,7 @@ fn record_outage(
     since_ms: i64,
 ) -> Result<()> {
     let entries = installation.ledger.entries()?;
-    let databases = installation.world.appliance(organization, AppliancePairMember::A).databases();
+    let databases = installation.world.appliance(organization, PositionInAppliancePair::A).databases();
     let all = databases
         .iter()
         .flat_map(|database| ledger::outages(&entries, &ledger_database_name(organization, *database), 0));
@@ -224,13 +228,13 @@ fn expect_primary(
     installation: &HorizonInstallation,
     reporter: &mut ScenarioReporter,
     organization: HorizonOrganization,
-    side: AppliancePairMember,
+    side: PositionInAppliancePair,
     epoch: u64,
 ) -> Result<()> {
     let group = installation.group(organization);
     let status = installation.cluster.json(&["status", group])?;
     let view = find_group(&status, group).context("the group is missing from the status output")?;
-    let expected = if side == AppliancePairMember::A { "a" } else { "b" };
+    let expected = if side == PositionInAppliancePair::A { "a" } else { "b" };
     let ok = view["primary"] == expected && view["epoch"] == epoch;
     reporter.check(
         &format!("{group}: primary and epoch"),
@@ -273,7 +277,7 @@ async fn check_services(
     installation: &HorizonInstallation,
     reporter: &mut ScenarioReporter,
     organization: HorizonOrganization,
-    side: AppliancePairMember,
+    side: PositionInAppliancePair,
 ) -> Result<()> {
     let appliance = installation.world.appliance(organization, side);
     for service in crate::horizon::appliance::ApplianceService::ALL {
@@ -288,7 +292,7 @@ async fn check_capabilities(
     installation: &HorizonInstallation,
     reporter: &mut ScenarioReporter,
     organization: HorizonOrganization,
-    side: AppliancePairMember,
+    side: PositionInAppliancePair,
 ) -> Result<()> {
     // Find the service provider's current primary, because only its fabric database (`fdb`) lists all appliances.
     let provider_group = installation.group(HorizonOrganization::Provider);
@@ -296,7 +300,7 @@ async fn check_capabilities(
     let primary = find_group(&status, provider_group).map(|view| view["primary"].clone()).unwrap_or_default();
     let provider = installation.world.appliance(
         HorizonOrganization::Provider,
-        if primary == "a" { AppliancePairMember::A } else { AppliancePairMember::B },
+        if primary == "a" { PositionInAppliancePair::A } else { PositionInAppliancePair::B },
     );
     let holders = verification::primaries(&installation.world.superuser(provider, ApplianceDatabase::Fdb)).await?;
     let expected = &installation.world.appliance(organization, side).name;
@@ -313,7 +317,7 @@ async fn check_vendor_row(
     installation: &HorizonInstallation,
     reporter: &mut ScenarioReporter,
     organization: HorizonOrganization,
-    side: AppliancePairMember,
+    side: PositionInAppliancePair,
 ) -> Result<()> {
     let appliance = installation.world.appliance(organization, side);
     let rows = verification::vendor_rows(&installation.world.superuser(appliance, ApplianceDatabase::Fdb)).await?;
@@ -331,9 +335,10 @@ async fn check_replication(
     installation: &HorizonInstallation,
     reporter: &mut ScenarioReporter,
     organization: HorizonOrganization,
-    side: AppliancePairMember,
+    side: PositionInAppliancePair,
 ) -> Result<()> {
-    let other = if side == AppliancePairMember::A { AppliancePairMember::B } else { AppliancePairMember::A };
+    let other =
+        if side == PositionInAppliancePair::A { PositionInAppliancePair::B } else { PositionInAppliancePair::A };
     let (origin, subscriber) =
         (installation.world.appliance(organization, side), installation.world.appliance(organization, other));
     let databases = origin.databases();
@@ -360,13 +365,13 @@ async fn missing(
     installation: &HorizonInstallation,
     organization: HorizonOrganization,
 ) -> Result<MissingRowsByDatabase> {
-    missing_on(installation, organization, AppliancePairMember::B).await
+    missing_on(installation, organization, PositionInAppliancePair::B).await
 }
 
 async fn missing_on(
     installation: &HorizonInstallation,
     organization: HorizonOrganization,
-    side: AppliancePairMember,
+    side: PositionInAppliancePair,
 ) -> Result<MissingRowsByDatabase> {
     let appliance = installation.world.appliance(organization, side);
     let entries = installation.ledger.entries()?;
@@ -383,10 +388,10 @@ async fn missing_on(
     Ok(missing)
 }
 
-fn table_name(table: ledger::CommitLedgerTable) -> String {
+fn table_name(table: ledger::TestWriteTargetTable) -> String {
     match table {
-        ledger::CommitLedgerTable::LedgerEntry => "public.ledger_entry".to_owned(),
-        ledger::CommitLedgerTable::LedgerSession => "public.ledger_session".to_owned(),
+        ledger::TestWriteTargetTable::LedgerEntry => "public.ledger_entry".to_owned(),
+        ledger::TestWriteTargetTable::LedgerSession => "public.ledger_session".to_owned(),
     }
 }
 
@@ -398,7 +403,7 @@ async fn check_lost_rows(
     run: &str,
     lost: &MissingRowsByDatabase,
 ) -> Result<()> {
-    let appliance = installation.world.appliance(organization, AppliancePairMember::B);
+    let appliance = installation.world.appliance(organization, PositionInAppliancePair::B);
     let entries = installation.ledger.entries()?;
     for database in appliance.databases() {
         let database_name = ledger_database_name(organization, *database);
@@ -469,8 +474,8 @@ fn properties_after_failover(
     before: &BTreeMap<std::path::PathBuf, Vec<u8>>,
 ) -> Result<()> {
     let (a, b) = (
-        installation.world.appliance(organization, AppliancePairMember::A),
-        installation.world.appliance(organization, AppliancePairMember::B),
+        installation.world.appliance(organization, PositionInAppliancePair::A),
+        installation.world.appliance(organization, PositionInAppliancePair::B),
     );
     let now = installation.properties()?;
     let mut wrong = Vec::new();

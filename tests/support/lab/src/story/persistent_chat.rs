@@ -87,8 +87,8 @@ pub async fn run_scenario(
     let died = chat.crash(&[entry, two])?;
     reporter.log(&format!("{died} more processes died"));
     let lost = five[2].clone();
-    // Move the backup file off the share to make it missing. Renaming is not enough, because Baton identifies backups
-    // by their headers.
+    // Simulate a missing backup by moving its file off the share. Renaming is not enough, because Baton identifies
+    // backups by their headers.
     let moved_path = chat.fleet.directory().join("mislaid");
     fs::rename(&lost, &moved_path)?;
     let run = start_run(chat, reporter, &[["failover", GROUP].as_slice(), &reason].concat())?;
@@ -139,8 +139,8 @@ pub async fn run_scenario(
     check_chat_servers(chat, reporter, new).await?;
 
     reporter.chapter("Users chat in Dallas");
-    // Write slowly, because the client keeps writing during the failback's final log backup, which needs a gap between
-    // two writes.
+    // Write slowly. The client is still writing when the failback takes its final log backup, and that backup has to
+    // fit between two writes.
     let writer = SqlServerWriter::start_after(vec![chat.endpoint(new)], WRITE_INTERVAL * 5, before.last);
     writer.wait_for_writes(20, EVENT_TIMEOUT).await?;
     reporter.check("new writes go to Dallas", true, "20 more were acknowledged");
@@ -210,7 +210,8 @@ pub fn start_run(chat: &PersistentChatLab, reporter: &ScenarioReporter, argument
     Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
-/// Runs `baton`, and checks that it refuses with this code and mentions all the given strings.
+/// Runs `baton`. Checks that it refuses the command with the error code `code`, and that the message contains every
+/// string in `expected`.
 fn check_refused(
     chat: &PersistentChatLab,
     reporter: &mut ScenarioReporter,
@@ -255,8 +256,7 @@ pub fn follow(
     continue_following(chat, reporter, show, run, &mut BTreeSet::new())
 }
 
-/// Like `follow`, but does not print the steps in `ended` again. `ended` holds the IDs of the finished steps that were
-/// already printed.
+/// Like `follow`, but skips the finished steps that were already printed. `ended` holds their IDs.
 fn continue_following(
     chat: &PersistentChatLab,
     reporter: &ScenarioReporter,

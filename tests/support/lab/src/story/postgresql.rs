@@ -111,8 +111,8 @@ async fn run_chapters(
     run_failover(lab, reporter, show, (1, 0), true).await
 }
 
-/// Kills the primary, with or without its host. Baton fails over automatically, and the old primary rejoins as a
-/// standby.
+/// Kills the primary PostgreSQL server, and optionally its whole host. Baton fails over automatically, and the old
+/// primary rejoins as a standby.
 async fn run_failover(
     lab: &mut PostgresServersWithBaton,
     reporter: &mut ScenarioReporter,

@@ -19,9 +19,11 @@ pub(super) const BUS: &str = "/run/dbus/system_bus_socket";
 /// Timeout for boot and cleanup, long enough for a busy machine.
 const BOOT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The boot script. `$1` is the option for a new network namespace, or empty. `$2` is the disk and `$3` the overlay's
-/// lower directory. The remaining arguments are pairs of a path in the host and the machine path to bind there,
-/// including the host's cgroup in each hierarchy.
+/// The script that boots the virtual host. `$1` is the option that creates a new network namespace, or empty. `$2` is
+/// the host's disk, and `$3` is the overlay's lower directory.
+///
+/// The remaining arguments are bind mounts. Each is a path in the virtual host, followed by the path on the real
+/// machine to mount there. They include the host's cgroup in each cgroup hierarchy.
 const BOOT: &str = r#"
 network=$1
 shift
@@ -106,8 +108,8 @@ impl RunningVirtualHost {
         }
     }
 
-    /// Whether the virtual host's systemd and D-Bus are running. The bus alone proves nothing, because PID 1 still sees
-    /// the real machine's bus until systemd starts.
+    /// Whether the virtual host's systemd and D-Bus are running. It is not enough that the D-Bus socket exists: until
+    /// systemd starts, the socket that PID 1 sees is the real machine's.
     fn is_up(&self) -> bool {
         let name = fs::read_to_string(format!("/proc/{}/comm", self.init)).unwrap_or_default();
         name.trim() == "systemd" && self.path(BUS).exists()

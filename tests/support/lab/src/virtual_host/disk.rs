@@ -1,7 +1,7 @@
-//! A virtual host's disk: an in-memory overlay layer that holds its changes to the machine's files.
+//! A virtual host's disk: an in-memory overlay layer that holds the host's changes to the real machine's files.
 //!
-//! It survives reboots of the host. It is mounted in a mount namespace held by a separate process, so it is invisible
-//! to the machine and never needs unmounting.
+//! The disk survives reboots of the virtual host. A separate process keeps it mounted in a private mount namespace, so
+//! the real machine never sees the mount and nothing has to unmount it.
 
 use std::{
     fs,

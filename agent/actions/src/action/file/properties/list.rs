@@ -38,8 +38,8 @@ impl<'a> CommaSeparatedValue<'a> {
     /// Returns the property value with all matching items removed, or `None` if no item matches.
     pub fn without(mut self, is_match: impl Fn(&[u8]) -> bool) -> Option<Vec<u8>> {
         let count = self.items.len();
-        // When the first item is removed, the next item takes its position and loses the white space that followed the
-        // comma.
+        // If the first item is removed, the second item becomes the first. Drop the white space that separated it from
+        // the comma.
         let old_first = self.items[0];
         let lead = &old_first[..whitespace_len(old_first)];
         let mut is_moved = false;

@@ -8,7 +8,8 @@ use crate::action::file::escapes::decode_with_charset;
 const SIMILAR_ITEMS_MAX: usize = 3;
 
 impl PropertiesDocument {
-    /// Returns the list items that contain the missing item, as `KEY=ITEM`. Searches one key, or every key (`*`).
+    /// Returns the list items that contain `item` as a whole word, each formatted as `KEY=ITEM`. Searches the value of
+    /// `key`, or all values if `key` is `*`.
     pub fn similar_items(&self, key: &str, item: &str) -> Vec<String> {
         let mut found = Vec::new();
         for entry in self.entries().filter(|entry| key == "*" || entry.has_key(key, self.utf8)) {

@@ -198,7 +198,7 @@ proptest! {
     }
 
     #[test]
-    fn resetting_property_to_old_value_restores_parsed_entries(bytes in bytes(), value in "[a-z ]{0,8}") {
+    fn changing_property_and_changing_it_back_restores_keys_and_value(bytes in bytes(), value in "[a-z ]{0,8}") {
         let before = PropertiesDocument::parse(&bytes);
         for key in keys(&before, before.utf8) {
             let original = before.get(&key).unwrap();
@@ -206,8 +206,8 @@ proptest! {
             document.set(&key, &value);
             document.set(&key, &original);
             let read = PropertiesDocument::parse(&document.to_bytes());
-            // Compare only if the file is still decoded in the same way. If its only invalid UTF-8 byte was in the old
-            // value, its keys are now decoded as UTF-8.
+            // The edit may have removed the file's only invalid UTF-8 byte, which changes how the keys are decoded.
+            // Skip the comparison in that case.
             if read.utf8 == before.utf8 {
                 prop_assert_eq!(read.get(&key), Some(original));
             }

@@ -78,8 +78,8 @@ fn log_chain_gap_lists_unreadable_files() {
     assert_eq!(skip_reasons(&plan), ["half.wrk: still being copied"]);
 }
 
-/// The restored full backup ends at LSN 20. The log backup `within` ends before that LSN, and `beyond` spans it, so the
-/// chain must continue with `beyond`.
+/// The restored full backup ends at LSN 20. The log backup named "within" ends before LSN 20. The one named "beyond"
+/// contains LSN 20, so the restore must continue with it.
 #[test]
 fn log_backup_overlapping_full_backup_continues_chain() {
     let files = sets([log("within", 5, 15), log("beyond", 15, 30), log("after", 30, 40)]);
@@ -155,7 +155,7 @@ fn damaged_log_backup_blocks_restore_unless_duplicate_exists() {
 }
 
 #[test]
-fn log_backup_spanning_recovery_forks_applies_after_full_backup() {
+fn log_backup_ending_in_current_recovery_fork_continues_chain() {
     let spanning = BackupSetHeader { fork: Some("s".to_owned()), ..log("span", 10, 30) };
     let after = DatabaseRestorePosition { fork: Some("s".to_owned()), ..restored_to(20) };
     assert_eq!(order(&plan_log_restore(&after, &sets([spanning]), None)), [(10, 30)]);

@@ -67,8 +67,8 @@ pub fn select_databases<'a>(
     requested.iter().map(of).collect()
 }
 
-/// Returns the suspended database replicas and the log that each would discard on resume, by comparing the new
-/// primary's `recovery_lsn` with the replica's hardened LSN.
+/// Returns the suspended database replicas, each with the transaction log that it would discard when resumed. That is
+/// the log between the new primary's `recovery_lsn` and the replica's hardened LSN.
 pub fn suspended_databases(
     state: &AvailabilityGroupState,
     requested: &[String],
@@ -109,9 +109,9 @@ fn discarded_log(copy: &DatabaseReplicaState, recovery: Option<u128>) -> Discard
     if hardened <= recovery {
         return DiscardedTransactionLog::Nothing;
     }
-    // Transaction log beyond the new primary's recovery LSN is certainly lost only if the failover itself suspended
-    // this replica. If an operator suspended the replica after the failover, that log came from the new primary and is
-    // kept.
+    // The replica has transaction log beyond the new primary's recovery LSN. If the failover suspended the replica,
+    // that log will be lost. If an operator suspended it, the log may have come from the new primary after the
+    // failover, and would then be kept.
     match copy.reason.as_deref() {
         Some("SUSPEND_FROM_PARTNER" | "SUSPEND_FROM_REVALIDATION" | "SUSPEND_FROM_XRF_UPDATE") => {
             DiscardedTransactionLog::Log { above: recovery, until: hardened }

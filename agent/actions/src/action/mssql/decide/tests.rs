@@ -169,15 +169,15 @@ fn demote(replica: &mut AvailabilityReplicaState) {
 
 /// Formats a failover decision as a short label for the test tables, such as `ready S1>S2` or `refused BTN-0630`. The
 /// label `there` means complete, `between` means in progress, and `not` means not ready.
-fn decision_label(verdict: Result<ReplicaRoleChangeProgress, Fault>) -> String {
+fn decision_label(verdict: Result<AvailabilityGroupFailoverStatus, Fault>) -> String {
     match verdict {
-        Ok(ReplicaRoleChangeProgress::Ready(start)) => {
+        Ok(AvailabilityGroupFailoverStatus::Ready(start)) => {
             format!("ready {}>{}", start.from.unwrap_or_else(|| "-".to_owned()), start.target)
         }
-        Ok(ReplicaRoleChangeProgress::Complete(_)) => "there".to_owned(),
-        Ok(ReplicaRoleChangeProgress::InProgress(_)) => "between".to_owned(),
-        Ok(ReplicaRoleChangeProgress::Behind(fault)) => format!("behind {}", fault.code),
-        Ok(ReplicaRoleChangeProgress::NotReady(fault)) => format!("not {}", fault.code),
+        Ok(AvailabilityGroupFailoverStatus::Complete(_)) => "there".to_owned(),
+        Ok(AvailabilityGroupFailoverStatus::InProgress(_)) => "between".to_owned(),
+        Ok(AvailabilityGroupFailoverStatus::Behind(fault)) => format!("behind {}", fault.code),
+        Ok(AvailabilityGroupFailoverStatus::NotReady(fault)) => format!("not {}", fault.code),
         Err(fault) => format!("refused {}", fault.code),
     }
 }
@@ -404,7 +404,7 @@ fn forced_failover_is_refused_when_unnecessary_or_unsafe() {
 }
 
 #[test]
-fn cluster_type_none_demotes_primary_only_if_target_is_synchronized() {
+fn primary_without_cluster_manager_is_demoted_only_if_target_is_synchronized() {
     let lagging = |replica: &mut AvailabilityReplicaState| {
         replica.copies[0].synchronization = Some(DatabaseSynchronizationState::Synchronizing)
     };
@@ -457,8 +457,8 @@ fn commits_block_when_too_few_secondaries_are_synchronized() {
     }
 }
 
-/// The two system views that list database names are read separately, because SQL Server cannot join them by name if
-/// their collations differ.
+/// Database names come from two system views, and the login may see only one of them. SQL Server cannot join the views
+/// by name if their collations differ.
 #[test]
 fn database_names_are_read_from_whichever_system_view_is_visible() {
     let row = |cells: &[(&str, &str)]| {
@@ -615,7 +615,7 @@ fn synchronization_check_fails_when_databases_are_missing_or_hidden() {
 }
 
 #[test]
-fn log_discarded_on_resume_is_computed_from_primary_recovery_lsn() {
+fn resuming_database_discards_log_beyond_recovery_lsn_of_primary() {
     let recovered = |lsn: u128| {
         move |replica: &mut AvailabilityReplicaState| {
             replica.copies.iter_mut().filter(|copy| copy.local).for_each(|copy| copy.recovery = Some(lsn))

@@ -17,7 +17,7 @@ use super::{
             plan_log_restore,
         },
         database_copy::{InstanceDatabaseState, require_database, require_restore_state},
-        instance::{SqlServerInstanceSession, StatementSeriesPosition, server_path},
+        instance::{MultiStatementProgress, SqlServerInstanceSession, server_path},
         restoring,
         sessions::{KilledSessions, kill_sessions_once},
     },
@@ -47,7 +47,7 @@ struct ApplyLogBackupsAction {
     until: Option<SqlServerLsn>,
 }
 
-struct LogRestoreSnapshot {
+struct LogRestoreStateAndPlan {
     copy: InstanceDatabaseState,
     restored: DatabaseRestorePosition,
     plan: LogRestorePlan,
@@ -62,7 +62,7 @@ impl ApplyLogBackupsAction {
         &self,
         instance: &mut SqlServerInstanceSession<'_>,
         context: &ActionContext,
-    ) -> Result<LogRestoreSnapshot, Fault> {
+    ) -> Result<LogRestoreStateAndPlan, Fault> {
         let LogShippingApplyParams { database, directory, .. } = &self.parameters;
         let copy = require_database(instance, database).await?;
         let restored = require_restore_state(instance, database).await?;
@@ -73,12 +73,12 @@ impl ApplyLogBackupsAction {
             Fault::new("BTN-0672", message, "Correct \"directory\", or give the agent's user read access to it.")
         })?;
         let files = directory::read_headers(instance, self.server_directory(), &entries, context).await?;
-        Ok(LogRestoreSnapshot { copy, plan: plan_log_restore(&restored, &files, self.until), restored })
+        Ok(LogRestoreStateAndPlan { copy, plan: plan_log_restore(&restored, &files, self.until), restored })
     }
 
     /// Returns the log backups to restore, in order. Fails if the chain has a gap or a damaged backup, or if the
     /// database accepts no more log restores.
-    fn backups_to_apply(&self, snapshot: &LogRestoreSnapshot, label: &str) -> Result<Vec<BackupSetHeader>, Fault> {
+    fn backups_to_apply(&self, snapshot: &LogRestoreStateAndPlan, label: &str) -> Result<Vec<BackupSetHeader>, Fault> {
         let database = &self.parameters.database;
         match &snapshot.plan.verdict {
             LogBackupChainStatus::UpToDate => Ok(Vec::new()),
@@ -114,7 +114,7 @@ impl ApplyLogBackupsAction {
         }
     }
 
-    fn describe_plan(&self, snapshot: &LogRestoreSnapshot) -> String {
+    fn describe_plan(&self, snapshot: &LogRestoreStateAndPlan) -> String {
         match &snapshot.plan.verdict {
             LogBackupChainStatus::UpToDate => format!("no log backups beyond LSN {}", snapshot.restored.applied),
             LogBackupChainStatus::Apply(headers) => {
@@ -158,8 +158,8 @@ pub fn gap_error(database: &str, gap: &LogChainGap) -> Fault {
     let remedy = match gap.other_fork() {
         Some(_) => {
             "Find the log backup that begins in the restored database's recovery fork. If there is none, \
-             start again from a full backup taken after the primary's last recovery. Without a primary, the \
-             database can only be brought online by losing the later log."
+             start again from a full backup taken after the primary's last recovery. If the primary is \
+             lost, you can bring the database online only by losing the later transactions."
         }
         None => {
             "Find the missing backup (in the primary's backup directory, on the share or on tape), put it \
@@ -220,7 +220,7 @@ impl HostAction for ApplyLogBackupsAction {
             }
             let (path, part) = (
                 server_path(self.server_directory(), &header.file),
-                StatementSeriesPosition { done, total: headers.len() },
+                MultiStatementProgress { done, total: headers.len() },
             );
             restoring::restore_log(&mut instance, database, &path, header, part, &mut killed).await?;
         }

@@ -1,9 +1,9 @@
 //! The `mssql.log_shipping.copy` action, which copies missing log backups from the network share to the secondary's
 //! directory.
 //!
-//! Backups are compared by header and LSN, because file names and dates are unreliable. A copy keeps the suffix
-//! `.baton-copy` until it is synced to disk and its content and backup header match the source. If SQL Server cannot
-//! access the share, it reads the headers from the copies instead.
+//! Backups are compared by header and LSN, because file names and dates are unreliable. Each file is first copied to a
+//! name that ends in `.baton-copy`. It is renamed once it is synced to disk and its content and header match the
+//! source. If SQL Server cannot access the share, the headers are read from the copied files instead.
 
 use std::collections::BTreeSet;
 
@@ -87,7 +87,8 @@ impl LogBackupInventory {
         self.destination.iter().find(|(entry, _)| entry.name == name)
     }
 
-    /// Describes which backups are missing according to the log shipping records, for when the share is unreadable.
+    /// Describes which backups the secondary lacks, according to SQL Server's log shipping tables. Used when the
+    /// network share cannot be read.
     fn describe_missing(&self) -> Vec<String> {
         let Some(record) = &self.record else {
             return vec!["cannot determine which backups are missing: no log shipping record remains".to_owned()];
@@ -129,7 +130,8 @@ struct BackupCopyOutcome {
     already_present: usize,
     applied: usize,
     skipped: Vec<SkippedBackup>,
-    /// Files whose headers can only be read from a copy, because the server cannot access the share.
+    /// Files that must be copied before their backup headers can be read, because SQL Server cannot access the network
+    /// share.
     unidentified: Vec<String>,
     needed: Vec<BackupSetHeader>,
 }
@@ -152,8 +154,8 @@ impl<'a> LogBackupCopier<'a> {
         let database = &self.parameters.database;
         let copy = require_database(&mut self.instance, database).await?;
         let restored = require_restore_state(&mut self.instance, database).await?;
-        // Refuse a database that was recovered manually. A failover runs this copy step before it removes log shipping,
-        // so failing here leaves the configuration intact.
+        // Fail if the database was brought online manually. A failover runs this action before it removes log shipping,
+        // so failing here leaves the log shipping configuration intact.
         reject_manual_recovery(&self.instance, &copy, &restored)?;
         let here = self.paths.destination.to_string_lossy().into_owned();
         let entries = directory::list(&here, self.context).await.map_err(|reason| {
@@ -189,12 +191,12 @@ impl<'a> LogBackupCopier<'a> {
             self.parameters.source,
             inventory.describe_missing().join("; ")
         );
-        let remedy = "Restore access to the share and retry. If its site is lost, set \"source_may_be_down: true\" to \
-         continue without the missing backups.";
+        let remedy = "Restore access to the share and retry. If the site that hosts the share is lost, set \
+         \"source_may_be_down: true\" to continue without the missing backups.";
         Fault::new("BTN-0675", message, remedy)
     }
 
-    /// Checks each file on the share and, if `copy` is set, copies those that are needed.
+    /// Checks which files on the network share the secondary needs. Also copies those files if `copy` is true.
     async fn process_files(
         &mut self,
         inventory: &mut LogBackupInventory,
@@ -306,7 +308,7 @@ impl<'a> LogBackupCopier<'a> {
         Ok(())
     }
 
-    /// Checks that the server reads the same header from the copy, and gives the copy its final name.
+    /// Checks that the copied file has the same backup headers as its source, and then gives it its final name.
     async fn finish(
         &mut self,
         inventory: &mut LogBackupInventory,

@@ -97,8 +97,8 @@ pub async fn read_headers(
     if attempted > 0 && attempted == unopenable {
         let message =
             format!("SQL Server instance {} cannot open any of the {attempted} files in {directory}", instance.label());
-        let remedy = "Set the …_at_server parameter to the directory's path on the server, and give the SQL Server \
-         service account read access.";
+        let remedy = "Set \"directory_at_server\" or \"destination_at_server\" to the directory's path on the server, \
+         and give the SQL Server service account read access.";
         return Err(Fault::new("BTN-0671", message, remedy));
     }
     Ok(all)

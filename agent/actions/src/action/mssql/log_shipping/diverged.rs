@@ -77,11 +77,11 @@ async fn find(
     Ok(diverged.collect())
 }
 
-/// Whether a log backup belongs to an abandoned recovery fork. Such a backup was taken before the backup that was last
-/// restored, but ends at a later LSN.
+/// Whether a log backup belongs to an abandoned recovery fork. Such a backup is older than the last restored backup,
+/// yet ends at a later LSN.
 ///
-/// The fork id alone is not enough: a primary that was itself restored writes valid, newer log backups in another
-/// recovery fork.
+/// A different fork id is not enough. If the primary was itself restored, it writes valid, newer log backups with a new
+/// fork id.
 fn is_diverged(header: &BackupSetHeader, restored: &DatabaseRestorePosition, restored_finished: &str) -> bool {
     check_log_backup(restored, header).is_ok()
         && header.last > restored.applied

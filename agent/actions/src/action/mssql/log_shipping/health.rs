@@ -83,8 +83,8 @@ pub async fn read(
     })
 }
 
-/// Returns the log shipping status of a primary database. The status includes a stopped or failed backup job, because
-/// the secondary cannot detect that until its lag exceeds the threshold.
+/// Returns the log shipping status of a primary database, including whether its backup job has stopped or failed. The
+/// secondary would not notice that until its lag exceeds the alert threshold.
 async fn primary_status(
     instance: &mut SqlServerInstanceSession<'_>,
     database: &str,
@@ -154,8 +154,8 @@ async fn secondary_state(
     if let Some(failure) = last_failure(instance, id, LogShippingJobType::Restore).await?.filter(is_current) {
         return Ok((ReplicationState::Broken, format!("the restore job failed: {}", failure.message)));
     }
-    // Report a failed copy job as disconnected instead of broken, because the share may have gone down with the
-    // primary's site.
+    // If the copy job failed, report the state as `Disconnected` instead of `Broken`. The network share may just have
+    // gone down together with the primary's site.
     Ok(match last_failure(instance, id, LogShippingJobType::Copy).await? {
         Some(failure) => (ReplicationState::Disconnected, format!("the copy job failed: {}", failure.message)),
         None => (ReplicationState::Replicating, String::new()),
@@ -220,9 +220,9 @@ async fn last_restore(
 
 /// Returns the replication lag, which is the age of the newest restored backup.
 ///
-/// `by_job` holds two values from the restore job: the seconds since its last restore, and the age in minutes that the
-/// backup had at that time. These values are preferred because they do not depend on time zones. `last_restore` is used
-/// instead before the job's first restore and after a manual restore.
+/// `by_job` comes from the restore job: (seconds since its last restore, age of the backup in minutes at that restore).
+/// It is preferred because it does not depend on time zones. `last_restore` is used instead if the job has not restored
+/// anything yet, or if a manual restore is more recent.
 fn lag(by_job: Option<(i64, i64)>, last_restore: Option<&LastDatabaseRestore>) -> Option<TimeSpan> {
     const SAME_RESTORE_WITHIN_SECONDS: i64 = 60;
     let is_newest = |age: i64| last_restore.is_none_or(|last| age <= last.age_seconds + SAME_RESTORE_WITHIN_SECONDS);

@@ -95,7 +95,7 @@ pub fn settings_conflict_error(label: &str, database: &str, changes: &[String]) 
     Fault::new(
         "BTN-0679",
         message,
-        "Change or remove the existing configuration, then retry. mssql.log_shipping.remove saves a record \
-         of it first.",
+        "Change or remove the existing configuration, then retry. The mssql.log_shipping.remove action \
+         saves a copy of the configuration before removing it.",
     )
 }

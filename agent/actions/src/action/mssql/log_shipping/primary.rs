@@ -55,7 +55,7 @@ fn secondary(params: &LogShippingPrimaryParams) -> Option<(&str, &str)> {
     Some((server, params.secondary_database.as_deref().unwrap_or(&params.database)))
 }
 
-/// Describes the entry's settings that differ from the requested ones.
+/// Describes the current settings in msdb (`entry`) that differ from the requested ones.
 fn setting_differences(params: &LogShippingPrimaryParams, entry: &SqlServerRow) -> Vec<String> {
     let pairs = [
         ("backup directory", entry.text("backup_directory"), params.backup_directory.clone()),

@@ -1,8 +1,8 @@
 //! The `mssql.log_shipping.recover` action, which brings a restoring database online. No further log backup can be
 //! applied after that.
 //!
-//! The action also undoes a tail-log backup, which puts the database into the RESTORING state when it finishes. An
-//! interrupted backup may still be running on the server, so the action waits for it first.
+//! The action is also the undo for a tail-log backup, which leaves the database RESTORING. If the backup step was
+//! interrupted, the backup may still be running on the server. The action therefore waits for it to finish first.
 
 use std::time::Duration;
 
@@ -27,14 +27,14 @@ use crate::action::{ActionContext, ActionEffect, ActionFailure, HostAction};
 /// Poll interval while a backup is still running.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Checks whether a Baton log backup is running on the instance, then reads the database's state. Reading in this order
-/// detects a backup that finishes between the two queries.
+/// Returns whether a log backup started by Baton is running, and the database's state. The state is read last, so it
+/// also reflects a backup that finishes between the two queries.
 async fn read_backup_and_state(
     instance: &mut SqlServerInstanceSession<'_>,
     database: &str,
 ) -> Result<(bool, InstanceDatabaseState), Fault> {
-    // Find Baton's backups by the program name of their session. Filtering by database does not work, because a request
-    // reports the session's database, not the one being backed up.
+    // Find Baton's backups by the program name of their session. They cannot be found by database, because
+    // `sys.dm_exec_requests` shows the session's current database instead of the one being backed up.
     const BACKUPS: &str = "SELECT r.session_id FROM sys.dm_exec_requests r \
                            JOIN sys.dm_exec_sessions s ON s.session_id = r.session_id \
                            WHERE r.command = 'BACKUP LOG' AND s.program_name = 'baton'";
@@ -63,7 +63,7 @@ async fn wait_for_backup(
             return Err(ActionFailure::UnknownOutcome(Fault::new(
                 "BTN-0666",
                 message,
-                "Check the state of the database. \"baton retry\" checks it before it acts.",
+                "Check the state of the database. \"baton retry\" also checks the state before it repeats the step.",
             )));
         }
     }

@@ -28,8 +28,8 @@ pub fn write(instance: &SqlServerInstanceSession<'_>, restored: &DatabaseRestore
     }
 }
 
-/// Fails if the database is open for writing, unless a marker shows that a run of this group recovered it at this LSN.
-/// A dry run cannot read the marker, so it fails for every writable database.
+/// Fails if the database was brought online manually. A writable database counts as such unless a marker file shows
+/// that Baton recovered it at this LSN. A dry run cannot read the marker, so it fails for every writable database.
 pub fn reject_manual_recovery(
     instance: &SqlServerInstanceSession<'_>,
     copy: &InstanceDatabaseState,

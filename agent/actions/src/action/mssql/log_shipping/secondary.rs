@@ -58,8 +58,8 @@ async fn read_config(
     Ok(LogShippingSecondaryConfig { source, record, jobs })
 }
 
-/// Returns the log shipping configuration that was saved when the run removed it. Returns `None` if this task is not an
-/// undo, or if the saved record is for another primary.
+/// When undoing a removal of log shipping, returns the configuration that was saved before the removal. Returns `None`
+/// if this task is not an undo, or if the saved configuration is for another primary.
 fn removed_config(
     params: &LogShippingSecondaryParams,
     instance: &SqlServerInstanceSession<'_>,

@@ -7,7 +7,7 @@ use super::*;
 #[tokio::test(flavor = "multi_thread")]
 async fn forced_failover_requires_dead_primary_and_accepted_data_loss() {
     let each =
-        [UnconfirmedSqlServerBehavior::default(), UnconfirmedSqlServerBehavior::opposite()].map(|doubts| async move {
+        [SqlServerBehaviorAssumptions::default(), SqlServerBehaviorAssumptions::opposite()].map(|doubts| async move {
             let servers =
                 SqlServerFixture::start(SqlServerFixtureConfig::new(AvailabilityGroupClusterType::Wsfc).doubts(doubts))
                     .await;
@@ -26,8 +26,8 @@ async fn forced_failover_requires_dead_primary_and_accepted_data_loss() {
             let effect = servers.act("mssql.ag.force_failover", "S3", accepted.clone(), 45).await.expect("forced");
             assert_eq!((servers.role("S3"), servers.statement_count(FORCE)), (ReplicaRole::Primary, 1), "{effect:?}");
             assert!(effect.data["had"]["db1"]["last_hardened_lsn"].is_string(), "{effect:?}");
-            // No secondary is synchronized now, so commits would hang unless the action lifts the requirement. The result
-            // reports the previous value.
+            // No secondary is synchronized now, so the action must set the required number of synchronized secondaries
+            // to 0, or commits would hang. The result reports the previous number.
             assert_eq!(effect.data["required_synchronized_secondaries"], json!(1), "{effect:?}");
             assert_eq!(required_secondaries(&servers, "S3"), 0);
             let suspended = effect.data["suspended"].as_array().expect("a list").clone();
@@ -69,7 +69,7 @@ fn required_secondaries(servers: &SqlServerFixture, name: &str) -> i32 {
 /// The availability group has CLUSTER_TYPE = NONE. Microsoft's documentation calls this procedure a manual failover
 /// without data loss.
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_type_none_failover_demotes_running_primary_without_data_loss() {
+async fn failover_without_cluster_manager_demotes_running_primary_without_data_loss() {
     let servers = SqlServerFixture::start(SqlServerFixtureConfig::new(AvailabilityGroupClusterType::None)).await;
     servers.control.change(|simulation| set_required_secondaries(simulation, 1)).expect("set");
     let observation = servers.observe("mssql.ag.force_failover", "S2", json!({ "accept_data_loss": true })).await;

@@ -52,7 +52,7 @@ async fn immediate_failback_waits_for_old_primary_to_catch_up() {
 async fn failover_with_fault(
     fault_kind: StatementFaultKind,
     statement: &str,
-    doubts: UnconfirmedSqlServerBehavior,
+    doubts: SqlServerBehaviorAssumptions,
 ) -> (String, ReplicaRole) {
     let servers =
         SqlServerFixture::start(SqlServerFixtureConfig::new(AvailabilityGroupClusterType::Wsfc).doubts(doubts)).await;
@@ -72,7 +72,7 @@ async fn failover_with_fault(
 
 /// Injects each fault once into the failover statement, and asserts that the failover still succeeds. The cases run
 /// concurrently, because each mostly waits to confirm that the statement had no effect.
-async fn assert_failover_survives(faults: Vec<(StatementFaultKind, UnconfirmedSqlServerBehavior)>) {
+async fn assert_failover_survives(faults: Vec<(StatementFaultKind, SqlServerBehaviorAssumptions)>) {
     let each = faults.into_iter().map(|(fault_kind, doubts)| async move {
         let label = format!("{fault_kind:?}");
         let (result, role) = failover_with_fault(fault_kind, "] FAILOVER", doubts).await;
@@ -82,14 +82,14 @@ async fn assert_failover_survives(faults: Vec<(StatementFaultKind, UnconfirmedSq
     join_all(each).await;
 }
 
-/// Pairs an injected fault with the simulator's default guesses about unconfirmed SQL Server behavior. [`opposite`]
-/// pairs it with the opposite guesses.
-fn usual(fault_kind: StatementFaultKind) -> (StatementFaultKind, UnconfirmedSqlServerBehavior) {
-    (fault_kind, UnconfirmedSqlServerBehavior::default())
+/// Pairs an injected fault with the simulator's default assumptions about SQL Server behavior that is unconfirmed.
+/// [`opposite`] uses the opposite assumptions.
+fn usual(fault_kind: StatementFaultKind) -> (StatementFaultKind, SqlServerBehaviorAssumptions) {
+    (fault_kind, SqlServerBehaviorAssumptions::default())
 }
 
-fn opposite(fault_kind: StatementFaultKind) -> (StatementFaultKind, UnconfirmedSqlServerBehavior) {
-    (fault_kind, UnconfirmedSqlServerBehavior::opposite())
+fn opposite(fault_kind: StatementFaultKind) -> (StatementFaultKind, SqlServerBehaviorAssumptions) {
+    (fault_kind, SqlServerBehaviorAssumptions::opposite())
 }
 
 fn error(number: i32) -> (i32, Option<String>) {
@@ -153,7 +153,7 @@ async fn permanent_failover_error_leaves_roles_unchanged() {
         let (result, role) = failover_with_fault(
             StatementFaultKind::Refuse { number, text: None },
             "] FAILOVER",
-            UnconfirmedSqlServerBehavior::default(),
+            SqlServerBehaviorAssumptions::default(),
         )
         .await;
         assert_eq!((result.as_str(), role), (expected, ReplicaRole::Secondary), "{number}");
@@ -162,7 +162,7 @@ async fn permanent_failover_error_leaves_roles_unchanged() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn failover_completes_when_primary_dies_midway() {
-    for doubts in [UnconfirmedSqlServerBehavior::default(), UnconfirmedSqlServerBehavior::opposite()] {
+    for doubts in [SqlServerBehaviorAssumptions::default(), SqlServerBehaviorAssumptions::opposite()] {
         let servers =
             SqlServerFixture::start(SqlServerFixtureConfig::new(AvailabilityGroupClusterType::Wsfc).doubts(doubts))
                 .await;
@@ -188,8 +188,8 @@ async fn failover_action_waits_for_pacemaker_failover_without_sending_sql() {
     assert!(observation.contains("BTN-0641") && observation.contains("pcs resource move"), "{observation}");
     assert_eq!(outcome_label(servers.act("mssql.ag.failover", "S2", json!({}), 30).await), "BTN-0641");
     servers.control.change(|simulation| simulation.move_primary("ag1", "S2")).expect("moved");
-    // Pacemaker has been told to move the primary, as a runbook would do. Wait for that failover to start; the action
-    // then only has to wait for it to finish.
+    // The test has asked the simulated Pacemaker to move the primary, as a runbook would. Wait until that failover
+    // starts, so that the action only has to wait for it to finish.
     servers
         .wait_until("S2 is being promoted", |simulation| {
             simulation.groups["ag1"].replicas["S2"].role != ReplicaRole::Secondary
@@ -214,7 +214,7 @@ async fn planned_failover_is_refused_when_cluster_type_is_none() {
 async fn planned_failover_reports_suspended_databases_on_old_primary() {
     let servers = SqlServerFixture::start(
         SqlServerFixtureConfig::new(AvailabilityGroupClusterType::Wsfc)
-            .doubts(UnconfirmedSqlServerBehavior::opposite()),
+            .doubts(SqlServerBehaviorAssumptions::opposite()),
     )
     .await;
     let effect = servers.act("mssql.ag.failover", "S2", json!({}), 60).await.expect("moved");
@@ -227,7 +227,7 @@ async fn planned_failover_reports_suspended_databases_on_old_primary() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn restarted_agent_resumes_failover_in_progress() {
-    for doubts in [UnconfirmedSqlServerBehavior::default(), UnconfirmedSqlServerBehavior::opposite()] {
+    for doubts in [SqlServerBehaviorAssumptions::default(), SqlServerBehaviorAssumptions::opposite()] {
         let servers =
             SqlServerFixture::start(SqlServerFixtureConfig::new(AvailabilityGroupClusterType::Wsfc).doubts(doubts))
                 .await;
@@ -275,7 +275,7 @@ async fn unresponsive_replica_does_not_block_failover() {
 #[tokio::test(flavor = "multi_thread")]
 async fn planned_failover_fails_without_cluster_quorum() {
     let each =
-        [UnconfirmedSqlServerBehavior::default(), UnconfirmedSqlServerBehavior::opposite()].map(|doubts| async move {
+        [SqlServerBehaviorAssumptions::default(), SqlServerBehaviorAssumptions::opposite()].map(|doubts| async move {
             let servers =
                 SqlServerFixture::start(SqlServerFixtureConfig::new(AvailabilityGroupClusterType::Wsfc).doubts(doubts))
                     .await;

@@ -7,7 +7,7 @@ use std::{
 
 use baton_model::outcome::Fault;
 
-use super::{PgStandbySetup, file_error, path_text};
+use super::{StandbyWithUpstream, file_error, path_text};
 use crate::{
     action::{
         ActionFailure,
@@ -16,7 +16,7 @@ use crate::{
     host::ownership,
 };
 
-impl PgStandbySetup<'_> {
+impl StandbyWithUpstream<'_> {
     /// Takes a base backup next to the data directory and swaps the two. The old data is kept until an operator removes
     /// it.
     pub(super) async fn replace_with_base_backup(&self) -> Result<(), ActionFailure> {
@@ -36,8 +36,8 @@ impl PgStandbySetup<'_> {
         let new = server.sibling_path("new");
         let metadata = fs::metadata(&server.data).map_err(|error| file_error(&server.data, &error))?;
         if was_ever_started(&new) {
-            // A server has run on the `new` directory. That means an earlier attempt was interrupted after swapping the
-            // directories, and `new` holds the original data. Keep it under another name.
+            // If `new` has ever been started, it holds the server's original data: an earlier attempt was interrupted
+            // after it swapped the two directories. Keep that data under another name.
             let found = server.sibling_path(&format!("found-{run_id}"));
             fs::rename(&new, &found).map_err(|error| file_error(&new, &error))?;
             context.output().line(format!("the server's earlier data is in {}", found.display()));
@@ -86,9 +86,9 @@ impl PgStandbySetup<'_> {
     }
 }
 
-/// If `pg_basebackup` failed because a tablespace directory is not empty, changes the error's advice to tell the
-/// operator to keep that directory. A base backup writes tablespaces to the same paths as on the upstream, and those
-/// paths hold this server's data.
+/// Replaces the error's advice if `pg_basebackup` failed because a tablespace directory is not empty. That directory
+/// holds this server's data, so the operator must move it instead of deleting it. The conflict arises because a base
+/// backup uses the same tablespace paths as the upstream.
 fn with_tablespace_remedy(fault: Fault) -> Fault {
     if !fault.message.contains("exists but is not empty") {
         return fault;

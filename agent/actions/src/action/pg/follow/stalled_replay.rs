@@ -5,7 +5,7 @@
 
 use baton_model::outcome::Fault;
 
-use super::PgStandbySetup;
+use super::StandbyWithUpstream;
 use crate::{
     action::pg::{
         conflict::{RecoveryConflict, current_conflict},
@@ -26,7 +26,8 @@ pub(super) enum WalReplayStallReason {
 /// Returns the reason why the standby is not replaying its WAL. Returns `None` if nothing stops replay, or if the
 /// standby has WAL that the upstream lacks.
 ///
-/// `own` is the standby's timeline, and `fork` is the LSN at which the upstream left it.
+/// `own` is the standby's timeline, and `fork` is the LSN at which the upstream switched from that timeline to a newer
+/// one.
 pub(super) async fn replay_hold(
     session: &PgSession,
     now: &StandbyReplicationState,
@@ -34,8 +35,8 @@ pub(super) async fn replay_hold(
     upstream: &UpstreamServerIdentity,
 ) -> Result<Option<WalReplayStallReason>, Fault> {
     let common_end = if own == upstream.timeline { Some(upstream.end) } else { fork };
-    // On the same timeline, compare only the replayed LSN, because the standby may have received more WAL since the
-    // upstream was queried.
+    // If both servers are on the same timeline, ignore the received LSN. It may be ahead of the upstream's end-of-WAL
+    // LSN simply because that value was read earlier.
     let position = if own == upstream.timeline { now.replayed } else { now.received.max(now.replayed) };
     if common_end.is_none_or(|end| position > end) {
         return Ok(None);
@@ -49,7 +50,7 @@ pub(super) async fn replay_hold(
     Ok(current_conflict(session).await?.map(WalReplayStallReason::Blocked))
 }
 
-impl PgStandbySetup<'_> {
+impl StandbyWithUpstream<'_> {
     pub(super) fn describe_hold(&self, hold: &WalReplayStallReason) -> String {
         let cause = match hold {
             WalReplayStallReason::Delayed => "delayed by recovery_min_apply_delay".to_owned(),
@@ -62,8 +63,8 @@ impl PgStandbySetup<'_> {
 
     pub(super) fn hold_fault(&self, hold: &WalReplayStallReason) -> Fault {
         let remedy = "The standby's data was not changed. Cancel the blocking query or run SELECT \
-         pg_wal_replay_resume(), then retry the step. If the server paused replay automatically, correct \
-         the setting named in its log and restart it instead.";
+         pg_wal_replay_resume(), then retry the step. If PostgreSQL paused replay automatically, do not \
+         resume it: correct the setting named in the PostgreSQL log and restart the server.";
         Fault::new("BTN-0845", self.describe_hold(hold), remedy)
     }
 }

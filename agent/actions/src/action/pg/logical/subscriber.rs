@@ -2,8 +2,8 @@
 //! and which tables it has.
 //!
 //! PostgreSQL restarts a failed apply worker every few seconds, so a missing worker can mean either a conflict or an
-//! unreachable publisher. Only a conflict keeps raising `apply_error_count` (PostgreSQL 15 and later). Detecting that
-//! requires an earlier reading of the counter. Without one, the state is reported as `disconnected`.
+//! unreachable publisher. Only a conflict keeps increasing `apply_error_count` (PostgreSQL 15 and later), so the
+//! counter is compared with an earlier value. If there is no earlier value, the state is reported as `disconnected`.
 
 use std::{
     collections::BTreeMap,
@@ -71,8 +71,8 @@ struct SubscriptionApplyWorker {
 struct PgSubscriptionHistory {
     /// `apply_error_count` when the worker was last healthy, or at the first reading.
     baseline_errors: i64,
-    /// The LSN last reported by a healthy apply worker. Without it, a subscriber that was far behind would look up to
-    /// date as soon as its publisher died.
+    /// The last LSN reported by a healthy apply worker. It is remembered so that a lagging subscriber does not look up
+    /// to date once its publisher is down.
     position: Option<u64>,
 }
 

@@ -81,7 +81,7 @@ impl ProcessHandle {
     }
 }
 
-/// Waits for a process to exit, whether or not its parent has waited for it. Without a handle it waits forever.
+/// Waits for a process to exit. If it holds no process handle, the wait never ends.
 #[derive(Debug)]
 pub struct ProcessExitWaiter(Option<OwnedHandle>);
 

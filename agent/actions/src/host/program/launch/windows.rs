@@ -85,7 +85,8 @@ pub fn configure_child(command: &mut Command, account: Option<OsUser>, _: &Actio
     Ok(())
 }
 
-/// Starts a program suspended and tags it with the task id. For callers that spawn a program themselves.
+/// Configures a command to start suspended, with the task id in its environment. Use it when spawning a program
+/// directly.
 pub fn bind_to_agent(command: &mut Command, context: &ActionContext) {
     if let Some(task) = context.task() {
         command.env(orphans::TASK_ENV_VAR, task.to_string());

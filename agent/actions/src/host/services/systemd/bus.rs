@@ -165,6 +165,6 @@ pub(super) fn bus_failure(operation: &str, error: &str) -> Fault {
         "BTN-0501",
         format!("cannot ask systemd to {operation}: {error}."),
         "Check that the system bus (dbus) is running and that the agent's user may manage services, or \
-         specify another manager.",
+         choose another service manager with the \"manager\" parameter.",
     )
 }

@@ -1,5 +1,5 @@
-//! Streams systemd's state-change signals for a unit and its `PartOf` units. The stream must be read often, because
-//! D-Bus waits for a slow listener.
+//! Streams systemd's state-change signals for a unit and its `PartOf` units. The caller must read the stream often,
+//! because unread signals stall the D-Bus connection.
 
 use futures::{FutureExt, StreamExt, stream::SelectAll};
 use zbus::fdo::PropertiesChangedStream;
@@ -11,8 +11,8 @@ pub struct ServiceStateChangeStream {
 }
 
 impl ServiceStateChangeStream {
-    /// Returns the state in the next signal, formatted like [`State::text`](super::State::text) for a single unit.
-    /// Empty if the signal has no state, and `None` if the connection is lost. Cancel safe.
+    /// Waits for the next signal and returns the unit state that it reports, such as "active (running)". Returns an
+    /// empty string if the signal has no state, and `None` if the connection is lost. Cancel safe.
     pub async fn next(&mut self) -> Option<String> {
         let signal = self.signals.next().await?;
         let property = |name: &str| -> Option<String> {

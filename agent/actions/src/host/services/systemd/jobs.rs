@@ -83,7 +83,8 @@ impl SystemdManager {
                 _ = poll.tick() => {
                     let (id, current) = call_systemd(&operation, unit.job()).await.map_err(ActionFailure::UnknownOutcome)?;
                     if id == 0 || current != job_path {
-                        // The caller reads the result from the unit's state.
+                        // The job has ended, but its completion signal was not received. The caller finds out whether
+                        // it succeeded from the unit's state.
                         break "done".to_owned();
                     }
                 }

@@ -1,8 +1,8 @@
-//! Derives the state of a wrapper unit, whose own command has exited, from the processes it left running and its
-//! `PartOf` units.
+//! Derives the state of a wrapper unit: a systemd unit that stays active after its own command has exited. The state
+//! depends on the processes that the command left running, and on the units that are `PartOf` the wrapper.
 //!
-//! Debian's `postgresql.service` is such a unit: its command is `true`, it stays "active (exited)", and the servers are
-//! `postgresql@15-main.service` and so on, each `PartOf` it.
+//! Debian's `postgresql.service` is an example. Its command is `true`, and it stays "active (exited)". The actual
+//! servers are `PartOf` units such as `postgresql@15-main.service`.
 
 use crate::host::services::ManagedServiceState;
 
@@ -11,8 +11,8 @@ use crate::host::services::ManagedServiceState;
 pub(super) struct SystemdChildUnit {
     pub unit: String,
     pub state: ManagedServiceState,
-    /// Whether the wrapper unit itself starts this unit. If not, this unit need not be running for the wrapper to count
-    /// as running. It must still be down for the wrapper to count as stopped.
+    /// Whether starting the wrapper also starts this unit. If false, the wrapper can count as running while this unit
+    /// is down. In either case, the wrapper counts as stopped only if this unit is down.
     pub wanted: bool,
 }
 
@@ -44,8 +44,8 @@ pub(super) fn combine_states(
         matches!(state, ManagedServiceState::Stopped(_) | ManagedServiceState::Missing(_))
     };
     let is_wanted = parts.iter().any(|part| part.wanted);
-    // If the wrapper starts no `PartOf` units and has no process, its state is that of the units that were started
-    // separately.
+    // If the wrapper has no process and starts none of its `PartOf` units, all of those units must be running for the
+    // wrapper to count as running.
     let has_nothing_of_its_own = !is_wanted && !has_processes;
     let mut needed = parts.iter().filter(|part| part.wanted || has_nothing_of_its_own);
     if all(is_down) && !has_processes {

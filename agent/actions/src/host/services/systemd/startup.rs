@@ -1,6 +1,7 @@
-//! Finds out what can start a systemd unit without Baton, such as a boot target or socket, and which start permits
-//! (files granted by the agent) the unit requires. Most of this is read in advance, because an enabled unit starts at
-//! boot before the agent does.
+//! Finds out what can start a systemd unit without Baton, such as a boot target or a socket. Also finds the start
+//! permits that the unit requires: files that the agent creates to allow a start.
+//!
+//! Most of this is read in advance, because at boot an enabled unit starts before the agent does.
 
 use std::collections::BTreeSet;
 
@@ -31,16 +32,16 @@ pub struct SystemdUnitStartupInfo {
     pub started_by: Vec<String>,
     /// The components whose start permit (a file granted by the agent) the unit checks before it starts.
     pub required_permits: Vec<StartPermitKey>,
-    /// The file system target that the boot would fail to reach if this unit could not start. Such a unit must not
-    /// require a start permit from the agent.
+    /// The file system target, such as `local-fs.target`, that depends on this unit. If set, the unit must not be made
+    /// to wait for the agent's permission to start, because that could break the boot.
     pub blocked_boot_target: Option<String>,
     /// Whether the unit's files have changed since systemd read them.
     pub is_outdated: bool,
 }
 
 impl SystemdManager {
-    /// Returns the startup information of the unit and its parts. Dependencies among these units are omitted from
-    /// `started_by`.
+    /// Returns the startup information of the unit and of its `PartOf` units. `started_by` lists only units outside
+    /// this set.
     pub async fn startups(&self, name: &str, context: &ActionContext) -> Result<Vec<SystemdUnitStartupInfo>, Fault> {
         let unit = self.unit(name).await?;
         let own = call_systemd(&format!("load {name}"), unit.id()).await?;
@@ -48,8 +49,8 @@ impl SystemdManager {
             SystemdUnitKind::Wrapper { parts, is_shared } => (parts, is_shared),
             SystemdUnitKind::Plain | SystemdUnitKind::Script(..) => (Vec::new(), false),
         };
-        // Skip a wrapper unit that is shared with other failover groups, because it must not depend on this component's
-        // start permit. The component's own `PartOf` units check the permit themselves.
+        // Skip a wrapper unit that is shared with other failover groups, because its start must not depend on whether
+        // this one component may run. The component's own `PartOf` units enforce that instead.
         let own = Some(own).filter(|_| !is_shared);
         let units: Vec<String> = own.into_iter().chain(parts.into_iter().map(|part| part.unit)).collect();
         let mut startups = Vec::new();
@@ -130,7 +131,8 @@ impl SystemdManager {
         for key in needed_permits(&checks, permits.as_ref()) {
             tokio::select! {
                 granted = permits.wait_until_granted(&key) => granted.map_err(|reason| start_denied_error(name, &key, &reason))?,
-                // Return without an error, because the start that follows reports the timeout.
+                // The task was cancelled or timed out. Return `Ok`, because the caller next tries to start the unit and
+                // reports the timeout then.
                 () = context.cancelled() => return Ok(()),
             }
         }
@@ -195,8 +197,8 @@ fn referenced_permits(checks: &[SystemdUnitStartCheck]) -> Vec<StartPermitKey> {
     positive.filter_map(|(_, _, _, path, _)| start_condition::key(path)).collect()
 }
 
-/// Returns the start permits that the systemd unit currently needs. The list is empty if the unit's start conditions
-/// accept another file instead of a permit, and that file exists.
+/// Returns the start permits (files created by the agent) that the systemd unit currently needs. The unit's start
+/// conditions may accept some other file as an alternative. If that file exists, no permit is needed.
 fn needed_permits(checks: &[SystemdUnitStartCheck], permits: &dyn StartPermitProvider) -> Vec<StartPermitKey> {
     let is_enough = |(_, is_one_of, is_negated, path, _): &SystemdUnitStartCheck| {
         *is_one_of && !is_negated && start_condition::key(path).is_none() && permits.local_path(path).exists()
@@ -210,7 +212,7 @@ fn start_denied_error(name: &str, (group, component): &StartPermitKey, reason: &
         format!(
             "cannot start service {name}: component {component} of {group} is not permitted to run on this host: {reason}."
         ),
-        "Start it on the host that has the role, or move the role first. If this host has the role, check \
-         that it can reach the coordinators.",
+        "Start it on the primary's host, or move the primary role here first. If this host is already the \
+         primary, check that it can reach the coordinators.",
     )
 }

@@ -1,9 +1,11 @@
 //! Controls services through the Windows Service Control Manager (SCM).
 //!
-//! The SCM's state is trusted only while the service's process is alive, because it may report a dead service as
-//! running. It may also report "stopped" before the process has exited, so the process is tracked across a stop.
-//! Dependent services are stopped first, if the policy allows each of them, and restarted with the service. Services
-//! managed by a failover cluster are refused, because the cluster would restart or move them.
+//! The SCM may report a dead service as running, so the agent also checks that the service's process is alive. The SCM
+//! may also report "stopped" before the process has exited, so the agent keeps watching the process after a stop.
+//!
+//! Dependent services are stopped first, if the agent's policy allows each of them. They are started again when the
+//! service starts. The agent refuses to control a service that a Windows failover cluster manages, because the cluster
+//! would restart or move it.
 
 mod cluster;
 pub mod scm_api;
@@ -80,8 +82,9 @@ async fn call_scm<T: Send + 'static>(
     Ok(response.await?.map_err(ScmError::from))
 }
 
-/// Requests a start or a stop. The SCM waits up to 30 seconds for the service to respond, so only the task's timeout
-/// applies. The caller then reports the service's last state.
+/// Asks the SCM to start or stop a service. The SCM may block for up to 30 seconds while it waits for the service, so
+/// the call is limited only by the task's timeout. If the task times out, this returns `Ok`, and the caller reports the
+/// service's last state.
 async fn request_control(
     name: &str,
     context: &ActionContext,
@@ -237,7 +240,8 @@ impl Scm {
                 }
                 _ => break,
             }
-            // The caller waits for the service too, and reports its last state.
+            // Stop waiting if the task is cancelled or times out. No error is needed, because the caller checks the
+            // service next and reports its state.
             if !context.sleep(POLL_INTERVAL).await {
                 break;
             }
@@ -347,7 +351,8 @@ impl ServiceStateChangeStream {
         }
     }
 
-    /// Makes [`ServiceStateChangeStream::next`] return the next state even if it is the same.
+    /// Forgets the last state, so that [`ServiceStateChangeStream::next`] returns the current state even if it has not
+    /// changed.
     pub fn discard_pending(&mut self) -> bool {
         self.last_state = None;
         true

@@ -78,9 +78,10 @@ async fn probe_timeout_does_not_prove_that_stop_command_worked() {
 }
 
 #[tokio::test]
-async fn host_reports_it_cannot_fence_when_server_rejects_probe() {
+async fn host_reports_it_cannot_fence_when_database_refuses_health_probe() {
     let client = json!({ "argv": ["/bin/sh", "-c", REFUSED] });
-    // The `unless` command is usually a client too, and its exit code does not reveal a rejected login.
+    // Test with and without an `unless` command. That command is usually a database client too, so its exit code does
+    // not reveal a rejected login either.
     for unless in [Value::Null, client.clone()] {
         let probe_config = json!({ "command": client });
         let stop_params = json!({ "argv": client["argv"], "repeatable": true, "unless": unless });

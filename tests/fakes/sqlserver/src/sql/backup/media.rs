@@ -27,11 +27,11 @@ pub struct StoredBackupSet {
     pub directory: String,
     /// The logical names of data files that were added to the database, besides its initial data file and log file.
     pub added: Vec<String>,
-    /// The contents of the tables at the log position `base_at`.
+    /// The contents of the tables as of the LSN `base_at`.
     pub base: UserTables,
     pub base_at: Lsn,
-    /// The branches of transaction log history (recovery forks) that lead to this backup, oldest first. For a log
-    /// backup, they hold only the records that the backup covers.
+    /// The recovery forks (like PostgreSQL timelines) that lead to this backup, oldest first. In a log backup, each
+    /// fork holds only the log records that the backup covers.
     pub forks: Vec<RecoveryFork>,
 }
 

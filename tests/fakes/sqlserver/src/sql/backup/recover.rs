@@ -8,10 +8,10 @@ use super::{
 use crate::interface::SqlResponsePart;
 use crate::sql::batch::{PendingSqlOperation, SqlBatchExecutor, SqlExecutionContext, SqlStatementResult, done};
 use crate::sql::run::{info_message, result_set};
-use crate::sql::session::SqlSessionTable;
+use crate::sql::session::SqlSessionRegistry;
 use crate::sql::syntax::{RestoreRecoveryOption, RestoreStatement, RestoreStatementKind};
 use crate::world::database::{DatabaseRecoveryModel, DatabaseState, DatabaseUserAccessMode, SimulatedDatabase};
-use crate::world::log::{RecoveryForkRecords, TransactionLog};
+use crate::world::log::{LogRecordsOfRecoveryFork, TransactionLog};
 use crate::world::lsn::Lsn;
 use crate::world::msdb;
 use crate::world::server::ServerPermission;
@@ -91,8 +91,8 @@ pub fn begin_restore(
     }))))
 }
 
-/// Checks that each file's target directory exists on this server: the original directory, or the one given by MOVE. A
-/// log restore creates only the files that the database lacks.
+/// Checks that the target directory of each database file exists on this server. The target is the file's original
+/// directory, unless a MOVE clause gives another. A log restore creates only the files that the database lacks.
 fn check_file_locations(
     batch: &SqlBatchExecutor,
     host: &SqlExecutionContext<'_>,
@@ -146,7 +146,7 @@ fn check_restore_allowed(host: &SqlExecutionContext<'_>, name: &str) -> Result<(
 fn check_exclusive_access(
     world: &SimulationState,
     instance: &str,
-    sessions: &SqlSessionTable,
+    sessions: &SqlSessionRegistry,
     name: &str,
     own: Option<crate::interface::SqlSessionId>,
 ) -> Result<(), SqlError> {
@@ -239,7 +239,8 @@ fn check_backup_applies(
     if header.last <= at {
         return Err(SqlError::new(4326, &[&header.last.to_string(), &at.to_string()]));
     }
-    // The backup's recovery path must include the database's current log position.
+    // The database's current LSN must be part of the backup's history. It is not if the backup is from a recovery fork
+    // that branched off before that LSN.
     let own = world.log_of(database).forks[database.fork].id;
     let position = set.forks.iter().position(|fork| fork.id == own);
     let through = position.is_some_and(|position| {
@@ -257,7 +258,7 @@ pub fn begin_full_restore(world: &mut SimulationState, instance: &str, name: &st
     world.logs.entry(family).or_insert_with(|| {
         let first = set.forks.first().map_or([0; 16], |fork| fork.id);
         let mut log = TransactionLog::new(family, first, set.created);
-        log.forks[0].records = RecoveryForkRecords::default();
+        log.forks[0].records = LogRecordsOfRecoveryFork::default();
         log.base = set.base.clone();
         log.base_at = set.base_at;
         log

@@ -5,7 +5,7 @@ use super::super::syntax::{AlterAvailabilityGroupAction, AlterDatabaseAction};
 use crate::interface::{SqlResponsePart, SqlValue};
 use crate::world::SqlError;
 use crate::world::database::{DatabaseRecoveryModel, DatabaseState, DatabaseUserAccessMode, SimulatedDatabase};
-use crate::world::failover::ExternalClusterSessionFlag;
+use crate::world::failover::SessionAllowsExternalFailover;
 use crate::world::log::TransactionLog;
 use crate::world::lsn::Lsn;
 use crate::world::server::ServerPermission;
@@ -41,9 +41,9 @@ fn check_can_alter_group(
     Ok(())
 }
 
-fn external_context(batch: &SqlBatchExecutor, host: &SqlExecutionContext<'_>) -> ExternalClusterSessionFlag {
+fn external_context(batch: &SqlBatchExecutor, host: &SqlExecutionContext<'_>) -> SessionAllowsExternalFailover {
     let session = batch.reader(host).session().context.get("external_cluster").cloned();
-    ExternalClusterSessionFlag(matches!(session, Some(SqlValue::Text(text)) if text.eq_ignore_ascii_case("yes")))
+    SessionAllowsExternalFailover(matches!(session, Some(SqlValue::Text(text)) if text.eq_ignore_ascii_case("yes")))
 }
 
 pub fn alter_group(

@@ -2,7 +2,7 @@
 
 use super::super::batch::{PendingSqlOperation, SqlExecutionContext, SqlStatementResult, done};
 use super::super::session::OpenTransaction;
-use super::super::table::{SqlStatementChanges, recheck_unique};
+use super::super::table::{RowChangesOfStatement, recheck_unique};
 use crate::interface::SqlResponsePart;
 use crate::world::SqlError;
 use std::collections::BTreeMap;
@@ -27,7 +27,7 @@ pub fn begin(context: &mut SqlExecutionContext<'_>) -> Vec<SqlResponsePart> {
 pub fn store(
     context: &mut SqlExecutionContext<'_>,
     database: &str,
-    changed: SqlStatementChanges,
+    changed: RowChangesOfStatement,
 ) -> Result<SqlStatementResult, SqlError> {
     let answers = vec![done(Some(changed.rows))];
     context.world.next_row += changed.rows;

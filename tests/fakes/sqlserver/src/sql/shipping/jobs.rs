@@ -5,7 +5,7 @@ use crate::disk::{join_path, local_path};
 use crate::interface::SqlSessionId;
 use crate::sql::backup::media::SqlBackupFile;
 use crate::sql::backup::{self, SqlBackupRequest};
-use crate::sql::session::SqlSessionTable;
+use crate::sql::session::SqlSessionRegistry;
 use crate::sql::syntax::{BackupStatement, RestoreStatementKind, SqlExpression, SqlNameOrVariable};
 use crate::sql::value::format_file_timestamp;
 use crate::world::log::Guid;
@@ -16,7 +16,7 @@ use crate::world::{SimulationState, SqlError};
 pub fn run(
     world: &mut SimulationState,
     instance: &str,
-    sessions: Option<&SqlSessionTable>,
+    sessions: Option<&SqlSessionRegistry>,
     job: Guid,
 ) -> Vec<SqlSessionId> {
     let now = world.clock;
@@ -69,7 +69,7 @@ fn primary_database(world: &SimulationState, instance: &str, id: Guid) -> String
     found.map(|entry| entry.primary_database.clone()).unwrap_or_default()
 }
 
-/// Default options for a log backup, or for a full backup if `log` is false.
+/// Returns the default options for a log backup if `log` is true, and for a full backup otherwise.
 pub fn plain_backup(log: bool) -> BackupStatement {
     BackupStatement {
         database: SqlNameOrVariable::Plain(String::new()),
@@ -166,7 +166,7 @@ fn restore(
     world: &mut SimulationState,
     instance: &str,
     id: Guid,
-    sessions: Option<&SqlSessionTable>,
+    sessions: Option<&SqlSessionRegistry>,
     disconnected: &mut Vec<SqlSessionId>,
 ) -> Result<String, SqlError> {
     let Some(secondary) = world.servers[instance].msdb.shipped_to.iter().find(|entry| entry.id == id).cloned() else {

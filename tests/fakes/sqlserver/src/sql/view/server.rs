@@ -32,8 +32,8 @@ pub fn databases(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlError>
         ("group_database_id", GUID),
     ]);
     for database in reader.server().databases.values() {
-        // Every login can see master (id 1) and tempdb (id 2). Other databases are hidden from logins that may not view
-        // databases.
+        // Every login can see master (id 1) and tempdb (id 2). Seeing any other database requires the VIEW ANY DATABASE
+        // permission.
         if database.id > 2 && !reader.can_view_databases() {
             continue;
         }

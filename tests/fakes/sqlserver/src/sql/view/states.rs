@@ -31,7 +31,7 @@ fn health_of(movement: u8, suspended: bool, mode: ReplicaAvailabilityMode) -> u8
 }
 
 /// The state of one replica's copy of a database, as the queried SQL Server instance reports it.
-struct DatabaseCopyView<'a> {
+struct DatabaseReplicaStateRow<'a> {
     database: &'a str,
     id: [u8; 16],
     instance: &'a str,
@@ -61,11 +61,12 @@ fn local_copy<'a>(
     replica: &'a AvailabilityReplica,
     name: &'a str,
     database: &'a SimulatedDatabase,
-) -> Option<DatabaseCopyView<'a>> {
+) -> Option<DatabaseReplicaStateRow<'a>> {
     let hadr = database.hadr.as_ref()?;
     let is_primary = replica.role == ReplicaRole::Primary;
     let mode = mode_of(replica, reader.instance);
-    // The synchronization state of the primary's own copy depends only on its availability mode.
+    // On the primary, the synchronization state of an online database depends only on the replica's commit mode
+    // (synchronous or asynchronous).
     let movement = match (is_primary, database.state) {
         (true, DatabaseState::Online) if replica.taken_offline => 0,
         (true, DatabaseState::Online) => {
@@ -79,7 +80,7 @@ fn local_copy<'a>(
         (false, _) => hadr.movement.code(),
     };
     let log = reader.world.log_of(database);
-    Some(DatabaseCopyView {
+    Some(DatabaseReplicaStateRow {
         database: name,
         id: hadr.database,
         instance: reader.instance,
@@ -104,7 +105,7 @@ fn copies<'a>(
     reader: &'a SqlQueryContext<'_>,
     group: &'a AvailabilityGroup,
     replica: &'a AvailabilityReplica,
-) -> Vec<DatabaseCopyView<'a>> {
+) -> Vec<DatabaseReplicaStateRow<'a>> {
     let mut found = Vec::new();
     for name in replica.known.databases.keys() {
         if let Some(database) = reader.world.copy(reader.instance, &group.name, name) {
@@ -119,7 +120,7 @@ fn copies<'a>(
             }
             let connected = replica.sessions.get(member).is_some_and(|session| session.connected);
             let end = reader.world.copy(reader.instance, &group.name, name).map(|own| own.end);
-            found.push(DatabaseCopyView {
+            found.push(DatabaseReplicaStateRow {
                 database: name,
                 id: replica.known.databases[name],
                 instance: member,
@@ -291,8 +292,8 @@ pub fn group_states(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, SqlErr
     Ok(rows)
 }
 
-/// Whether the DMV columns that come from the Windows failover cluster (WSFC) are unknown. They are unknown if the
-/// instance has no cluster quorum, or if quorum was forced.
+/// Returns true if the DMV columns that come from the Windows failover cluster (WSFC) have no known value. That is the
+/// case if the instance has no cluster quorum, or if quorum was forced.
 fn cluster_unknown(reader: &SqlQueryContext<'_>, group: &AvailabilityGroup) -> bool {
     group.cluster == AvailabilityGroupClusterType::Wsfc
         && (!reader.world.has_quorum(reader.instance)
@@ -395,7 +396,8 @@ pub fn database_states(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, Sql
             let member = replica.known.members.get(copy.instance);
             let health = health_of(copy.movement, copy.suspended.is_some(), copy.mode);
             let id = reader.world.database(reader.instance, copy.database).map(|database| database.id);
-            // A primary in asynchronous-commit mode reports the hardened LSN of its secondaries as NULL.
+            // A primary in asynchronous-commit mode reports NULL for its secondaries' hardened LSN (the last LSN
+            // written to disk).
             let hardened = (copy.is_local || !own_asynchronous).then_some(copy.end);
             let commit = copy.last_commit.filter(|_| !unknown);
             let block = |lsn: Lsn| SqlValue::Numeric(lsn.block());
@@ -451,8 +453,9 @@ pub fn database_states(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, Sql
     Ok(rows)
 }
 
-/// Returns how many seconds the redo of a secondary database copy lags behind the last commit on the primary.
-fn lag(reader: &SqlQueryContext<'_>, group: &AvailabilityGroup, copy: &DatabaseCopyView<'_>) -> SqlValue {
+/// Returns the replay lag of a secondary database in seconds: the time between its last replayed commit and the
+/// primary's last commit.
+fn lag(reader: &SqlQueryContext<'_>, group: &AvailabilityGroup, copy: &DatabaseReplicaStateRow<'_>) -> SqlValue {
     let own = reader.world.copy(reader.instance, &group.name, copy.database);
     let newest = own.and_then(|own| reader.world.log_of(own).last_commit(own.fork, own.end));
     match (newest, copy.last_commit) {

@@ -12,12 +12,12 @@ use std::sync::{Arc, OnceLock};
 
 /// Number of records per chunk.
 const CHUNK_RECORDS: usize = 64;
-/// The number of most recent chunks that keep their empty records (those without table changes), so that the last
-/// commit can still be found.
+/// The newest chunks, up to this number, are not compacted. They keep their records without table changes, so that the
+/// last commit can still be found.
 const UNCOMPACTED_CHUNKS: usize = 8;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
-pub struct RecoveryForkRecords {
+pub struct LogRecordsOfRecoveryFork {
     runs: Vec<Arc<LogRecordChunk>>,
     newest: Vec<TransactionLogRecord>,
 }
@@ -62,7 +62,7 @@ fn last_of(
     records.partition_point(predicate).checked_sub(1).map(|last| &records[last])
 }
 
-impl RecoveryForkRecords {
+impl LogRecordsOfRecoveryFork {
     pub fn iter(&self) -> impl Iterator<Item = &TransactionLogRecord> {
         self.runs.iter().flat_map(|chunk| chunk.records()).chain(&self.newest)
     }
@@ -86,7 +86,7 @@ impl RecoveryForkRecords {
     }
 
     /// Adds the records of `others` that are missing here.
-    pub fn merge(&mut self, others: &RecoveryForkRecords) {
+    pub fn merge(&mut self, others: &LogRecordsOfRecoveryFork) {
         let contains = |end: Lsn| self.last_where(|entry| entry.end <= end).is_some_and(|entry| entry.end == end);
         let missing: Vec<TransactionLogRecord> = others.iter().filter(|entry| !contains(entry.end)).cloned().collect();
         let Some(first) = missing.first() else { return };
@@ -125,7 +125,7 @@ impl RecoveryForkRecords {
     }
 
     /// Reuses the identical chunks of the earlier snapshot `cached`, because they may already be decoded.
-    pub fn share(&mut self, cached: &RecoveryForkRecords) {
+    pub fn share(&mut self, cached: &LogRecordsOfRecoveryFork) {
         let mut cached = cached.runs.as_slice();
         for chunk in &mut self.runs {
             if let Some(at) = cached.iter().position(|entry| entry.bytes == chunk.bytes) {
@@ -136,20 +136,20 @@ impl RecoveryForkRecords {
     }
 }
 
-impl FromIterator<TransactionLogRecord> for RecoveryForkRecords {
-    fn from_iter<I: IntoIterator<Item = TransactionLogRecord>>(records: I) -> RecoveryForkRecords {
-        RecoveryForkRecords { runs: Vec::new(), newest: records.into_iter().collect() }
+impl FromIterator<TransactionLogRecord> for LogRecordsOfRecoveryFork {
+    fn from_iter<I: IntoIterator<Item = TransactionLogRecord>>(records: I) -> LogRecordsOfRecoveryFork {
+        LogRecordsOfRecoveryFork { runs: Vec::new(), newest: records.into_iter().collect() }
     }
 }
 
 /// Compares the records, regardless of how they are chunked.
-impl PartialEq for RecoveryForkRecords {
-    fn eq(&self, other: &RecoveryForkRecords) -> bool {
+impl PartialEq for LogRecordsOfRecoveryFork {
+    fn eq(&self, other: &LogRecordsOfRecoveryFork) -> bool {
         self.iter().eq(other.iter())
     }
 }
 
-impl fmt::Debug for RecoveryForkRecords {
+impl fmt::Debug for LogRecordsOfRecoveryFork {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.debug_list().entries(self.iter()).finish()
     }

@@ -493,8 +493,9 @@ async fn restore_with_recovery_ends_restore_sequence(fixture: &ConformanceFixtur
 }
 
 async fn kill_failed_login_and_cancel_match_sql_server(fixture: &ConformanceFixture) {
-    // To test that a session cannot kill itself, the test must know its session id in advance. Reconnect until the
-    // server reuses the previous connection's id, which it does once it has noticed the disconnect.
+    // A session must not be able to kill itself. To try that, the test must know the session's id before connecting. It
+    // therefore reconnects until the server reuses the previous connection's id, which happens once the server has
+    // noticed the disconnect.
     let mut before = 0;
     loop {
         let kill = format!("KILL {before}");

@@ -3,13 +3,13 @@
 use super::fixture::{COPIES, ConformanceCaseTopology, ConformanceFixture, ROLE};
 use crate::clients::{SqlClientDriver, run};
 use baton_sqlserver::control::{StatementFault, StatementFaultKind};
-use baton_sqlserver::world::UnconfirmedSqlServerBehavior;
+use baton_sqlserver::world::SqlServerBehaviorAssumptions;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn committed_rows_survive_sigkill_of_instance() {
     let site = ConformanceFixture::create(
         SqlClientDriver::Tiberius,
-        UnconfirmedSqlServerBehavior::default(),
+        SqlServerBehaviorAssumptions::default(),
         ConformanceCaseTopology::Manual,
     );
     site.expect("S1", &["CREATE TABLE db1.dbo.t (id int NOT NULL PRIMARY KEY)"], &[]).await;

@@ -15,7 +15,7 @@ use baton_sqlserver::control::{
 };
 use baton_sqlserver::instance::system_clock;
 use baton_sqlserver::world::group::{AvailabilityGroupClusterType, ReplicaAvailabilityMode, ReplicaFailoverMode};
-use baton_sqlserver::world::{SimulationTimings, SqlError, UnconfirmedSqlServerBehavior};
+use baton_sqlserver::world::{SimulationTimings, SqlError, SqlServerBehaviorAssumptions};
 use serde_json::Value as Json;
 
 use crate::clients::{ClientQueryResult, SqlClientDriver, SqlClientError, SqlConnectionSettings, run};
@@ -41,7 +41,7 @@ pub enum ConformanceCaseTopology {
 
 pub struct ConformanceFixture {
     pub client: SqlClientDriver,
-    pub behavior: UnconfirmedSqlServerBehavior,
+    pub behavior: SqlServerBehaviorAssumptions,
     pub control: SqlServerSimulationController,
     /// The running simulator processes. This field is declared before `directory`, so that the processes are killed
     /// before their directory is deleted.
@@ -120,7 +120,7 @@ fn group_spec(kind: ConformanceCaseTopology) -> Option<AvailabilityGroupSpec> {
 impl ConformanceFixture {
     pub fn create(
         client: SqlClientDriver,
-        behavior: UnconfirmedSqlServerBehavior,
+        behavior: SqlServerBehaviorAssumptions,
         kind: ConformanceCaseTopology,
     ) -> ConformanceFixture {
         let directory = tempfile::tempdir().unwrap();

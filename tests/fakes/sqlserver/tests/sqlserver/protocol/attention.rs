@@ -126,7 +126,7 @@ async fn cancel_packet_aborts_all_rpc_calls_in_message() {
 }
 
 #[tokio::test]
-async fn request_whose_packet_has_ignore_flag_is_not_executed() {
+async fn request_is_discarded_when_client_sets_ignore_flag() {
     let instance = start_instance().await;
     let mut raw = RawTdsClient::log_in(&instance).await;
     let body = batch_body("SELECT 1");
@@ -158,8 +158,8 @@ async fn connection_reset_flag_resets_session_before_request_runs() {
     raw.send(&packet(BATCH, END | RESET, &batch_body("SELECT 1"))).await;
     let reply = raw.reply().await;
     assert_eq!(reply[..6], RESET_ACKNOWLEDGED);
-    // The reset returns the session to the login's database, and the server reports that with an ENVCHANGE token
-    // (0xE3).
+    // Resetting the session switches it back to the database that it logged in to. The server reports this with an
+    // ENVCHANGE token (0xE3).
     assert_eq!(reply[6], 0xE3);
     assert_eq!(reply[9], 1);
     let events = instance.engine.events();

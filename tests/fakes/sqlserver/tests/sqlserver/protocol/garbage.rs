@@ -156,7 +156,7 @@ fn decoders_survive_sixty_seconds_of_fuzzing() {
 }
 
 #[test]
-fn fuzz_seeds_decode_successfully() {
+fn unmodified_fuzz_seed_messages_decode_successfully() {
     // Check that the fuzzing seeds are valid, because mutating invalid ones would exercise little of the decoders.
     PreloginRequest::decode(&prelogin_body()).unwrap();
     Login7Message::decode(&login_body(USER, PASSWORD)).unwrap();

@@ -54,7 +54,8 @@ fn kind_of_json(value: &Json) -> Option<&'static str> {
     }
 }
 
-/// Lists the simulator's columns that a real server lacks or returns with a different type.
+/// Compares a row from the simulator with one recorded on a real server. Returns a message for each column that the
+/// real server lacks, or returns with a different type.
 fn column_mismatches(columns: &[String], row: &[SqlValue], real: &serde_json::Map<String, Json>) -> Vec<String> {
     let wrong = |(column, value): (&String, &SqlValue)| {
         let Some(found) = real.get(column) else {

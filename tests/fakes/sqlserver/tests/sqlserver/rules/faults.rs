@@ -18,7 +18,7 @@ fn fault(what: StatementFaultKind) -> StatementFault {
 }
 
 #[test]
-fn failover_can_take_effect_despite_injected_error() {
+fn failover_can_succeed_even_though_its_statement_returns_error() {
     let mut simulator = wsfc();
     simulator.world.faults.push(fault(StatementFaultKind::FailAfterEffect { number: 41131, text: None }));
     assert_eq!(simulator.execute("S2", FAILOVER).errors(), [41131]);
@@ -114,7 +114,7 @@ fn failover_over_broken_link_loses_no_acknowledged_commit() {
 }
 
 #[test]
-fn partitioned_replica_stops_reporting_synchronized_when_made_asynchronous() {
+fn unreachable_replica_is_no_longer_synchronized_after_switch_to_async_commit() {
     let mut simulator = wsfc();
     simulator.world.cut_link("S1", "S2");
     for option in ["FAILOVER_MODE = MANUAL", "AVAILABILITY_MODE = ASYNCHRONOUS_COMMIT"] {
@@ -128,7 +128,7 @@ fn partitioned_replica_stops_reporting_synchronized_when_made_asynchronous() {
 }
 
 #[test]
-fn replica_hung_during_two_failovers_catches_up_with_current_primary() {
+fn replica_that_missed_two_failovers_catches_up_with_current_primary() {
     let mut simulator = wsfc();
     simulator.alive.insert("S2".into(), InstanceProcessState::Hung);
     let manual = "ALTER AVAILABILITY GROUP ag1 MODIFY REPLICA ON N'S3' WITH (AVAILABILITY_MODE = SYNCHRONOUS_COMMIT)";

@@ -2,7 +2,7 @@
 
 use super::{database_states, role, three_replicas, wait_until, wsfc};
 use baton_sqlserver::world::group::AvailabilityGroupClusterType;
-use baton_sqlserver::world::{SimulationState, UnconfirmedSqlServerBehavior};
+use baton_sqlserver::world::{SimulationState, SqlServerBehaviorAssumptions};
 
 #[test]
 fn system_views_on_secondary_show_only_its_own_replica_state() {
@@ -23,27 +23,27 @@ fn system_views_on_secondary_show_only_its_own_replica_state() {
 }
 
 #[test]
-fn cluster_type_codes_match_sql_server_management_objects_enum() {
+fn cluster_type_column_uses_same_codes_as_microsoft_smo_library() {
     for (cluster, expected) in [
         (AvailabilityGroupClusterType::Wsfc, 0),
         (AvailabilityGroupClusterType::None, 1),
         (AvailabilityGroupClusterType::External, 2),
     ] {
-        let mut simulator = three_replicas(cluster, UnconfirmedSqlServerBehavior::default());
+        let mut simulator = three_replicas(cluster, SqlServerBehaviorAssumptions::default());
         let rows =
             simulator.execute("S1", "SELECT cluster_type, cluster_type_desc FROM sys.availability_groups").lines();
         assert_eq!(rows, [format!("{expected} {}", cluster.sql_name())]);
     }
 }
 
-/// If an idle simulation changed anything but the clock, every simulator process would constantly rewrite and reload
+/// An idle simulation must change only its clock. Otherwise every simulator process would constantly rewrite and reload
 /// the whole state.
 #[test]
-fn idle_simulation_changes_only_clock() {
+fn idle_simulation_changes_nothing_except_its_clock() {
     for cluster in
         [AvailabilityGroupClusterType::Wsfc, AvailabilityGroupClusterType::External, AvailabilityGroupClusterType::None]
     {
-        let mut simulator = three_replicas(cluster, UnconfirmedSqlServerBehavior::default());
+        let mut simulator = three_replicas(cluster, SqlServerBehaviorAssumptions::default());
         simulator.advance(2000);
         let before = simulator.world.clone();
         simulator.advance(2000);
@@ -137,7 +137,7 @@ fn partitioned_sync_replica_blocks_commits_until_session_timeout() {
 
 #[test]
 fn forced_failover_without_cluster_manager_works_after_primary_goes_offline() {
-    let mut simulator = three_replicas(AvailabilityGroupClusterType::None, UnconfirmedSqlServerBehavior::default());
+    let mut simulator = three_replicas(AvailabilityGroupClusterType::None, SqlServerBehaviorAssumptions::default());
     assert_eq!(simulator.execute("S2", "ALTER AVAILABILITY GROUP ag1 FAILOVER").errors(), [47122]);
     assert_eq!(simulator.execute("S1", "ALTER AVAILABILITY GROUP ag1 SET (ROLE = SECONDARY)").errors(), [41104]);
     assert!(simulator.execute("S1", "ALTER AVAILABILITY GROUP ag1 OFFLINE").succeeded());
@@ -156,8 +156,8 @@ fn forced_failover_without_cluster_manager_works_after_primary_goes_offline() {
 }
 
 #[test]
-fn restarted_secondary_without_primary_opens_databases_only_after_forced_failover() {
-    let mut simulator = three_replicas(AvailabilityGroupClusterType::None, UnconfirmedSqlServerBehavior::default());
+fn secondary_restarted_while_primary_is_down_needs_forced_failover() {
+    let mut simulator = three_replicas(AvailabilityGroupClusterType::None, SqlServerBehaviorAssumptions::default());
     simulator.kill("S1");
     simulator.kill("S2");
     simulator.start("S2");
@@ -172,20 +172,20 @@ fn restarted_secondary_without_primary_opens_databases_only_after_forced_failove
 }
 
 #[test]
-fn forced_failover_without_demotion_can_leave_two_primaries() {
-    let mut simulator = three_replicas(AvailabilityGroupClusterType::None, UnconfirmedSqlServerBehavior::default());
+fn forced_failover_causes_split_brain_unless_old_primary_is_demoted() {
+    let mut simulator = three_replicas(AvailabilityGroupClusterType::None, SqlServerBehaviorAssumptions::default());
     assert!(simulator.execute("S2", "ALTER AVAILABILITY GROUP ag1 FORCE_FAILOVER_ALLOW_DATA_LOSS").succeeded());
     wait_until(&mut simulator, "S2 is primary", |simulator| role(simulator, "S2") == "PRIMARY ONLINE");
     assert_eq!(role(&mut simulator, "S1"), "PRIMARY ONLINE");
-    let mut simulator = three_replicas(AvailabilityGroupClusterType::None, UnconfirmedSqlServerBehavior::opposite());
+    let mut simulator = three_replicas(AvailabilityGroupClusterType::None, SqlServerBehaviorAssumptions::opposite());
     assert!(simulator.execute("S2", "ALTER AVAILABILITY GROUP ag1 FORCE_FAILOVER_ALLOW_DATA_LOSS").succeeded());
     wait_until(&mut simulator, "S2 is primary", |simulator| role(simulator, "S2") == "PRIMARY ONLINE");
     assert_eq!(role(&mut simulator, "S1"), "SECONDARY ONLINE");
 }
 
 #[test]
-fn failover_of_externally_managed_group_requires_session_flag() {
-    for doubts in [UnconfirmedSqlServerBehavior::default(), UnconfirmedSqlServerBehavior::opposite()] {
+fn manual_failover_under_pacemaker_requires_external_cluster_session_setting() {
+    for doubts in [SqlServerBehaviorAssumptions::default(), SqlServerBehaviorAssumptions::opposite()] {
         let mut simulator = three_replicas(AvailabilityGroupClusterType::External, doubts);
         assert_eq!(simulator.execute("S2", "ALTER AVAILABILITY GROUP ag1 FAILOVER").errors(), [47104]);
         assert!(simulator.execute("S2", FAILOVER_BYPASSING_PACEMAKER).succeeded());
@@ -198,7 +198,7 @@ const FAILOVER_BYPASSING_PACEMAKER: &str =
 
 #[test]
 fn pacemaker_reverts_failover_made_outside_its_control() {
-    let mut simulator = three_replicas(AvailabilityGroupClusterType::External, UnconfirmedSqlServerBehavior::default());
+    let mut simulator = three_replicas(AvailabilityGroupClusterType::External, SqlServerBehaviorAssumptions::default());
     simulator.world.manage("ag1");
     assert!(simulator.execute("S2", FAILOVER_BYPASSING_PACEMAKER).succeeded());
     wait_until(&mut simulator, "S2 is promoted and then demoted", |simulator| {
@@ -215,7 +215,7 @@ fn pacemaker_reverts_failover_made_outside_its_control() {
 #[test]
 fn quorum_loss_demotes_primary_and_blocks_forced_failover() {
     for (doubts, number, read) in
-        [(UnconfirmedSqlServerBehavior::default(), 41131, 983), (UnconfirmedSqlServerBehavior::opposite(), 35220, 988)]
+        [(SqlServerBehaviorAssumptions::default(), 41131, 983), (SqlServerBehaviorAssumptions::opposite(), 35220, 988)]
     {
         let mut simulator = three_replicas(AvailabilityGroupClusterType::Wsfc, doubts);
         simulator.world.cluster.as_mut().expect("a cluster").lost = true;

@@ -223,7 +223,7 @@ fn cancelled_response_omits_results_and_acknowledges_cancellation() {
 }
 
 #[test]
-fn encoder_writes_nothing_for_row_that_mismatches_columns() {
+fn encoder_writes_nothing_when_row_does_not_match_columns() {
     let mut database = String::new();
     let mut response = ResponseEncoder::new("s", TdsVersion::V72, false, &mut database);
     let mut out = BytesMut::new();

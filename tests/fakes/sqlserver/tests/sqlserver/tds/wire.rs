@@ -46,7 +46,8 @@ fn in_packet(kind: TdsPacketType, body: &[u8]) -> Vec<u8> {
     outbox.end().to_vec()
 }
 
-/// Performs the client handshake and sends a batch right after its last record, in chunks of `piece` bytes.
+/// Performs the client side of the TLS handshake, and sends a SQL batch immediately after the last handshake record.
+/// The data is written in chunks of `piece` bytes.
 async fn handshake_and_send_batch(mut socket: DuplexStream, mut client: ClientConnection, piece: usize) -> Vec<u8> {
     let mut received = BytesMut::new();
     while client.is_handshaking() {

@@ -29,7 +29,7 @@ pub fn now_ms() -> i64 {
 pub struct GenesysStateSnapshot {
     primaries: Vec<String>,
     modes: BTreeMap<String, String>,
-    /// The state of data movement for each replica that is not the primary.
+    /// For each secondary replica, the state of its availability group data movement (replication).
     movement: BTreeMap<String, String>,
     running: BTreeMap<String, Vec<String>>,
 }
@@ -114,10 +114,10 @@ pub async fn wait_for_snapshot(
 
 /// A snapshot of the end-of-log LSN and last commit time of each database.
 #[derive(Debug, Clone)]
-pub struct LogPositionsByDatabase(pub BTreeMap<String, ReplicaLogPositions>);
+pub struct EndOfLogLsnsByDatabase(pub BTreeMap<String, EndOfLogOnOldAndNewPrimary>);
 
 #[derive(Debug, Clone)]
-pub struct ReplicaLogPositions {
+pub struct EndOfLogOnOldAndNewPrimary {
     /// The end-of-log LSN on the old primary (Node 1), in both of the notations that SQL Server's system views use.
     pub old: (i128, i128),
     pub target: (i128, i128),
@@ -126,7 +126,7 @@ pub struct ReplicaLogPositions {
     pub target_commit_ms: i64,
 }
 
-impl LogPositionsByDatabase {
+impl EndOfLogLsnsByDatabase {
     pub fn of(world: &SimulatedGenesys) -> Result<Self> {
         let state = world.instances.control().world()?;
         let mut ends = BTreeMap::new();
@@ -137,7 +137,7 @@ impl LogPositionsByDatabase {
                 ((copy.end.block(), copy.end.record()), commit)
             };
             let ((old, old_commit_ms), (target, target_commit_ms)) = (side(GenesysSite::One), side(GenesysSite::Two));
-            ends.insert(name.to_owned(), ReplicaLogPositions { old, target, old_commit_ms, target_commit_ms });
+            ends.insert(name.to_owned(), EndOfLogOnOldAndNewPrimary { old, target, old_commit_ms, target_commit_ms });
         }
         Ok(Self(ends))
     }
@@ -161,7 +161,8 @@ pub fn check_switchback_order(lab: &GenesysInstallation, reporter: &mut Scenario
     let mut ok = backups.len() == DATABASES.len();
     let mut text = Vec::new();
     for (stage, times) in &stages {
-        // The resume stage may be absent, because data movement may already have been resumed, for example by a reseed.
+        // The statements that resume data movement may be missing, because it may be running already, for example after
+        // a reseed.
         let missing = times.is_empty() && *stage != "resume";
         ok &= !missing && times.iter().all(|at| *at >= last);
         last = times.iter().copied().max().unwrap_or(last);

@@ -1,16 +1,16 @@
-//! Checks a failover's data-loss estimate: it must be accepted, and its figures must match the simulator's state.
+//! Checks the data-loss estimate of a failover. Baton must refuse to fail over until an operator accepts the estimated
+//! loss, and the figures must match the SQL Server simulator's state.
 
 use anyhow::{Context as _, Result};
 use serde_json::Value;
 
-use super::actual_state::LogPositionsByDatabase;
+use super::actual_state::EndOfLogLsnsByDatabase;
 use crate::{
     genesys::{GenesysInstallation, installation::NAME},
     story::ScenarioReporter,
 };
 
-/// Checks that Baton refuses the failover if the data loss is not accepted, or if `--accept-data-loss` has the wrong
-/// name.
+/// Checks that Baton refuses the failover if `--accept-data-loss` is missing or names the wrong group.
 pub fn check_refusals(lab: &GenesysInstallation, reporter: &mut ScenarioReporter) -> Result<()> {
     let before = lab.cluster.json(&["runs", NAME])?;
     for (label, flag, code) in [
@@ -39,12 +39,13 @@ fn lsn(figure: &Value) -> Option<i128> {
     known(figure)?.as_str()?.parse().ok()
 }
 
-/// Compares the figures of Baton's data-loss estimate with the simulator's state. The failover target's LSN must be
-/// exact, and the old primary's must be the last one reported. The estimated loss must be at least the actual loss.
+/// Compares Baton's data-loss estimate with the SQL Server simulator's state. The estimate must show the exact LSN of
+/// the failover target, and the last LSN that the old primary reported. The estimated loss must be at least the actual
+/// loss.
 pub fn check_figures(
     lab: &GenesysInstallation,
     reporter: &mut ScenarioReporter,
-    actual: &LogPositionsByDatabase,
+    actual: &EndOfLogLsnsByDatabase,
 ) -> Result<()> {
     let view = lab.cluster.json(&["plan", NAME, "failover"])?;
     let estimate =

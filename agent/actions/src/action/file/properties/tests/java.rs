@@ -52,8 +52,8 @@ fn expected_properties(mut read: LoadedJavaProperties, edit_name: &str) -> Loade
     read
 }
 
-/// Normalizes loaded properties so that lists are compared by their items, ignoring white space. Drops a key that
-/// starts with a byte order mark, and the empty key that Java reads from a trailing backslash.
+/// Prepares loaded properties for comparison by trimming the white space around list items. Also drops two kinds of
+/// keys: a key that starts with a byte order mark, and the empty key that Java reads from a trailing backslash.
 fn normalize(read: &LoadedJavaProperties) -> LoadedJavaProperties {
     let is_compared = |key: &str| !key.is_empty() && !key.starts_with("ï»¿");
     let items = |value: &str| value.split(',').map(str::trim).collect::<Vec<_>>().join(",");

@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn backup_copy_matches_source_and_fails_when_cancelled() {
+    async fn backup_copy_matches_source_unless_cancelled() {
         let directory = tempfile::tempdir().expect("a directory");
         let (from, to) = (directory.path().join("a"), directory.path().join("b"));
         fs::write(&from, vec![7; 3 << 20]).expect("written");
