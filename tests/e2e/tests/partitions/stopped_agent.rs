@@ -68,7 +68,7 @@ fn task_resent_to_paused_agent_runs_only_once() {
         automatic: "for: 10m, grace: 1s, cooldown: 1s".to_owned(),
         ..GroupFailoverTimings::default()
     };
-    let world = build_namespace_lab(&NamespaceLabOptions { pace: slow, ..NamespaceLabOptions::default() });
+    let mut world = build_namespace_lab(&NamespaceLabOptions { pace: slow, ..NamespaceLabOptions::default() });
     let epoch = world.until_active("h1").or_panic();
     assert!(world.cluster.signal_agent("h1", Signal::STOP));
     let run = world.cluster.baton(&["run", "svc", "note", "--yes", "--detach", "--reason", "a test"]).expect("baton");
@@ -76,17 +76,19 @@ fn task_resent_to_paused_agent_runs_only_once() {
     // This wait lasts longer than the lease. The component keeps running, because the paused agent cannot stop it.
     world.until_reached_by("h1", &[]).or_panic();
     world.until_served("h1", epoch, Duration::from_secs(5)).or_panic();
+    // The lease expired during the pause, so the resumed agent must stop the service. Keep the host isolated until it
+    // has, because a renewal that arrived first would rightly let the service keep running.
+    world.network.isolate("h1").or_panic();
     assert!(world.cluster.signal_agent("h1", Signal::CONT));
-    world.until_settled().or_panic();
-    until("the note", || {
-        ensure!(world.notes("h1") > 0, "none");
+    until("the component is stopped", || {
+        ensure!(world.active().is_empty(), "{:?}", world.active());
         Ok(())
     })
     .or_panic();
-    // The lease expired during the pause, so the resumed agent must stop the service. No other host has taken over, but
-    // the agent cannot know that.
-    until("the component is stopped", || {
-        ensure!(world.active().is_empty(), "{:?}", world.active());
+    world.network.heal().or_panic();
+    world.until_settled().or_panic();
+    until("the note", || {
+        ensure!(world.notes("h1") > 0, "none");
         Ok(())
     })
     .or_panic();
