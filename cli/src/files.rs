@@ -96,8 +96,8 @@ pub fn load_files(paths: &[PathBuf]) -> Result<LoadedConfigFiles, CliError> {
     others.retain(|(path, _)| !has_unexpanded_group && !sources.contains(&canonical_path(path)));
     let (runbooks, missing) = load_runbooks(&plain_groups);
     diagnostics.extend(missing);
-    // Send each referenced runbook once, under the path that the group file uses, so that the coordinators can resolve
-    // it. Many groups often share one runbook.
+    // Include each runbook only once, even if many groups share it. Keep the path that the group file uses, because the
+    // coordinators look the runbook up by that path.
     let mut known: BTreeSet<PathBuf> = files.iter().map(|(path, _)| canonical_path(path)).collect();
     for (path, text) in runbooks.into_iter().chain(others).filter(|(path, _)| known.insert(canonical_path(path))) {
         let is_runbook = matches!(detect_file_kind(&path, &text), Ok(ConfigFileKind::Runbook));
