@@ -88,7 +88,7 @@ pub async fn perform(options: &SelfTestOptions) -> anyhow::Result<SelfTestOutcom
 }
 
 fn read_group(path: &Path, product: &str) -> anyhow::Result<Group> {
-    let remedy = "Copy the product's group file, edit it for your site, and pass it with --group";
+    let remedy = "Pass your group file with --group. If it has \"use\", expand it first with \"baton expand\"";
     let bytes =
         std::fs::read(path).with_context(|| format!("BTN-0482 cannot read group file {}. {remedy}", path.display()))?;
     let text = baton_encoding::decode(bytes).map_err(|foreign| {

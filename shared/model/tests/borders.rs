@@ -7,10 +7,11 @@ use std::{
 };
 
 /// The only modules that may use OS-specific APIs. Where Linux and Windows differ, each has its own file.
-const PLATFORM_MODULES: [&str; 7] = [
+const PLATFORM_MODULES: [&str; 8] = [
     "shared/platform/src/atomic_file",
     "shared/platform/src/private_files",
     "shared/platform/src/shutdown",
+    "shared/platform/src/system_roots",
     "shared/platform/src/os",
     "agent/actions/src/host",
     "agent/src/os_service",

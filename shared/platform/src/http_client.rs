@@ -42,12 +42,19 @@ impl HttpResponse {
     }
 }
 
+/// The spelling of header names in a request. HTTP ignores it, but hand-written servers may not.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum HeaderCase {
+    Lower,
+    Title,
+}
+
 /// Sends a request over an open connection. The caller sets the timeout.
-pub async fn send(stream: BoxedByteStream, request: Request<Vec<u8>>) -> io::Result<HttpResponse> {
+pub async fn send(stream: BoxedByteStream, request: Request<Vec<u8>>, case: HeaderCase) -> io::Result<HttpResponse> {
     let stream = ReadAfterWriteStream { stream, has_written: false, reader: None };
     let (mut sender, connection) = http1::Builder::new()
         // Tolerate servers that follow HTTP loosely, such as health check scripts. Browsers do the same.
-        .title_case_headers(true)
+        .title_case_headers(case == HeaderCase::Title)
         .allow_spaces_after_header_name_in_responses(true)
         .allow_obsolete_multiline_headers_in_responses(true)
         .ignore_invalid_headers_in_responses(true)
@@ -62,7 +69,7 @@ pub async fn send(stream: BoxedByteStream, request: Request<Vec<u8>>) -> io::Res
 /// Opens a CONNECT tunnel through the proxy at the other end of `stream`.
 pub async fn tunnel(stream: BoxedByteStream, to: &HostPort) -> io::Result<BoxedByteStream> {
     let request = Request::connect(to.to_string()).header(header::HOST, to.to_string());
-    let mut reply = send(stream, request.body(Vec::new()).map_err(io::Error::other)?).await?;
+    let mut reply = send(stream, request.body(Vec::new()).map_err(io::Error::other)?, HeaderCase::Lower).await?;
     if !reply.status().is_success() {
         return Err(io::Error::other(format!("the proxy responded with {}", reply.status())));
     }
@@ -124,7 +131,9 @@ mod tests {
         let (client, mut server) = tokio::io::duplex(4096);
         server.write_all(response.as_bytes()).await.unwrap();
         server.shutdown().await.unwrap();
-        let response = send(Box::new(client), Request::new(Vec::new())).await.map_err(|error| error.to_string())?;
+        let response = send(Box::new(client), Request::new(Vec::new()), HeaderCase::Title)
+            .await
+            .map_err(|error| error.to_string())?;
         Ok((response.status().as_u16(), String::from_utf8(response.read_body(5).await).unwrap()))
     }
 

@@ -11,8 +11,6 @@ pub mod listen;
 
 pub mod ca;
 pub mod identity;
-#[cfg_attr(unix, path = "system_roots/unix.rs")]
-#[cfg_attr(windows, path = "system_roots/windows.rs")]
 pub mod system_roots;
 pub mod tls;
 pub mod enrolment;

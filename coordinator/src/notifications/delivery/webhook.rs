@@ -11,7 +11,12 @@ use std::{
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use baton_model::outcome::Fault;
 use baton_platform::{
-    address::HostPort, dial::Dialer, error_chain::sources, http_client, secrets::Secret, system_roots,
+    address::HostPort,
+    dial::Dialer,
+    error_chain::sources,
+    http_client::{self, HeaderCase},
+    secrets::Secret,
+    system_roots,
 };
 use http::{Method, Request, StatusCode, Uri, header, uri::Scheme};
 use rustls::{
@@ -168,7 +173,7 @@ impl WebhookClient {
             request = request.header(name, value);
         }
         let request = request.header(header::USER_AGENT, "baton").body(body.into_bytes()).map_err(root_cause)?;
-        let response = http_client::send(io, request).await.map_err(root_cause)?;
+        let response = http_client::send(io, request, HeaderCase::Lower).await.map_err(root_cause)?;
         let status = response.status();
         let body = if status.is_success() { Vec::new() } else { response.read_body(MAX_RESPONSE_BYTES + 1).await };
         // A truncated body is not quoted, because it could end in part of a secret, which redaction would miss.

@@ -7,7 +7,7 @@ use baton_model::action::wait::HttpProbe;
 use baton_model::outcome::Fault;
 use baton_platform::{
     dial::{self, BoxedByteStream},
-    http_client,
+    http_client::{self, HeaderCase},
 };
 use http::{Request, header};
 
@@ -95,7 +95,8 @@ pub async fn get(probe: &HttpProbe, target: &ParsedHttpUrl, addresses: Vec<Socke
         .header(header::USER_AGENT, "baton-agent")
         .header(header::ACCEPT, "*/*")
         .header(header::CONNECTION, "close");
-    let response = http_client::send(stream, request.body(Vec::new()).map_err(io::Error::other)?).await?;
+    let response =
+        http_client::send(stream, request.body(Vec::new()).map_err(io::Error::other)?, HeaderCase::Title).await?;
     Ok(HttpResponse { status: response.status().as_u16(), body: response.read_body(BODY_BYTES_MAX).await })
 }
 
