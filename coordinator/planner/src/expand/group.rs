@@ -153,7 +153,8 @@ fn expand_connections(connections: &YamlNode, site: &YamlNode) -> ExpandResult<Y
         for host in hosts.iter().filter_map(|name| site.get("hosts")?.entry(name)) {
             let mut fields = host.node.clone();
             tree::set(&mut fields, "name", tree::string(host.at, &host.key));
-            let own = NamedValues::only("host", fields).substitute(&tree::without(&connection.node, &["on"]))?;
+            let own =
+                NamedValues::replacing([("host", fields)]).substitute(&tree::without(&connection.node, &["on"]))?;
             tree::set(&mut expanded, &host.key, own);
         }
     }

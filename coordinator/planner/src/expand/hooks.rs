@@ -1,6 +1,6 @@
 //! Hooks: steps that a site or an add-on writes once, and that are inserted into every runbook that moves the role.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use baton_model::{
     action::loses_data,
@@ -118,7 +118,7 @@ impl HookSteps {
         }
         let inferred = if transfer.is_some() { "planned" } else { "maintenance" };
         let kind = runbook.get("kind").and_then(YamlNode::text).unwrap_or(inferred);
-        let mut budget = SizeBudget::default();
+        let (mut budget, mut available) = (SizeBudget::default(), BTreeSet::new());
         for list in [prechecks, steps] {
             for step in std::mem::take(list) {
                 let Some(point) = step.get("hook").map(parse_point).transpose()? else {
@@ -132,6 +132,8 @@ impl HookSteps {
                         (Some(_), "forced") => tolerate_failed_hosts(own, point),
                         (Some(_), _) => Ok(own.clone()),
                     })?;
+                    let adapted = map_step(&adapted, &|own| self.null_missing_results(own, &available))?;
+                    available.extend(results(&adapted).map(str::to_owned));
                     budget.charge(&adapted, step.at)?;
                     list.push(adapted);
                 }
@@ -139,6 +141,19 @@ impl HookSteps {
         }
         Ok(())
     }
+
+    /// A runbook may run only some of the hook steps. The results of the others are null, like those of skipped steps.
+    fn null_missing_results(&self, step: &YamlNode, available: &BTreeSet<String>) -> ExpandResult<YamlNode> {
+        let all = self.0.values().flatten().flat_map(|hook| results(&hook.step));
+        let missing = all.filter(|name| !available.contains(*name) && results(step).all(|own| own != *name));
+        let null = tree::string(step.at, "${null}");
+        substitute_step(step, &NamedValues::replacing(missing.map(|name| (name, null.clone()))))
+    }
+}
+
+/// Returns the names that a step, or the steps under its `together`, register.
+fn results(step: &YamlNode) -> impl Iterator<Item = &str> {
+    single_steps(step).iter().filter_map(|step| step.get("register")?.text())
 }
 
 fn parse_only(only: &YamlNode) -> ExpandResult<String> {
@@ -202,7 +217,7 @@ fn retarget_to_primary(step: &YamlNode) -> ExpandResult<YamlNode> {
         Some(role) => tree::string(selector.at, format!("old.{role}")),
         None => selector.clone(),
     };
-    let step = substitute_step(step, &NamedValues::only("new", tree::string(step.at, "${old}")))?;
+    let step = substitute_step(step, &NamedValues::replacing([("new", tree::string(step.at, "${old}"))]))?;
     tree::map_values(&step, |entry| {
         Ok(match (entry.key.as_str(), &entry.node.content) {
             ("on", YamlContent::List(selectors)) => tree::list(entry.node.at, selectors.iter().map(retarget).collect()),

@@ -29,9 +29,9 @@ const LOOP_MACROS: [&str; 5] = ["map", "filter", "all", "exists", "exists_one"];
 pub struct NamedValues(BTreeMap<String, YamlNode>);
 
 impl NamedValues {
-    /// Replaces one name, which may be built in.
-    pub fn only(name: &str, value: YamlNode) -> Self {
-        Self(BTreeMap::from([(name.to_owned(), value)]))
+    /// Creates replacements for names that may be built in.
+    pub fn replacing<'a>(values: impl IntoIterator<Item = (&'a str, YamlNode)>) -> Self {
+        Self(values.into_iter().map(|(name, value)| (name.to_owned(), value)).collect())
     }
 
     pub fn contains(&self, name: &str) -> bool {

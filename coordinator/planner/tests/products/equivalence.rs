@@ -65,6 +65,11 @@ fn teradata_data_mover_product_plans_equal_plain_runbooks() {
     assert_equivalent("teradata-data-mover", "");
 }
 
+#[test]
+fn mariadb_product_plans_equal_plain_runbooks() {
+    assert_equivalent("mariadb", "");
+}
+
 fn read(path: &str) -> String {
     std::fs::read_to_string(repository_path(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
 }
@@ -93,7 +98,8 @@ impl Definition {
 fn assert_equivalent(product: &str, suffix: &str) {
     let example = read(&format!("deploy/products/{product}/1/example{suffix}.yaml"));
     assert!(example.lines().filter(|line| !line.trim_start().starts_with('#')).count() <= EXAMPLE_LINES_MAX);
-    let plain_group = read(&format!("deploy/runbooks/{product}/group{suffix}.yaml"));
+    let plain_directory = format!("deploy/{}/{product}", if product == "mariadb" { "samples" } else { "runbooks" });
+    let plain_group = read(&format!("{plain_directory}/group{suffix}.yaml"));
     let cases = to_json(&read(&format!("coordinator/planner/tests/products/cases/{product}{suffix}.yaml")));
     let mut planned = BTreeSet::new();
     for (number, variant) in after_empty(&cases["variants"]).enumerate() {
@@ -106,9 +112,8 @@ fn assert_equivalent(product: &str, suffix: &str) {
         let short = Definition::parse(&expansion.files[0].1, |file| {
             expansion.files.iter().find(|(path, _)| path == file).expect("an expanded runbook").1.clone()
         });
-        let plain = Definition::parse(&patched(&plain_group, "plain"), |file| {
-            read(&format!("deploy/runbooks/{product}/{file}"))
-        });
+        let plain =
+            Definition::parse(&patched(&plain_group, "plain"), |file| read(&format!("{plain_directory}/{file}")));
         assert_same(&format!("variant {number}"), &describe_group(&plain), &describe_group(&short));
         for (name, runbook) in &plain.runbooks {
             for (state, request) in scenarios(&plain.group, name, runbook, &cases) {

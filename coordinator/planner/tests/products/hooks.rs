@@ -39,6 +39,15 @@ fn hook_results_do_not_overwrite_results_of_the_runbook() {
     assert_eq!(steps[7]["when"], "site_hook_stopped != null");
 }
 
+/// The `start` runbook runs `after_promote` but not `before_stop`.
+#[test]
+fn result_of_hook_step_that_a_runbook_omits_is_null() {
+    let group = format!("{SITE}use: postgresql@1\nvars: {{ version: 15 }}\n{}", HOOKS.replace("only: planned, ", ""));
+    let start = expanded_file(&expand(&[("orders.yaml", &group)]).expect("valid"), "start");
+    let step = start["steps"].as_array().expect("steps").iter().find(|step| step["name"] == "H planned");
+    assert_eq!(step.expect("the hook step")["when"], "null != null");
+}
+
 #[test]
 fn forced_runbook_tolerates_failed_hosts_but_not_failed_fencing() {
     let runbook = postgresql_runbook("postgresql@1", "force");
