@@ -1,0 +1,40 @@
+# The primary is lost, and with it the writes that the replica has not received. The rejoin runbook saves them.
+runbook: failover
+kind: forced
+prechecks:
+  # A rejoin configures replication only after the whole dump has been restored.
+  - name: Check that the replica is up and has replication configured
+    on: new.db
+    exec.check: { argv: "${show_replica_status}", expect: "output.contains('Slave_SQL_Running:')" }
+    refuse: Start MariaDB on ${new.name}. If it is up, its data may be incomplete, so restore the primary or a backup instead
+    guard: replica
+  - name: Check that no lock blocks the replica
+    when: accepted_data_loss
+    on: new.db
+    exec.check:
+      argv: [--connect-timeout=3, -Ne, "SELECT state FROM information_schema.processlist WHERE user = 'system user' AND state LIKE 'Waiting for % lock'"]
+      expect: output == ''
+    refuse: Find the session that holds the lock with SHOW PROCESSLIST on ${new.name}, and end it with KILL
+steps:
+  - name: Make the old primary read-only, unless it is down
+    on: old.db
+    unreachable: skip
+    timeout: 10s
+    exec.run:
+      argv: "${make_read_only.argv}"
+      expect: exit_code == 0 || ${is_server_down}
+  # In this order, because MariaDB deletes the relay log when a thread starts while both are stopped.
+  - name: Stop receiving from the old primary
+    on: new.db
+    exec.run: { argv: [-e, START SLAVE SQL_THREAD; STOP SLAVE IO_THREAD] }
+    undo: { exec.run: { argv: [-e, START SLAVE] } }
+  # The applied GTID must equal the received one: "has read all relay log" appears while parallel workers still have transactions queued.
+  # If data loss is accepted, the wait also ends when the replica has failed or is delayed.
+  - name: Apply the relay log
+    on: new.db
+    wait.until:
+      argv: [-e, 'SELECT @@gtid_slave_pos AS Gtid_IO_Pos\G SHOW SLAVE STATUS\G']
+      expect: >-
+        size(lines.filter(line, line.endsWith(lines[1]))) == 2
+        || ${accepted_data_loss} && (!output.contains('Slave_SQL_Running: Yes') || output.matches('SQL_Remaining_Delay: [0-9]'))
+  - include: promote

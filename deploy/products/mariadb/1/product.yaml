@@ -1,0 +1,87 @@
+# deploy/samples/mariadb/README.md says how the servers are set up. The agents log in as "baton", with the secret "mariadb".
+product: mariadb
+version: 1
+description: MariaDB 10.10 or later with one primary, one replica and GTID replication
+settings:
+  dump: { required: true, description: "the file for the primary's dump in a rejoin; the member's own data is saved next to it, so leave room for two dumps" }
+let:
+  password_environment: { MYSQL_PWD: "${secret('mariadb')}" }
+  client: { argv: [/usr/bin/mariadb, -h, "${host.address}", -u, baton], environment: "${password_environment}" }
+  make_read_only: { argv: [-e, SET GLOBAL read_only = 1] }
+  make_writable: { argv: [-e, SET GLOBAL read_only = 0] }
+  show_replica_status: [--connect-timeout=3, -e, 'SHOW SLAVE STATUS\G']
+  system_schemas: "('information_schema', 'mysql', 'performance_schema', 'sys')"
+  # The next two are plain text, because "expect", "stopped" and the rules of a sample resolve a name only inside ${…}.
+  # No server listens at this host's own address (111 or 115). For another host's address, the client also reports 115 if there is no route.
+  is_server_down: stderr.matches('connect to .*[(]11[15][)]')
+  has_replication_filter: >-
+    output.matches('Replicate_[A-Za-z_]+: [^\n]')
+defaults:
+  exec.*: "${client}"
+  exec.run: { repeatable: true }
+  wait.until: "${client}"
+components:
+  # Both servers run. Only the primary accepts writes.
+  writes:
+    on: db
+    exclusive: true
+    probe:
+      command:
+        argv: [/usr/bin/mariadb, -h, "${host.address}", -u, baton, -Ne, SELECT @@read_only]
+        environment: "${password_environment}"
+        # Read-only, or down. Any other error, such as a refused password, proves nothing.
+        stopped: output in ['1', 'ON'] || ${is_server_down}
+    stop: { exec.run: "${make_read_only}" }
+samples:
+  replication:
+    on: db
+    every: 5s
+    action:
+      exec.check:
+        argv: [--connect-timeout=3, --vertical]
+        # Errant: the last transaction was written on this server, and not received from a primary.
+        stdin: |
+          SET @applied = @@gtid_slave_pos;
+          SELECT IF(@@global.read_only, 'No', 'Yes') AS Writable,
+            CONCAT('0', SUBSTRING_INDEX(@@gtid_current_pos, '-', -1)) AS Position,
+            IF(@@gtid_current_pos LIKE CONCAT('%-', @@server_id, '-%') AND @@gtid_current_pos != @applied, 'Yes', 'No') AS Errant;
+          SHOW SLAVE STATUS;
+          SELECT CONCAT(table_schema, ' with ', COUNT(*), ' table(s)') AS `Database` FROM information_schema.tables
+            WHERE table_schema NOT IN ${system_schemas} AND table_type != 'TEMPORARY'
+            GROUP BY table_schema;
+    primary: fields.Writable == 'Yes'
+    # While only the primary is down, Slave_IO_Running is Connecting.
+    healthy: >-
+      has(fields.Slave_SQL_Running) && fields.Slave_SQL_Running == 'Yes' && fields.Errant == 'No'
+      && fields.Slave_IO_Running != 'No' && !${has_replication_filter}
+    connected: has(fields.Slave_IO_Running) && fields.Slave_IO_Running == 'Yes'
+    reason: >-
+      !has(fields.Slave_SQL_Running) ? 'replication is not configured; run the rejoin runbook, or the start runbook for a restarted primary'
+      : fields.Errant == 'Yes' ? 'it has an errant transaction that the primary lacks; run the rejoin runbook'
+      : fields.Last_SQL_Errno != '0' ? 'the SQL thread has failed: ' + fields.Last_SQL_Error
+      : fields.Slave_SQL_Running != 'Yes' ? 'the SQL thread is stopped; run START SLAVE'
+      : ${has_replication_filter} ? 'it has a replication filter; remove it and run the rejoin runbook'
+      : fields.Last_IO_Errno != '0' ? 'the I/O thread is not connected: ' + fields.Last_IO_Error
+      : 'the I/O thread is not running; run START SLAVE'
+    lag: "has(fields.Seconds_Behind_Master) && fields.Seconds_Behind_Master != 'NULL' ? int(fields.Seconds_Behind_Master) : null"
+    position: int(fields.Position)
+    objects: lines.filter(line, line.startsWith('Database:'))
+    max_lag: 10s
+runbooks: { switchover: switchover.yaml, failover: failover.yaml, rejoin: rejoin.yaml, start: start.yaml }
+blocks:
+  promote:
+    steps:
+      - role.transfer: {}
+      - { name: Promote the replica, on: new.db, exec.run: { argv: [-e, STOP SLAVE; RESET SLAVE ALL; SET GLOBAL read_only = 0] } }
+      - hook: after_promote
+  replicate_from:
+    params: [title, primary]
+    optional: { extra_options: "" }
+    steps:
+      - name: "${title}"
+        exec.run:
+          stdin: |
+            STOP SLAVE;
+            CHANGE MASTER TO MASTER_HOST='${primary.db.address}', MASTER_USER='baton', MASTER_PASSWORD='${secret('mariadb')}',
+              MASTER_CONNECT_RETRY=2, MASTER_USE_GTID=slave_pos${extra_options};
+            START SLAVE;

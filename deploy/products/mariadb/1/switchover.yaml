@@ -1,0 +1,24 @@
+# Both servers run. No write is lost. If a step fails before the role transfer, the old primary accepts writes again.
+runbook: switchover
+on_failure: rollback
+prechecks:
+  - name: Check that the replica is replicating
+    on: new.db
+    exec.check:
+      argv: "${show_replica_status}"
+      expect: "output.contains('Slave_IO_Running: Yes') && output.contains('Slave_SQL_Running: Yes')"
+    refuse: Check SHOW SLAVE STATUS on ${new.name}, or run "baton run ${group.name} rejoin -i member=${new.name}"
+steps:
+  # This waits for running writes and table locks, and blocks new writes meanwhile.
+  - name: Make the old primary read-only
+    on: old.db
+    exec.run: { argv: [-e, SET lock_wait_timeout = 5; SET GLOBAL read_only = 1] }
+    undo: { exec.run: "${make_writable}" }
+  - { name: Read the old primary's last GTID, on: old.db, exec.check: { argv: [-Ne, SELECT @@gtid_binlog_pos] }, register: last }
+  - name: Wait until the replica has applied that GTID
+    on: new.db
+    exec.check: { argv: [-Ne, "SELECT MASTER_GTID_WAIT('${last.output}', 30)"], expect: output == '0' }
+  - include: promote
+  - include: replicate_from
+    on: old.db
+    with: { title: Make the old primary a replica, primary: "${new}", extra_options: ", MASTER_DEMOTE_TO_SLAVE=1" }
