@@ -49,6 +49,11 @@ pub const BUILT_IN: &[BuiltInProduct] = &[
             "switchover.yaml"
         ]
     ),
+    product!(
+        "mariadb",
+        "1",
+        ["example.yaml", "failover.yaml", "product.yaml", "rejoin.yaml", "start.yaml", "switchover.yaml"]
+    ),
     product!("persistent-chat", "1", ["example.yaml", "failback.yaml", "failover.yaml", "product.yaml"]),
     product!("pgbouncer", "1", ["example.yaml", "product.yaml"]),
     product!(
