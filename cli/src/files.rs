@@ -38,16 +38,27 @@ impl LoadedConfigFiles {
         self.expansions.iter().flat_map(|expansion| &expansion.files).any(|(expanded, _)| expanded == path)
     }
 
-    /// Whether the file at this path is the expansion of a group file with `use`.
-    pub fn uses_products(&self, path: &str) -> bool {
-        self.expansions.iter().any(|expansion| expansion.uses_products() && expansion.files[0].0 == path)
-    }
-
     /// Moves diagnostics about expanded files to the lines that the user wrote. An error in a hook or block is then
     /// reported once, however many runbooks contain it.
     pub fn locate(&self, diagnostics: Vec<ConfigDiagnostic>) -> Vec<ConfigDiagnostic> {
         let locate = |found| self.expansions.iter().find_map(|expansion| expansion.locate(&found)).unwrap_or(found);
         sort_and_limit(diagnostics.into_iter().map(locate).collect())
+    }
+
+    /// Like [`Self::locate`], for the coordinators' warnings, which arrive formatted as `FILE:LINE:COLUMN: TEXT`.
+    pub fn locate_formatted(&self, warnings: &[String]) -> Vec<String> {
+        let locate = |warning: &String| {
+            let (position, text) = warning.split_once(": BTN-")?;
+            let [column, line, file] = position.rsplitn(3, ':').collect::<Vec<_>>().try_into().ok()?;
+            let (line, column, message) = (line.parse().ok()?, column.parse().ok()?, format!("BTN-{text}"));
+            let found =
+                ConfigDiagnostic { file: file.to_owned(), line, column, code: "", message, remedy: String::new() };
+            let located = self.expansions.iter().find_map(|expansion| expansion.locate(&found))?;
+            Some(format!("{}:{}:{}: {}", located.file, located.line, located.column, located.message))
+        };
+        let mut seen = BTreeSet::new();
+        let located = warnings.iter().map(|warning| locate(warning).unwrap_or_else(|| warning.clone()));
+        located.filter(|warning| seen.insert(warning.clone())).collect()
     }
 }
 
@@ -80,6 +91,20 @@ pub fn load_files(paths: &[PathBuf]) -> Result<LoadedConfigFiles, CliError> {
             Ok(None) => {
                 files.push((path.clone(), text.clone()));
                 plain_groups.push((path, text));
+            }
+            Ok(Some(expansion))
+                if expansion.files.iter().any(|(path, _)| files.iter().any(|(other, _)| other == path)) =>
+            {
+                let (message, remedy) =
+                    ("another file defines the same group".to_owned(), "pass only one of them".to_owned());
+                diagnostics.push(ConfigDiagnostic {
+                    file: path,
+                    line: 1,
+                    column: 1,
+                    code: file_code::CONTRADICTION,
+                    message,
+                    remedy,
+                });
             }
             Ok(Some(expansion)) => {
                 files.extend(expansion.files.iter().cloned());
@@ -198,6 +223,28 @@ fn unreadable_runbook(group: &str, text: &str, name: &str, path: &Path, error: &
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn coordinator_warning_about_expanded_runbook_points_to_the_hook() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("orders.yaml");
+        let example = include_str!("../../deploy/products/postgresql/1/example.yaml");
+        std::fs::write(
+            &path,
+            format!(
+                "{example}hooks:\n  fence:\n    - {{ on: database, pg.state: {{ server: 15/main }}, name: Ours }}\n"
+            ),
+        )
+        .unwrap();
+        let loaded = load_files(std::slice::from_ref(&path)).unwrap();
+        let warnings = loaded.files[1..].iter().filter_map(|(file, text)| {
+            let line = text.lines().position(|line| line.ends_with("name: Ours"))? + 1;
+            Some(format!("{file}:{line}:5: BTN-0018 no effect"))
+        });
+        let warnings: Vec<String> = warnings.chain(["unrelated".to_owned()]).collect();
+        let expected = format!("{}:13:54: BTN-0018 no effect", normalize_path(&path, MAIN_SEPARATOR));
+        assert_eq!(loaded.locate_formatted(&warnings), [expected, "unrelated".to_owned()]);
+    }
 
     #[test]
     fn paths_are_sent_with_forward_slashes_on_every_platform() {

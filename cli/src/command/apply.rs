@@ -33,11 +33,14 @@ impl ApplyArgs {
         let mut client = session.client()?;
         let request = ApplyRequest {
             request_id: client.request_id(),
-            files: loaded_files.files.into_iter().map(|(path, text)| SourceFile { path, text }).collect(),
+            files: loaded_files.files.iter().cloned().map(|(path, text)| SourceFile { path, text }).collect(),
             reason: self.reason.clone(),
             dry_run: self.dry_run,
         };
-        let view: ApplyResultView = client.apply(request).await?;
+        let mut view: ApplyResultView = client.apply(request).await?;
+        for change in &mut view.changes {
+            change.warnings = loaded_files.locate_formatted(&change.warnings);
+        }
         session.print_result(&view, || groups::applied(&view, &session.style))?;
         // JSON output already includes the warnings.
         for change in view.changes.iter().filter(|_| session.format == OutputFormat::Table) {

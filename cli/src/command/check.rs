@@ -48,9 +48,7 @@ impl CheckConfigArgs {
             }
             loaded.diagnostics = loaded.locate(errors);
         }
-        // With products, an unknown variable is already an error, and a declared setting may be unused.
-        let without_products = loaded.files.iter().filter(|(path, _)| !loaded.uses_products(path));
-        warnings.extend(without_products.flat_map(|(path, _)| unused_variable_warnings(path, &loaded.files)));
+        warnings.extend(loaded.files.iter().flat_map(|(path, _)| unused_variable_warnings(path, &loaded.files)));
         let warnings = loaded.locate(warnings);
         loaded.diagnostics = sort_and_limit(std::mem::take(&mut loaded.diagnostics));
         print_diagnostics(session, &loaded, &warnings)?;

@@ -32,12 +32,12 @@ impl ExpandArgs {
     pub fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         let files = check::load_valid_files(session, std::slice::from_ref(&self.file), "nothing was expanded")?.files;
         if let Some(directory) = &self.to {
-            let paths: Vec<String> = files.iter().map(|(path, _)| normalize_path(path)).collect();
-            let home = paths
-                .first()
-                .and_then(|first| first.rsplit_once('/'))
-                .map_or(String::new(), |(home, _)| format!("{home}/"));
-            let names = paths.iter().map(|path| path.strip_prefix(&home).unwrap_or(path));
+            // Keep each runbook's path relative to the group file, which comes first.
+            let home = files[0].0.rsplit_once('/').map_or(String::new(), |(home, _)| format!("{home}/"));
+            let names = files.iter().map(|(path, _)| {
+                let in_normalized_home = || path.strip_prefix(&normalize_path(&home))?.strip_prefix('/');
+                path.strip_prefix(&home).or_else(in_normalized_home).unwrap_or(path)
+            });
             write_new_files(session, directory, names.zip(files.iter().map(|(_, text)| text.as_str())))?;
             return Ok(CliExitStatus::Done);
         }

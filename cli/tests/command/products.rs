@@ -39,6 +39,14 @@ fn every_product_shows_an_example_that_passes_the_check() {
 }
 
 #[test]
+fn two_short_files_for_the_same_group_are_rejected() {
+    let directory = directory_with(ORDERS);
+    fs::write(directory.path().join("copy.yaml"), ORDERS).unwrap();
+    let refused = run(directory.path(), &["check", "orders.yaml", "copy.yaml"]).expect(2);
+    assert!(refused.stdout.starts_with("copy.yaml:1:1: BTN-0009 another file defines"), "{}", refused.stdout);
+}
+
+#[test]
 fn exported_product_can_be_edited_and_used() {
     let directory = directory_with(ORDERS.replace("postgresql@1", "./pg"));
     run(directory.path(), &["product", "export", "postgresql@1", "--to", "pg"]).expect(0);

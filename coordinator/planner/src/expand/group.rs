@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::{
     ExpansionInputs,
-    hooks::HookSteps,
+    hooks::{HookSteps, SITE_OWNER},
     output::{Expansion, format_header},
     product::{PRODUCT_KEYS, SourceDirectory, UsedProduct, load_products},
     runbook, settings,
@@ -22,7 +22,7 @@ use super::{
 };
 
 /// The keys of a group file that only the expansion reads.
-const EXPANSION_KEYS: [&str; 5] = ["use", "hooks", "let", "defaults", "blocks"];
+pub const EXPANSION_KEYS: [&str; 5] = ["use", "hooks", "let", "defaults", "blocks"];
 /// The sections in which several products can each define entries.
 const NAMED_SECTIONS: [&str; 6] = ["components", "samples", "alike", "connections", "windows", "runbooks"];
 
@@ -53,9 +53,7 @@ pub fn expand(
         reads.add(&beside_site.parse(tree::text_of(&own.node, "a runbook path")?, own.node.at, sources, inputs)?);
     }
     let mut expansion = Expansion::new(site.at);
-    if !products.is_empty() {
-        expansion.record_settings(tree::entries_of(site, "vars")?);
-    }
+    expansion.record_settings(tree::entries_of(site, "vars")?);
     let site = if products.is_empty() { site.clone() } else { settings::resolve(site, &products, &reads)? };
     let vars = site.get("vars").map_or_else(|| json!({}), |vars| settings::unescape(&vars.to_json()));
     let outer = FileScope::with_variables(ExpressionScope::from([("vars".to_owned(), vars)]));
@@ -64,7 +62,7 @@ pub fn expand(
     let of_products = products.iter().map(|product| {
         (tree::without(&product.manifest, &PRODUCT_KEYS), product.name.as_str(), product.directory.clone())
     });
-    for (file, owner, directory) in of_products.chain([(site.clone(), "site", beside_site)]) {
+    for (file, owner, directory) in of_products.chain([(site.clone(), SITE_OWNER, beside_site)]) {
         let scope = outer.for_file(&file)?;
         hooks.add(&file, &scope, owner)?;
         parts.push(GroupDefinitionSource { definition: expand_definition(&file, &site, &scope)?, scope, directory });
@@ -108,33 +106,48 @@ fn expand_definition(file: &YamlNode, site: &YamlNode, scope: &FileScope) -> Exp
         };
         let keys: Vec<&str> = node.entries().iter().map(|entry| entry.key.as_str()).collect();
         match section.key.as_str() {
-            "components" | "samples" | "alike" => tree::map_values(&enabled_entries(&node, scope)?, |item| {
+            "components" | "samples" | "alike" => tree::map_values(&evaluate_conditions(&node, scope)?, |item| {
                 let item = resolve_keys(&item.node, &["on", "every", "timeout", "exclusive"], &scope.variables)?;
                 tree::map_values(&item, |entry| match entry.key.as_str() {
                     "stop" | "action" => scope.defaults.apply(&entry.node),
                     _ => Ok(entry.node.clone()),
                 })
             }),
-            "connections" => expand_connections(&enabled_entries(&node, scope)?, site),
+            "connections" => expand_connections(&evaluate_conditions(&node, scope)?, site),
             "runbooks" | "automatic" | "lease" => resolve_keys(&node, &keys, &scope.variables),
             _ => Ok(node),
         }
     })
 }
 
-/// Removes the entries whose `when` is false. It can read only `vars`.
-fn enabled_entries(section: &YamlNode, scope: &FileScope) -> ExpandResult<YamlNode> {
-    let mut disabled = Vec::new();
-    for entry in section.entries() {
-        let Some(when) = entry.node.get("when") else { continue };
+/// Replaces the `when` of each entry with its value. It can read only `vars`. A disabled entry keeps nothing else,
+/// because its other keys may read settings that are not set.
+fn evaluate_conditions(section: &YamlNode, scope: &FileScope) -> ExpandResult<YamlNode> {
+    tree::map_values(section, |entry| {
+        let Some(when) = entry.node.get("when") else { return Ok(entry.node.clone()) };
         let condition = tree::string(when.at, format!("${{{}}}", condition_source(when)?));
-        match evaluate(&scope.names.substitute(&condition)?, &scope.variables)?.as_bool() {
-            Some(true) => {}
-            Some(false) => disabled.push(entry.key.as_str()),
+        let value = evaluate(&scope.names.substitute(&condition)?, &scope.variables)?;
+        let mut evaluated = match value.as_bool() {
+            Some(true) => entry.node.clone(),
+            Some(false) => tree::map(entry.node.at, Vec::new()),
             None => return Err(error(when.at, code::WRONG_VALUE, "\"when\" must be true or false", "")),
+        };
+        tree::set(&mut evaluated, "when", tree::from_json(when.at, &value));
+        Ok(evaluated)
+    })
+}
+
+/// Removes the entries whose `when` is false. This follows the merge, so that a site can disable a product's entry.
+fn remove_disabled(group: &YamlNode) -> ExpandResult<YamlNode> {
+    tree::map_values(group, |section| {
+        if !matches!(section.key.as_str(), "components" | "samples" | "alike" | "connections") {
+            return Ok(section.node.clone());
         }
-    }
-    tree::map_values(&tree::without(section, &disabled), |entry| Ok(tree::without(&entry.node, &["when"])))
+        let is_disabled = |entry: &&YamlEntry| entry.node.get("when").is_some_and(|when| when.to_json() == false);
+        let disabled: Vec<&str> =
+            section.node.entries().iter().filter(is_disabled).map(|entry| entry.key.as_str()).collect();
+        tree::map_values(&tree::without(&section.node, &disabled), |entry| Ok(tree::without(&entry.node, &["when"])))
+    })
 }
 
 /// Replaces each connection that has `on: ROLE` with one connection per host of that role, named after the host.
@@ -183,7 +196,7 @@ fn merge_definitions(parts: &[GroupDefinitionSource], products: &[UsedProduct]) 
         }
         merged = merge(&merged, &part.definition)?;
     }
-    let merged = merge(&merged, site)?;
+    let merged = remove_disabled(&merge(&merged, site)?)?;
     // The site's keys come first, in its own order, because the first key decides the type of a file.
     let mut entries = merged.entries().to_vec();
     entries.sort_by_key(|entry| site.entries().iter().position(|own| own.key == entry.key).unwrap_or(usize::MAX));
@@ -210,8 +223,7 @@ fn merge(under: &YamlNode, over: &YamlNode) -> ExpandResult<YamlNode> {
     }
     let mut merged = under.clone();
     for entry in over.entries() {
-        let removes =
-            entry.node.is_null() && entry.node.scalar().is_some_and(|scalar| scalar.raw.eq_ignore_ascii_case("null"));
+        let removes = entry.node.is_null() && entry.node.scalar().is_some_and(|scalar| !scalar.raw.is_empty());
         match under.get(&entry.key) {
             Some(_) if removes => merged = tree::without(&merged, &[&entry.key]),
             None if removes => {

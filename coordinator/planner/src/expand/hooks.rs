@@ -2,13 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use baton_model::{
-    action::loses_data,
-    diagnostic::code,
-    expression::Expression,
-    parse::ROOTS,
-    yaml::{YamlContent, YamlNode},
-};
+use baton_model::{action::loses_data, diagnostic::code, expression::Expression, parse::ROOTS, yaml::YamlNode};
 use serde_json::json;
 
 use super::{
@@ -17,6 +11,9 @@ use super::{
     substitute::{NamedValues, references},
     tree::{self, SizeBudget},
 };
+
+/// The owner of the hooks in a group file.
+pub const SITE_OWNER: &str = "site";
 
 /// A point in a runbook at which hook steps run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -70,7 +67,7 @@ impl HookSteps {
                 }
             }
         }
-        let prefix = format!("{}_hook_", owner.replace(|c: char| !c.is_ascii_alphanumeric(), "_"));
+        let prefix = result_prefix(owner);
         let mut registered = NamedValues::default();
         for (point, mut steps) in own {
             for hook in &mut steps {
@@ -127,11 +124,13 @@ impl HookSteps {
                 };
                 let hooks = self.0.get(&point).into_iter().flatten();
                 for hook in hooks.filter(|hook| hook.only.as_ref().is_none_or(|only| only == kind)) {
-                    let adapted = map_step(&inherit(&hook.step, &step)?, &|own| match (transfer, kind) {
-                        (None, _) => retarget_to_primary(own),
-                        (Some(_), "forced") => tolerate_failed_hosts(own, point),
-                        (Some(_), _) => Ok(own.clone()),
-                    })?;
+                    let inherited = inherit(&hook.step, &step)?;
+                    let adapted = match (transfer, kind) {
+                        (None, _) => retarget_to_primary(&inherited, point)?,
+                        (Some(_), "forced") => Some(map_step(&inherited, &|own| tolerate_failed_hosts(own, point))?),
+                        (Some(_), _) => Some(inherited),
+                    };
+                    let Some(adapted) = adapted else { continue };
                     let adapted = map_step(&adapted, &|own| self.null_missing_results(own, &available))?;
                     available.extend(results(&adapted).map(str::to_owned));
                     budget.charge(&adapted, step.at)?;
@@ -149,6 +148,11 @@ impl HookSteps {
         let null = tree::string(step.at, "${null}");
         substitute_step(step, &NamedValues::replacing(missing.map(|name| (name, null.clone()))))
     }
+}
+
+/// The prefix that keeps the results of one file's hook steps apart from all others.
+pub fn result_prefix(owner: &str) -> String {
+    format!("{}_hook_", owner.replace(|c: char| !c.is_ascii_alphanumeric(), "_"))
 }
 
 /// Returns the names that a step, or the steps under its `together`, register.
@@ -211,20 +215,33 @@ fn isolate(step: &YamlNode, registered: &NamedValues, prefix: &str) -> ExpandRes
     Ok(isolated)
 }
 
-/// In a runbook that does not move the role, such as `start`, `new` in a hook means the current primary.
-fn retarget_to_primary(step: &YamlNode) -> ExpandResult<YamlNode> {
-    let retarget = |selector: &YamlNode| match selector.text().and_then(|text| text.strip_prefix("new.")) {
-        Some(role) => tree::string(selector.at, format!("old.{role}")),
-        None => selector.clone(),
+/// Adapts a step to a runbook that does not move the role, such as `start`. The current primary counts as `new` in
+/// `after_promote`, and as `old` in the other hooks. The other side does not exist, so a step that runs only there is
+/// left out.
+fn retarget_to_primary(step: &YamlNode, point: HookPoint) -> ExpandResult<Option<YamlNode>> {
+    let mut adapted = substitute_step(step, &NamedValues::replacing([("new", tree::string(step.at, "${old}"))]))?;
+    let absent = if point == HookPoint::AfterPromote { "old." } else { "new." };
+    let retarget = |selector: &YamlNode| match selector.text().unwrap_or_default() {
+        text if text.starts_with(absent) => None,
+        text => Some(
+            text.strip_prefix("new.").map_or(selector.clone(), |role| tree::string(selector.at, format!("old.{role}"))),
+        ),
     };
-    let step = substitute_step(step, &NamedValues::replacing([("new", tree::string(step.at, "${old}"))]))?;
-    tree::map_values(&step, |entry| {
-        Ok(match (entry.key.as_str(), &entry.node.content) {
-            ("on", YamlContent::List(selectors)) => tree::list(entry.node.at, selectors.iter().map(retarget).collect()),
-            ("on", _) => retarget(&entry.node),
-            _ => entry.node.clone(),
-        })
-    })
+    let (key, at, remaining): (_, _, Vec<YamlNode>) = match (step.get("together"), step.get("on")) {
+        (Some(together), _) => {
+            let inner = together.items().iter().filter_map(|inner| retarget_to_primary(inner, point).transpose());
+            ("together", together.at, inner.collect::<ExpandResult<_>>()?)
+        }
+        (None, Some(on)) if on.scalar().is_some() => ("on", on.at, retarget(on).into_iter().collect()),
+        (None, Some(on)) => ("on", on.at, on.items().iter().filter_map(retarget).collect()),
+        (None, None) => return Ok(Some(adapted)),
+    };
+    match remaining.as_slice() {
+        [] => return Ok(None),
+        [selector] if key == "on" => tree::set(&mut adapted, key, selector.clone()),
+        _ => tree::set(&mut adapted, key, tree::list(at, remaining)),
+    }
+    Ok(Some(adapted))
 }
 
 /// A failover must not be blocked by the hosts that have failed. Fencing is the exception: only an unreachable old

@@ -11,6 +11,7 @@ use baton_model::{
 use serde_json::Value;
 
 use super::{
+    hooks::{SITE_OWNER, result_prefix},
     source::{ExpandResult, ExpansionError, SourceFiles, error},
     tree::{self, SizeBudget},
     variables::VariableReads,
@@ -28,21 +29,13 @@ pub struct Expansion {
     origins: Vec<BTreeMap<SourcePosition, SourcePosition>>,
     /// The variables that the group file sets.
     settings: Vec<YamlEntry>,
-    uses_products: bool,
     start: SourcePosition,
     sources: SourceFiles,
 }
 
 impl Expansion {
     pub(super) fn new(start: SourcePosition) -> Self {
-        Self {
-            files: Vec::new(),
-            origins: Vec::new(),
-            settings: Vec::new(),
-            uses_products: false,
-            start,
-            sources: SourceFiles::default(),
-        }
+        Self { files: Vec::new(), origins: Vec::new(), settings: Vec::new(), start, sources: SourceFiles::default() }
     }
 
     pub(super) fn with_sources(self, sources: SourceFiles) -> Self {
@@ -51,7 +44,6 @@ impl Expansion {
 
     /// Records the settings that the group file gives to its products.
     pub(super) fn record_settings(&mut self, variables: &[YamlEntry]) {
-        self.uses_products = true;
         self.settings = variables.to_vec();
     }
 
@@ -80,10 +72,6 @@ impl Expansion {
         Ok(())
     }
 
-    pub fn uses_products(&self) -> bool {
-        self.uses_products
-    }
-
     /// The paths of the user's files that the expansion read.
     pub fn source_paths(&self) -> impl Iterator<Item = &str> {
         self.sources.user_paths()
@@ -98,7 +86,29 @@ impl Expansion {
         let at = origin.map_or(self.start, |(_, origin)| *origin);
         let written = self.files[index].1.lines().nth((line as usize).saturating_sub(1)).unwrap_or_default();
         let cause = self.likely_cause(&message, written).map(|setting| setting.node.at);
+        let [message, remedy] = [message, remedy].map(|text| self.restore_source_terms(index, &text, at));
         Some(self.sources.diagnostic(ExpansionError { at, code, message, remedy }, cause))
+    }
+
+    /// Makes a message about an expanded file use the line numbers and result names that the user wrote.
+    fn restore_source_terms(&self, index: usize, text: &str, at: SourcePosition) -> String {
+        let text = text.replace(&result_prefix(SITE_OWNER), "");
+        let mut parts = text.split(" line ");
+        let mut restored = parts.next().unwrap_or_default().to_owned();
+        for part in parts {
+            let (number, rest) = part.split_at(part.find(|c: char| !c.is_ascii_digit()).unwrap_or(part.len()));
+            let Ok(line) = number.parse::<u32>() else {
+                restored += &format!(" line {part}");
+                continue;
+            };
+            let origin = self.origins[index].range(SourcePosition { line, column: 1 }..).next();
+            restored += &match origin.filter(|_| index > 0 || self.files.len() == 1) {
+                Some((_, origin)) => format!(" {}{rest}", self.sources.describe_line(*origin, at)),
+                // A message about the group file quotes a line of one of its runbooks.
+                None => format!(" line {line} of the expanded runbook{rest}"),
+            };
+        }
+        restored
     }
 
     /// Finds the setting that probably caused an error inside a built-in product: one whose value the message quotes,

@@ -8,12 +8,14 @@ use baton_model::{
     diagnostic::{ConfigDiagnostic, code},
     expression::StringTemplate,
     lint::resolve_runbook_path,
+    schema,
     yaml::{SourcePosition, YamlContent, YamlNode},
 };
 use serde_json::{Value, json};
 
 use super::{
     ExpansionInputs,
+    group::EXPANSION_KEYS,
     settings::describe_settings,
     source::{ExpandResult, SourceFiles, error, unknown_name},
     tree,
@@ -133,6 +135,10 @@ fn load_product(
             remedy,
         ));
     }
+    let schema = schema::group_schema();
+    let group_keys = schema["properties"].as_object().into_iter().flat_map(|keys| keys.keys()).map(String::as_str);
+    let known: Vec<&str> = PRODUCT_KEYS.into_iter().chain(EXPANSION_KEYS).chain(group_keys).collect();
+    tree::check_keys(&manifest, &known, MANIFEST)?;
     Ok(UsedProduct { name: name.to_owned(), id: format!("{name}@{version}"), manifest, directory })
 }
 
@@ -142,6 +148,9 @@ fn find_built_in(written: &str, at: SourcePosition, built_in: &[BuiltInProduct])
     }
     let name_of = |id: &str| id.split('@').next().unwrap_or_default().to_owned();
     Err(match built_in.iter().rfind(|product| name_of(product.id) == name_of(written)) {
+        _ if written.contains(',') => {
+            error(at, code::WRONG_VALUE, "several products must be a list", format!("write use: [{written}]"))
+        }
         Some(latest) if written.contains('@') => {
             let remedy = format!("upgrade baton, or use {}", latest.id);
             error(at, code::UNKNOWN_NAME, format!("this baton does not have {written}"), remedy)

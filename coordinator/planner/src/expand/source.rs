@@ -109,6 +109,13 @@ impl SourceFiles {
         format!("{}:{line}", file.label)
     }
 
+    /// Names the line of `at` for a message about `subject`. The file is named unless the message already points to it.
+    pub fn describe_line(&self, at: SourcePosition, subject: SourcePosition) -> String {
+        let (file, line) = self.resolve(at);
+        let is_same_file = at.line >> LINE_BITS == subject.line >> LINE_BITS && !file.is_built_in;
+        if is_same_file { format!("line {line}") } else { format!("line {line} of {}", file.label) }
+    }
+
     pub fn user_paths(&self) -> impl Iterator<Item = &str> {
         self.files.iter().filter(|file| !file.is_built_in).map(|file| file.path.as_str())
     }

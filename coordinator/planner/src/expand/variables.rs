@@ -63,6 +63,10 @@ pub fn unused_variable_warnings(path: &str, files: &[(String, String)]) -> Vec<C
         yaml::parse(path, text).ok()
     };
     let Some(group) = parse(path).filter(|root| root.entry("members").is_some()) else { return Vec::new() };
+    // With products, an unknown variable is already an error, and a setting may serve only as a default for others.
+    if group.get("product").and_then(YamlNode::text).is_some_and(|product| product.contains('@')) {
+        return Vec::new();
+    }
     let listed = group.get("runbooks").map_or(&[][..], YamlNode::entries);
     let runbooks: Option<Vec<YamlNode>> =
         listed.iter().map(|entry| parse(&resolve_runbook_path(path, entry.node.text()?))).collect();

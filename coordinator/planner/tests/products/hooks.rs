@@ -72,6 +72,33 @@ fn runbook_without_transfer_runs_marked_hook_on_current_primary() {
     );
 }
 
+/// Otherwise `start` would add the address to the primary, and then remove it again.
+#[test]
+fn runbook_without_transfer_omits_after_promote_steps_for_the_old_primary() {
+    let hooks = "hooks:
+  after_promote:
+    - { name: H add, on: [new.database, old.database], service.start: { name: ip } }
+    - { name: H remove, on: old.database, unreachable: skip, service.stop: { name: ip } }";
+    let group = format!("{SITE}use: postgresql@1\nvars: {{ version: 15 }}\n{hooks}");
+    let start = expanded_file(&expand(&[("orders.yaml", &group)]).expect("valid"), "start");
+    let hooks: Vec<String> = outline(&start["steps"]).into_iter().filter(|name| name.starts_with("H ")).collect();
+    assert_eq!(hooks, ["H add"]);
+}
+
+#[test]
+fn warning_about_hook_uses_the_names_and_lines_of_the_group_file() {
+    let hooks = "hooks:
+  before_stop: [{ on: old.database, exec.run: { argv: [/bin/date] }, register: saved }]
+  after_promote: [{ on: new.database, exec.run: { argv: [/bin/echo, \"${saved.output}\"] } }]";
+    let group = format!("{SITE}runbooks: {{ move: move.yaml }}\n{hooks}");
+    let runbook = "runbook: move\nkind: forced\nsteps: [role.transfer: {}]";
+    let expansion = expand(&[("orders.yaml", &group), ("move.yaml", runbook)]).expect("valid");
+    let warning =
+        expansion.locate(&baton_model::lint::check_warnings(&expansion.files)[0]).expect("located").to_string();
+    assert!(warning.starts_with("orders.yaml:11:") && warning.contains("line 10"), "{warning}");
+    assert!(warning.contains("saved") && !warning.contains("site_hook"), "{warning}");
+}
+
 #[test]
 fn hooks_are_inserted_into_a_sites_own_plain_runbook() {
     let group = format!("{SITE}runbooks: {{ move: move.yaml }}\n{HOOKS}");

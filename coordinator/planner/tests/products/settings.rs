@@ -37,6 +37,7 @@ fn setting_defaults_follow_earlier_settings_and_hosts() {
 #[test]
 fn component_is_omitted_when_its_condition_is_false() {
     assert_eq!(use_own_product("vars: { port: 0 }").expect("valid")["components"], json!({}));
+    assert_eq!(use_own_product("components: { web: { when: false } }").expect("valid")["components"], json!({}));
 }
 
 #[test]
@@ -59,13 +60,13 @@ fn undeclared_variable_is_accepted_if_the_sites_steps_read_it() {
 
 #[test]
 fn group_file_overrides_and_removes_parts_of_a_product() {
-    let rest = "use: postgresql@1\nvars: { version: 15 }\nautomatic: { mode: on }\ncomponents:\nrunbooks: { patch: null, force: mine.yaml }";
+    let rest = "use: postgresql@1\nvars: { version: 15 }\nautomatic: { mode: on }\ncomponents:\nrunbooks: { patch: null, return: ~, force: mine.yaml }";
     let own = "runbook: mine\nkind: forced\nsteps: [role.transfer: {}]";
     let expansion = expand(&[("orders.yaml", &format!("{SITE}{rest}")), ("mine.yaml", own)]).expect("valid");
     let group = expanded_file(&expansion, "");
     assert_eq!([&group["automatic"]["mode"], &group["automatic"]["runbook"]], ["on", "failover"]);
     assert!(group["components"]["writes"].is_object(), "an empty section removes nothing");
-    assert!(group["runbooks"].get("patch").is_none());
+    assert!(group["runbooks"].get("patch").is_none() && group["runbooks"].get("return").is_none());
     assert_eq!(expanded_file(&expansion, "force")["runbook"], "mine");
 }
 
