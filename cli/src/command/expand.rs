@@ -22,6 +22,7 @@ use crate::{
 /// The result is what "baton apply" sends to the coordinators. Works offline, without a cluster.
 #[derive(Debug, Args)]
 pub struct ExpandArgs {
+    /// A group file, or a single runbook
     file: PathBuf,
     /// Write the files to this directory instead. Existing files are never overwritten
     #[arg(long, value_name = "DIRECTORY")]

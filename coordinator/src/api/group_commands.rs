@@ -106,7 +106,7 @@ impl OperatorApi {
                 "cannot confirm the primary yet: {host} has not reported on {group} and may hold its lease for \
              another {remaining}."
             ),
-            "Retry when the lease has expired. If you are sure that no primary-only component runs on that \
+            "Retry when the lease has expired. If you are sure that no exclusive component runs on that \
              host, pass --anyway.",
         ))
     }
@@ -189,7 +189,11 @@ pub(super) fn parse_auto_command(command: &str) -> Result<AutomaticFailoverActio
     let commands = [AutomaticFailoverAction::Pause, AutomaticFailoverAction::Resume, AutomaticFailoverAction::Rearm];
     let known = commands.into_iter().find(|known| known.as_str() == command);
     known.ok_or_else(|| {
-        error_status("BTN-0149", format!("unknown \"baton auto\" command {command:?}."), "Use pause, resume or rearm.")
+        error_status(
+            "BTN-0149",
+            format!("unknown automatic failover command {command:?}."),
+            "Use pause, resume or rearm.",
+        )
     })
 }
 

@@ -560,7 +560,7 @@ mod tests {
                 assert!(matches_expected, "{role:?} {state:?} {status}: {description:?}");
             }
         }
-        assert!(start_blocker_remedy(PgRole::Primary).contains("the start runbook"), "a reboot is not a runbook error");
+        assert!(start_blocker_remedy(PgRole::Primary).contains("\"start\" runbook"), "a reboot is not a runbook error");
     }
 
     /// Regression test: a failover found the primary down in the middle of a restart. The primary came back and
