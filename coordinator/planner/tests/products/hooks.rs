@@ -39,6 +39,15 @@ fn hook_results_do_not_overwrite_results_of_the_runbook() {
     assert_eq!(steps[7]["when"], "site_hook_stopped != null");
 }
 
+/// The `start` runbook runs `after_promote` but not `before_stop`.
+#[test]
+fn result_of_hook_step_that_a_runbook_omits_is_null() {
+    let group = format!("{SITE}use: postgresql@1\nvars: {{ version: 15 }}\n{}", HOOKS.replace("only: planned, ", ""));
+    let start = expanded_file(&expand(&[("orders.yaml", &group)]).expect("valid"), "start");
+    let step = start["steps"].as_array().expect("steps").iter().find(|step| step["name"] == "H planned");
+    assert_eq!(step.expect("the hook step")["when"], "null != null");
+}
+
 #[test]
 fn forced_runbook_tolerates_failed_hosts_but_not_failed_fencing() {
     let runbook = postgresql_runbook("postgresql@1", "force");
@@ -61,6 +70,33 @@ fn runbook_without_transfer_runs_marked_hook_on_current_primary() {
         hooks,
         [&json!({ "name": "H start", "on": "old.database", "service.start": { "name": "${old.name}" } })]
     );
+}
+
+/// Otherwise `start` would add the address to the primary, and then remove it again.
+#[test]
+fn runbook_without_transfer_omits_after_promote_steps_for_the_old_primary() {
+    let hooks = "hooks:
+  after_promote:
+    - { name: H add, on: [new.database, old.database], service.start: { name: ip } }
+    - { name: H remove, on: old.database, unreachable: skip, service.stop: { name: ip } }";
+    let group = format!("{SITE}use: postgresql@1\nvars: {{ version: 15 }}\n{hooks}");
+    let start = expanded_file(&expand(&[("orders.yaml", &group)]).expect("valid"), "start");
+    let hooks: Vec<String> = outline(&start["steps"]).into_iter().filter(|name| name.starts_with("H ")).collect();
+    assert_eq!(hooks, ["H add"]);
+}
+
+#[test]
+fn warning_about_hook_uses_the_names_and_lines_of_the_group_file() {
+    let hooks = "hooks:
+  before_stop: [{ on: old.database, exec.run: { argv: [/bin/date] }, register: saved }]
+  after_promote: [{ on: new.database, exec.run: { argv: [/bin/echo, \"${saved.output}\"] } }]";
+    let group = format!("{SITE}runbooks: {{ move: move.yaml }}\n{hooks}");
+    let runbook = "runbook: move\nkind: forced\nsteps: [role.transfer: {}]";
+    let expansion = expand(&[("orders.yaml", &group), ("move.yaml", runbook)]).expect("valid");
+    let warning =
+        expansion.locate(&baton_model::lint::check_warnings(&expansion.files)[0]).expect("located").to_string();
+    assert!(warning.starts_with("orders.yaml:11:") && warning.contains("line 10"), "{warning}");
+    assert!(warning.contains("saved") && !warning.contains("site_hook"), "{warning}");
 }
 
 #[test]
