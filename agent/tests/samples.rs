@@ -92,7 +92,7 @@ fn systemd_units_survive_oom_kill_of_child_process() {
 }
 
 #[test]
-fn example_policy_allows_only_what_its_product_needs() {
+fn example_policy_allows_only_resources_that_its_product_needs() {
     let policy = Policy::parse(Path::new("/etc/baton/policy.toml"), POLICY).expect("a policy");
     for service in ["dtService", "av-manager", "diagnose"] {
         policy.check_service(service).expect("allowed");

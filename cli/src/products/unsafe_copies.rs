@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn released_runbook_is_recognized_whatever_its_line_endings() {
+    fn released_runbook_is_recognized_with_windows_line_endings() {
         let list = format!("{} postgresql/force.yaml\n", Digest::of_bytes(b"runbook: force\n").0);
         let warning = check_file("ours.yaml", "\u{feff}runbook: force\r\n", &list).unwrap();
         assert!(warning.message.contains("postgresql/force.yaml") && warning.remedy.contains("use: postgresql@1"));

@@ -110,7 +110,7 @@ fn hooks_are_inserted_into_a_sites_own_plain_runbook() {
 }
 
 #[test]
-fn error_in_hook_is_reported_once_at_its_line_in_the_group_file() {
+fn hook_error_is_reported_once_in_the_group_file() {
     for (hook, expected) in [
         ("after_promte: []", "11:3: BTN-0003 unknown hook \"after_promte\"; did you mean \"after_promote\"?"),
         (

@@ -72,7 +72,7 @@ async fn start_after(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn stale_plan_is_refused_and_error_names_what_changed() {
+async fn stale_plan_is_refused_with_description_of_the_change() {
     let world = TestInstallation::start(&HOSTS);
     let runbooks = [("work", work()), ("switchover", MOVE.to_owned())];
     let files: Vec<(&str, &str)> = runbooks.iter().map(|(name, text)| (*name, text.as_str())).collect();
