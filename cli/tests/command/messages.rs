@@ -12,7 +12,10 @@ use clap::Parser as _;
 const SOURCES: [&str; 6] = ["shared", "coordinator", "agent", "cli/src", "cli/console/src", "deploy"];
 /// Strings that start with `baton` but are not complete command lines, so the test does not parse them. Some name a
 /// command in a sentence, some are prefixes that code matches on, and some are input to a signature.
-const MENTIONED: [&str; 13] = [
+const MENTIONED: [&str; 16] = [
+    "baton ca issue",
+    "baton cluster force-quorum",
+    "baton expand",
     "baton cluster replace",
     "baton apply",
     "baton retry",
