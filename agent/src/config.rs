@@ -149,8 +149,8 @@ impl AgentConfig {
         self.coordinators.iter().enumerate().filter_map(warning).collect()
     }
 
-    /// Returns the configured files and directories that the agent does not open until later. `source` is the file that
-    /// the configuration was read from.
+    /// Returns the files and directories named in the configuration that the agent does not open at startup. `source`
+    /// is the file that the configuration was read from.
     pub fn named_files(&self, source: &ConfigSource) -> Vec<ConfiguredPath> {
         // Only the log file's directory must exist, because the log file itself is created on demand.
         let log = self.log.file.as_ref().and_then(|file| Some(file.parent()?.to_owned()));

@@ -52,7 +52,7 @@ pub use handle::{ExecutorHandle, ExecutorRequest, OUTBOUND_CAPACITY};
 pub use queries::ReadOnlyQueryKind;
 
 use assignments::LastInterventionReport;
-use attempt::{TaskAttempt, TaskAttemptRequest};
+use attempt::{AttemptToExecutorMessage, TaskAttempt};
 use directories::RunDirectories;
 use failpoints::{Failpoint, FailpointHook};
 
@@ -89,8 +89,8 @@ pub struct TaskExecutor {
     journal: Journal,
     directories: RunDirectories,
     requests: mpsc::Receiver<ExecutorRequest>,
-    task_requests_sender: mpsc::Sender<TaskAttemptRequest>,
-    task_requests: mpsc::Receiver<TaskAttemptRequest>,
+    task_requests_sender: mpsc::Sender<AttemptToExecutorMessage>,
+    task_requests: mpsc::Receiver<AttemptToExecutorMessage>,
     sessions: BTreeMap<String, mpsc::Sender<pb::FromAgent>>,
     queue: VecDeque<TaskId>,
     running: JoinMap<TaskId, TaskReport>,
@@ -99,20 +99,20 @@ pub struct TaskExecutor {
     observations: u64,
     /// Pending requests to raise a run's fencing token. Each is acknowledged only after the run's older tasks have
     /// finished.
-    pending_fence_advances: Vec<(String, wire::AdvanceFenceRequest)>,
+    pending_fence_advances: Vec<(String, wire::AdvanceFencingTokenRequest)>,
     sent: BTreeMap<TaskId, Instant>,
     /// When the current grace period ends. See [`NEW_LEADER_GRACE_PERIOD`].
     grace_deadline: Option<Instant>,
-    /// Requests from tasks for permission to start, which cannot be answered yet. A request waits until a
-    /// quorum-confirmed leader is in contact. If its fencing token is outdated, it waits for up to
-    /// [`NEW_LEADER_GRACE_PERIOD`].
-    deferred: Vec<TaskAttemptRequest>,
+    /// Tasks' requests for permission to start that cannot be answered yet. A request waits until the agent is in
+    /// contact with a Raft leader that a quorum has confirmed. If the task's fencing token is outdated, the request
+    /// waits up to [`NEW_LEADER_GRACE_PERIOD`] for a newer one.
+    deferred: Vec<AttemptToExecutorMessage>,
     /// When each task was last received from the coordinator. The clock is monotonic and keeps counting during system
     /// suspend.
     ordered_at_ms: BTreeMap<TaskId, u64>,
     interventions: LastInterventionReport,
-    /// For each group, the lowest unfinished run number as of the last cleanup of old run files. A change in that
-    /// number triggers the next cleanup.
+    /// For each group, the lowest unfinished run number at the time when the files of old runs were last deleted. When
+    /// the current number differs from it, old files are deleted again.
     pruned: BTreeMap<GroupName, u64>,
     /// Whether the tasks left by the previous agent process have been resumed. They are resumed only after a leader has
     /// reported which runs finished in the meantime.
@@ -182,7 +182,8 @@ impl TaskExecutor {
                     self.journal.flush()?;
                     self.resend();
                 }
-                // The host state has changed, so the leader may now be confirmed. Retry the deferred start requests.
+                // The host state has changed, so a quorum-confirmed leader may now be in contact. Retry the tasks that
+                // are waiting for permission to start.
                 Ok(()) = changes.changed(), if !self.deferred.is_empty() || self.journal.ledger().waiting.is_some() => {
                     self.end_waiting()?;
                     self.retry_deferred()?;
@@ -229,8 +230,8 @@ impl TaskExecutor {
             ExecutorRequest::Forget { from, task } => {
                 let changes = decide::forget(self.journal.ledger(), &from, &task);
                 if !changes.is_empty() {
-                    // This change need not be synced. If a crash loses it, the agent resends the task outcome and gets
-                    // the same response.
+                    // This change needs no fsync. If a crash loses it, the agent resends the task's outcome, and the
+                    // coordinator acknowledges it again.
                     self.journal.buffer(changes);
                     self.sent.remove(&task);
                     self.prune();
@@ -437,9 +438,9 @@ impl TaskExecutor {
         self.cancels.contains_key(task) || self.queue.contains(task)
     }
 
-    fn handle_task_request(&mut self, request: TaskAttemptRequest) -> Result<(), JournalError> {
+    fn handle_task_request(&mut self, request: AttemptToExecutorMessage) -> Result<(), JournalError> {
         match request {
-            TaskAttemptRequest::Begin { task, reply: answer } => {
+            AttemptToExecutorMessage::Begin { task, reply: answer } => {
                 let ledger = self.journal.ledger();
                 let Some(
                     JournaledTaskState::Received { order, received }
@@ -449,7 +450,7 @@ impl TaskExecutor {
                     return Ok(());
                 };
                 if self.waits_for_reorder(&task, order) {
-                    self.deferred.push(TaskAttemptRequest::Begin { task, reply: answer });
+                    self.deferred.push(AttemptToExecutorMessage::Begin { task, reply: answer });
                     return Ok(());
                 }
                 let verdict = decide::may_begin(ledger, &task, order.fence);
@@ -457,7 +458,7 @@ impl TaskExecutor {
                 if verdict.is_ok() && self.options.host_state.may_begin(&task.run.group, ordered_ms).is_err() {
                     // Skip a request whose task has timed out and is no longer waiting for the reply.
                     if !answer.is_closed() {
-                        self.deferred.push(TaskAttemptRequest::Begin { task, reply: answer });
+                        self.deferred.push(AttemptToExecutorMessage::Begin { task, reply: answer });
                     }
                     return Ok(());
                 }
@@ -471,7 +472,7 @@ impl TaskExecutor {
                 }
                 let _ = answer.send(verdict);
             }
-            TaskAttemptRequest::Progress { task, note } => self.send_progress(&task, note),
+            AttemptToExecutorMessage::Progress { task, note } => self.send_progress(&task, note),
         }
         Ok(())
     }

@@ -21,7 +21,7 @@ use baton_agent::{
         start_conditions, start_permits::StartPermitFiles, stray_processes::ProbeBasedStrayProcessDetector, supervisor,
         watchdog::Watchdog,
     },
-    host::{HostEnvironment, file_permissions, resources::HostResourceGauge},
+    host::{HostServiceEnvironment, file_permissions, resources::HostResourceGauge},
     http::{metrics::AgentMetrics, status::HttpStatusSource},
     os_service,
     policy::Policy,
@@ -61,8 +61,8 @@ use tokio_util::sync::CancellationToken;
 
 /// Shutdown timeout for sessions. Running tasks are in the journal, and resume after a restart.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
-/// Extra shutdown time for killing exclusive components that do not stop gracefully. The total shutdown time must stay
-/// below the systemd unit's `TimeoutStopSec`.
+/// Extra time at shutdown for killing primary-only components that do not stop gracefully. The total shutdown time must
+/// stay below the systemd unit's `TimeoutStopSec`.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of concurrent dry runs. A plan requests them for many steps at once.
 const OBSERVATIONS_MAX: usize = 64;
@@ -175,8 +175,8 @@ async fn run(arguments: AgentArgs) -> anyhow::Result<()> {
         warnings.iter().for_each(|warning| println!("{warning}"));
         return Ok(());
     }
-    // Handle `--may-restart` only after the configuration files have loaded, because an agent with invalid files would
-    // fail to restart.
+    // Handle `--may-restart` only after the configuration has loaded. If the configuration is invalid, a restart is
+    // unsafe, because the agent would not start again.
     if arguments.may_restart {
         return restart_check::may_restart(&configuration.state).map_err(anyhow::Error::new);
     }
@@ -368,8 +368,8 @@ async fn run(arguments: AgentArgs) -> anyhow::Result<()> {
     result
 }
 
-fn host_from_config(configuration: &AgentConfig) -> HostEnvironment {
-    let mut host = HostEnvironment { bus: configuration.bus.clone(), ..HostEnvironment::default() };
+fn host_from_config(configuration: &AgentConfig) -> HostServiceEnvironment {
+    let mut host = HostServiceEnvironment { bus: configuration.bus.clone(), ..HostServiceEnvironment::default() };
     if let Some(directory) = &configuration.init_scripts {
         host.init_scripts = directory.clone();
     }
@@ -394,7 +394,7 @@ async fn run_self_test(config: &Path, args: SelfTestArgs) -> anyhow::Result<()> 
         }
         false => {
             let directory = Some(Path::new(os::AGENT_CONFIGURATION).with_file_name("secrets"));
-            (SecretStoreOptions { directory, ..SecretStoreOptions::default() }, HostEnvironment::default())
+            (SecretStoreOptions { directory, ..SecretStoreOptions::default() }, HostServiceEnvironment::default())
         }
     };
     let options = self_test::SelfTestOptions {

@@ -12,7 +12,8 @@ mod own;
 
 pub use own::{log_target, measure, restart_time_problem, serve};
 
-/// The `self-test` argument that measures the host itself instead of a product.
+/// The product name that makes `baton-agent self-test` measure the agent's restart time on this host, instead of
+/// checking a product.
 pub const SELF_TEST: &str = "windows";
 
 /// Whether the agent exited because it has no configuration file yet. The service then stays stopped until an operator

@@ -57,8 +57,7 @@ use heartbeats::HeartbeatTracker;
 const WELCOME_TIMEOUT: Duration = Duration::from_secs(10);
 /// The session is closed after this many heartbeat periods without a message from the coordinator.
 const HEARTBEATS_MISSED_MAX: u32 = 5;
-/// How long to wait before trying an address again, if the coordinator at that address is already connected through a
-/// different address.
+/// Delay before retrying an address that leads to a coordinator which already has a session through another address.
 const DUPLICATE_RETRY_INTERVAL: Duration = Duration::from_secs(30);
 /// Interval for resending the health of all components, in case a coordinator has lost it.
 const FULL_REPORT_INTERVAL: Duration = Duration::from_secs(10);
@@ -294,9 +293,9 @@ impl CoordinatorSession<'_> {
                 }
                 changed = changed(&mut changes) => {
                     let before = std::mem::replace(&mut known, changed);
-                    // Close the session if the VM was paused, or if the agent went too long without a confirmed leader.
-                    // Messages that are still in flight may be stale, and the coordinator resends them on a new
-                    // session.
+                    // Close the session if the VM was paused, or if the agent lost contact with a quorum-confirmed Raft
+                    // leader during this session. Messages still in flight may be stale. The coordinator resends them
+                    // on a new session.
                     let lost = changed.lost_ms != before.lost_ms && self.started_ms <= changed.lost_ms;
                     if changed.paused != before.paused || lost {
                         return SessionEndReason::Stale;
@@ -439,8 +438,8 @@ impl CoordinatorSession<'_> {
         assigning: RoleAssignmentList,
         received_ms: u64,
     ) -> Result<ExecutorRequest, SessionEndReason> {
-        // Check the message's age against the lease in the new role assignments, which may be shorter than the current
-        // one.
+        // Reject the message if it may be older than the shortest lease in the role assignments that it carries. That
+        // lease may be shorter than the current one.
         if self.heartbeats.is_stale(assignments::shortest_lease(&assigning.assignments), received_ms) {
             return Err(SessionEndReason::Stale);
         }

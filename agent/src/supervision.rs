@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use baton_platform::supervisor::{BackgroundTaskFailure, TaskSupervisor};
 
-use crate::{host_state::RequiredWatchdogMode, state::shared_state::SharedHostState};
+use crate::{host_state::DesiredWatchdogState, state::shared_state::SharedHostState};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -29,7 +29,7 @@ pub async fn failed_and_safe_to_exit(tasks: &TaskSupervisor, host_state: &Shared
 }
 
 fn is_safe_to_exit(host_state: &SharedHostState) -> bool {
-    host_state.watchdog_demand() == RequiredWatchdogMode::Off && !*host_state.watch_task_running().borrow()
+    host_state.watchdog_demand() == DesiredWatchdogState::Off && !*host_state.watch_task_running().borrow()
 }
 
 #[cfg(test)]

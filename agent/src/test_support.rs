@@ -31,8 +31,8 @@ pub struct DummyServerProcess {
     child: Child,
 }
 
-/// The program that acts as the dummy server. The path is absolute because the host policy would have to list a bare
-/// program name explicitly.
+/// The program that acts as the dummy server. It is an absolute path, because a bare program name would need its own
+/// entry in the host policy.
 const PROGRAM: &str = "/bin/sleep";
 
 impl DummyServerProcess {

@@ -64,8 +64,8 @@ async fn agent_waits_for_slow_verification_after_action() {
     let mut env = AgentTestEnv::new();
     let mut coordinator = env.coordinator("c1").await;
     let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
-    // The command's `unless` check fails at once before the action. After the action it takes 11 seconds, which is
-    // longer than the agent's default timeout for checking a result.
+    // The command's `unless` check runs twice. Before the action, it fails immediately. After the action, it takes 11
+    // seconds, which exceeds the agent's default timeout for verifying a result.
     let unless = format!("echo asked >> {0}; test $(wc -l < {0}) = 1 || sleep 11; exit 1", env.path_string("asked"));
     let params =
         serde_json::json!({ "argv": ["/bin/sh", "-c", "true"], "unless": { "argv": ["/bin/sh", "-c", unless] } });
@@ -77,7 +77,7 @@ async fn agent_waits_for_slow_verification_after_action() {
 }
 
 #[tokio::test]
-async fn agent_repeats_result_check_until_effect_of_action_is_visible() {
+async fn agent_rechecks_host_state_until_effect_of_action_is_visible() {
     let mut env = AgentTestEnv::new();
     let mut coordinator = env.coordinator("c1").await;
     let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
@@ -96,7 +96,7 @@ async fn agent_repeats_result_check_until_effect_of_action_is_visible() {
 }
 
 #[tokio::test]
-async fn task_stays_failed_if_later_result_checks_are_inconclusive() {
+async fn failed_verification_is_not_overridden_by_later_inconclusive_checks() {
     let mut env = AgentTestEnv::new();
     let mut coordinator = env.coordinator("c1").await;
     let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
@@ -120,7 +120,8 @@ async fn timed_out_command_has_unknown_outcome() {
     let mut coordinator = env.coordinator("c1").await;
     let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
     let shell = |script: &str| serde_json::json!({ "argv": ["/bin/sh", "-c", script] });
-    // A killed command may have handed its work to another process, so the effect could still occur later.
+    // The outcome must be unknown, because a killed command may have handed its work to another process. The effect
+    // could still occur later.
     let mut params = shell("exec sleep 600");
     params["unless"] = shell(&format!("test -e {}", env.path_string("later")));
     let order = exec("db1", "1", (1, 10), params, TimeSpan::from_secs(2));
@@ -130,8 +131,8 @@ async fn timed_out_command_has_unknown_outcome() {
     assert_eq!(report.fault.map(|fault| fault.code).as_deref(), Some("BTN-0461"));
 }
 
-/// The error code must say that all processes were killed. Without that, the coordinator does not skip a timed-out
-/// step, even if the step is allowed to fail.
+/// The error code must say that all processes were killed. The coordinator needs that code to continue after a
+/// timed-out step, even if the step is allowed to fail.
 #[tokio::test]
 async fn timed_out_idempotent_command_reports_all_processes_killed() {
     let mut env = AgentTestEnv::new();
@@ -208,7 +209,7 @@ async fn task_cancelled_before_changing_host_is_reported_as_refused() {
     until("the unless check", || env.path("asks").exists()).await;
     let mut fence = order.fence;
     fence.index = 11;
-    let raised = wire::AdvanceFenceRequest { request: 99, run: order.task.run.clone(), fence };
+    let raised = wire::AdvanceFencingTokenRequest { request: 99, run: order.task.run.clone(), fence };
     peer.send(Down::Raise(wire::raise(&raised))).await;
     let report = peer.finished(&order.task).await;
     assert_eq!(report.outcome, TaskOutcome::Refused, "{report:?}");
@@ -266,7 +267,7 @@ async fn agent_cancels_older_tasks_before_acknowledging_new_fencing_token() {
     until("the program", || env.line_count("pid") == 1).await;
     let mut fence = order.fence;
     fence.index = 11;
-    let raised = wire::AdvanceFenceRequest { request: 99, run: order.task.run.clone(), fence };
+    let raised = wire::AdvanceFencingTokenRequest { request: 99, run: order.task.run.clone(), fence };
     peer.send(Down::Raise(wire::raise(&raised))).await;
     let report = peer.finished(&order.task).await;
     assert_eq!(report.outcome, TaskOutcome::Unknown, "{report:?}");
@@ -444,7 +445,7 @@ async fn undo_task_waits_for_cancelled_task_to_exit() {
     peer.execute(&stale).await;
     until("the effect", || env.line_count("effects") == 1).await;
     let fence = baton_model::fence::FencingToken { index: 15, ..stale.fence };
-    let raised = wire::AdvanceFenceRequest { request: 99, run: stale.task.run.clone(), fence };
+    let raised = wire::AdvanceFencingTokenRequest { request: 99, run: stale.task.run.clone(), fence };
     peer.send(Down::Raise(wire::raise(&raised))).await;
     peer.execute(&undo).await;
     let answer = peer.acknowledged(99).await;
@@ -453,8 +454,8 @@ async fn undo_task_waits_for_cancelled_task_to_exit() {
     assert_eq!(std::fs::read_to_string(env.path("effects")).expect("read"), "begun\nended\nundone\n");
 }
 
-/// Regression test. An aborted run can be given up while one of its undo actions is still running. The next run used to
-/// start without waiting for that action.
+/// Regression test. An operator can abandon the rollback of an aborted run while one of its undo actions is still
+/// running. The next run used to start without waiting for that action.
 #[tokio::test]
 async fn new_run_waits_until_task_of_earlier_run_exits() {
     let mut env = AgentTestEnv::new();

@@ -194,7 +194,7 @@ async fn restart_renewed_in_time() -> bool {
 }
 
 #[tokio::test]
-async fn agent_discards_tasks_sent_during_pause_longer_than_its_lease() {
+async fn agent_paused_longer_than_lease_discards_tasks_sent_during_pause() {
     let mut env = AgentTestEnv::new();
     let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));
     let mut coordinator = env.coordinator("c1").await;
@@ -258,8 +258,8 @@ async fn task_does_not_start_until_leader_is_confirmed() {
     assert_eq!(env.line_count("effects"), 1);
 }
 
-/// An agent restart interrupts a task, and the task cannot resume. It may already have changed the host, so aborting
-/// the run must undo it. The agent must therefore report "failed", because an abort does not undo "refused" tasks.
+/// An agent restart interrupts a task, and the task cannot resume. The agent must report it as "failed", not "refused".
+/// The task may already have changed the host, and aborting a run does not undo "refused" tasks.
 #[tokio::test]
 async fn interrupted_task_that_cannot_resume_is_reported_as_failed() {
     let mut env = AgentTestEnv::new();
@@ -505,8 +505,8 @@ async fn agent_restarts_do_not_extend_wait_for_first_lease_renewal() {
     for round in 2..8 {
         env.start(&[&unresponsive]);
         until("its start", || started(&env) == round).await;
-        // A starting agent waits a limited time for its first lease renewal. Kill each agent process before that time
-        // is up.
+        // A newly started agent waits a limited time for its first lease renewal. Kill each agent process before that
+        // wait ends, to check that restarts do not extend it.
         tokio::time::sleep(Duration::from_millis(600)).await;
         env.kill();
     }

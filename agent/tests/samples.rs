@@ -12,8 +12,8 @@ const AGENT: &str = include_str!("../../deploy/samples/agent.toml");
 const POLICY: &str = include_str!("../../deploy/samples/policy.toml");
 const UNIT: &str = include_str!("../../deploy/systemd/baton-agent.service");
 const COORDINATORS_UNIT: &str = include_str!("../../deploy/systemd/baton-coordinator.service");
-/// The example host policy for a custom product. It must allow every program and secret that the files in `OWN_FILES`
-/// use.
+/// The example host policy for a custom product. It must allow every program and secret used by that product's example
+/// group file and runbooks (`OWN_FILES`).
 const OWN_POLICY: &str = include_str!("../../deploy/samples/your-product/policy.toml");
 const OWN_FILES: [&str; 4] = [
     include_str!("../../deploy/samples/your-product/group.yaml"),

@@ -23,7 +23,7 @@ fn self_test_writes_redacted_report_and_prints_warnings() {
     fs::write(path("site.yaml"), format!("{GROUP}{vars}\n")).expect("written");
     let run = |more: &[&str]| {
         let mut agent = Command::new(env!("CARGO_BIN_EXE_baton-agent"));
-        // There is no configuration, as before the agent is installed.
+        // The file `agent.toml` does not exist. This simulates a host on which the agent is not installed yet.
         agent.arg("--config").arg(path("agent.toml")).args(["self-test", "teradata-data-mover", "--group"]);
         let output = agent.arg(path("site.yaml")).args(more).current_dir(directory.path()).output().expect("it runs");
         (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())

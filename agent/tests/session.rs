@@ -14,7 +14,7 @@ use arc_swap::ArcSwap;
 use baton_agent::{
     action,
     executor::{self, TaskExecutor, failpoints},
-    host::HostEnvironment,
+    host::HostServiceEnvironment,
     policy::Policy,
     runner::ActionRunner,
     secrets::SecretStore,
@@ -78,7 +78,7 @@ async fn task_delayed_by_system_suspend_runs_only_after_being_resent() {
         runner: ActionRunner {
             policy: Arc::new(ArcSwap::from_pointee(policy)),
             secrets: Arc::new(SecretStore::new(Default::default())),
-            host: HostEnvironment::default(),
+            host: HostServiceEnvironment::default(),
             bind: Arc::new(action::bind),
         },
         clock: shared.clone(),
@@ -134,8 +134,8 @@ async fn task_delayed_by_system_suspend_runs_only_after_being_resent() {
     peer.execute(&before).await;
     assert_eq!(peer.finished(&before.task).await.outcome, TaskOutcome::Changed);
 
-    // Simulate a system suspend that is longer than the lease. The agent does not detect this as a process pause. It
-    // must reject the next message because the last heartbeat response is too old.
+    // Simulate a system suspend that is longer than the lease. The agent's pause detection does not notice it. The
+    // agent must still reject the next message, because its last heartbeat response is now too old.
     clock.slept_ms.store(LEASE_DURATION.0 + 1_000, Ordering::SeqCst);
     let late = order("db1", "2", (1, 11), &script, LEASE_DURATION);
     peer.execute(&late).await;

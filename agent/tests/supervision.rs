@@ -10,7 +10,7 @@ use baton_agent::{
         supervisor,
         watchdog::{SimulatedWatchdog, Watchdog},
     },
-    host::HostEnvironment,
+    host::HostServiceEnvironment,
     policy::Policy,
     runner::ActionRunner,
     secrets::SecretStore,
@@ -42,7 +42,7 @@ async fn fencing_supervisor_signals_shutdown_when_it_panics() {
     let performer = ActionRunner {
         policy: Arc::new(ArcSwap::from_pointee(policy)),
         secrets: Arc::new(SecretStore::new(Default::default())),
-        host: HostEnvironment::default(),
+        host: HostServiceEnvironment::default(),
         bind: Arc::new(action::bind),
     };
     let options = executor::ExecutorOptions {

@@ -88,7 +88,7 @@ async fn systemd_probe_still_detects_unit_failure_after_dbus_restart() {
     wait_for_signal(&mut probe, "the kill").await;
     let mut answer = probe.check(&host.context()).await;
     if matches!(answer, ProbeResult::Healthy(_)) {
-        // The previous D-Bus signal came from starting the unit. Now wait for the signal from killing it.
+        // The signal received above came from starting the unit, so wait for the next one, which comes from killing it.
         wait_for_signal(&mut probe, "the kill").await;
         answer = probe.check(&host.context()).await;
     }
@@ -129,7 +129,7 @@ ExecStop=/bin/sh -c ': > /run/stopping; until test -e /run/allowed; do sleep 0.0
 "#;
 
 #[tokio::test]
-async fn systemd_unit_seen_stopping_is_reported_dead_once_it_has_stopped() {
+async fn stopping_systemd_unit_is_reported_dead_only_after_it_exits() {
     let Some(host) = VirtualHost::boot(&[TARGET, ("moverd.service", SLOW_STOP_UNIT)]).await else { return };
     let probe_config = json!({ "service": { "name": "moverd", "manager": "systemd" } });
     let mut probe = HealthProbe::new(&serde_json::from_value(probe_config).expect("a probe")).expect("a valid probe");
@@ -153,8 +153,8 @@ async fn systemd_unit_seen_stopping_is_reported_dead_once_it_has_stopped() {
     );
 }
 
-/// The stop command returns while systemd is still stopping the unit. It has no check for its result, and it is not
-/// safe to repeat. Only the health probe can tell when the unit has stopped.
+/// In this test, the stop command returns while systemd is still stopping the unit. The command has no check for its
+/// result, and is not safe to repeat. So only the health probe can tell when the unit has stopped.
 #[tokio::test]
 async fn host_is_not_reported_fenced_while_systemd_unit_is_stopping() {
     let Some(host) = VirtualHost::boot(&[TARGET, ("moverd.service", SLOW_STOP_UNIT)]).await else { return };

@@ -104,7 +104,7 @@ impl CoordinatorClient {
         ))
     }
 
-    /// Returns the whole days until the client certificate expires, if it is due for renewal.
+    /// If the client certificate is due for renewal, returns the number of whole days until it expires.
     pub fn days_to_renew(&self) -> Option<u64> {
         self.connector.days_to_renew()
     }
@@ -138,8 +138,8 @@ impl CoordinatorClient {
         Self { connector, coordinators, preferred: None, next: 0, channels: BTreeMap::new(), random, timeout }
     }
 
-    /// Asks each configured address for the name of its coordinator. Does so only if the client was redirected to an
-    /// address that is not configured, and returns `None` otherwise.
+    /// Returns the names of the coordinators at the configured addresses, by connecting to each address. This is done
+    /// only if the client has been redirected to an address that is not configured. Otherwise returns `None`.
     pub async fn configured_names(&self) -> Option<Vec<String>> {
         if self.preferred.as_ref().is_none_or(|answered| self.coordinators.contains(answered)) {
             return None;
@@ -330,7 +330,7 @@ impl CoordinatorClient {
         }
     }
 
-    /// Takes over the preferred coordinator and the open connections of another client.
+    /// Copies the connection state from `other`: its open connections, and which coordinator to try first.
     pub fn adopt_connections(&mut self, other: Self) {
         (self.preferred, self.next) = (other.preferred, other.next);
         self.channels.extend(other.channels);

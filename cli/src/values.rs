@@ -6,8 +6,8 @@ use baton_model::time::TimeSpan;
 use baton_platform::address::{AddressError, HostPort};
 use clap::{Args, ValueEnum};
 
-// Environment variables are read in settings.rs instead of by clap. This lets an empty variable count as unset, and
-// keeps usage errors limited to what the user typed.
+// Environment variables are read in settings.rs instead of by clap. That way an empty variable can count as unset, and
+// clap's usage errors mention only arguments that the user typed.
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Global options")]
 pub struct GlobalOptions {

@@ -187,8 +187,8 @@ fn may_hold_unreplicated_writes(
     let by_history = match condition {
         Some(MemberUnavailability::Lost { .. }) => true,
         Some(MemberUnavailability::Detached { by, .. }) => is_lossy(state.runs.get(by)),
-        // The member is recorded as a normal standby. But if its replication broke after a forced failover, it may have
-        // been ahead of the promoted member and hold writes that the primary lacks.
+        // Baton records this member as a normal standby. But if its replication broke after a forced failover, it may
+        // have been ahead of the member that was promoted. It would then hold writes that the primary lacks.
         None => {
             let is_broken = replication
                 .is_some_and(|standby| matches!(standby.problem, Some(StandbyProblem::Broken | StandbyProblem::Stale)));

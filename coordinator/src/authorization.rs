@@ -1,8 +1,8 @@
 //! Defines the permissions that each operator API call requires, in one table that docs/security.md reproduces.
 //!
-//! The role in the operator's certificate is checked first. While the cluster has no leader, that is the only check.
-//! Otherwise the call must also be allowed by the access file, if there is one. That file sets permissions per
-//! operator. It is checked after a read barrier, so that a follower never denies a call based on a stale copy.
+//! The role in the operator's certificate is always checked first. If there is an access file with per-operator
+//! permissions, it must allow the call too. That second check is skipped while the cluster has no leader. It runs after
+//! a read barrier, so that a follower never denies a call based on a stale copy of the file.
 
 use baton_model::{
     access::{self, AccessRules, OperatorPermissions, WildcardNamePattern},
@@ -42,8 +42,8 @@ pub enum OperatorApiCall {
     Sign,
 }
 
-/// The access file can limit an operator to certain groups and runbooks. This says which of those limits apply to an
-/// API call.
+/// Which of an operator's restrictions apply to an API call. The access file can restrict an operator to certain groups
+/// and runbooks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PermissionScope {
     /// The call concerns no group.
@@ -236,7 +236,7 @@ pub fn access_denial(
     let reason = if role_of(right.role) < row.required_role {
         format!("gives {actor} the role {}, but this operation requires {}", right.role.as_str(), row.required_role)
     } else if row.requires_person && !right.person {
-        format!("sets \"person: false\" for {actor}, but this operation requires a person")
+        format!("sets \"person: false\" for {actor}, but this operation requires a person, not an automated client")
     } else {
         scope_violation(&right, row.scope, target, actor)?
     };

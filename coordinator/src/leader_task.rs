@@ -39,13 +39,13 @@ pub trait LeaderTask: Send + 'static {
         pending()
     }
 
-    /// Clears state that belongs to one leader term but is not in `TermState`, because the task shares it with request
-    /// handlers. The driver cannot discard such state itself. `term` is the new leader term, or `None` if this
-    /// coordinator is no longer the leader.
+    /// Called when a leader term begins or ends, to clear any per-term state outside `TermState`. The driver cannot
+    /// discard such state, because the task shares it with request handlers. `term` is the new leader term, or `None`
+    /// if this coordinator is no longer the leader.
     fn reset(&mut self, _term: Option<u64>) {}
 }
 
-/// When and why a task runs.
+/// Describes one call to a leader task's `tick`: the Raft term, and the reason for the call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LeaderTaskActivation {
     /// The Raft term in which this coordinator leads.
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn election_resets_periodic_task_state_without_running_task() {
+    async fn leader_election_resets_periodic_task_but_does_not_run_it() {
         let mut fixture = LeaderTaskDriverFixture::start::<false>();
         fixture.expect(&[RecordedLeaderTaskCall::Reset(Some(1))]).await;
         fixture.events.send(()).expect("the task runs");

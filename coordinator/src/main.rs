@@ -110,7 +110,8 @@ fn run(arguments: CoordinatorArgs) -> Result<()> {
     let not_certified =
         not_certified.map(|warning| format!("BTN-0231 {}: {}", source.location(&warning.keys), warning.message));
     let mut warnings: Vec<String> = warnings.chain(not_certified).chain(os_version::version_warnings()).collect();
-    // Root may run the check while the coordinator itself runs as another user.
+    // Root may run `--check-config` although the coordinator runs as another user. In that case, check file access for
+    // the user who owns the private key.
     let user = match arguments.check_config {
         true => private_files::user_with(&config.identity.join(KEY_FILE)),
         false => private_files::this_user(),
@@ -210,8 +211,8 @@ async fn serve(config: &CoordinatorConfig, tls: &Arc<ReloadableTlsIdentity>, boo
     }
 }
 
-/// Requests a certificate and writes it to the identity directory named in the configuration file. If there is no
-/// configuration file yet, a directory next to its path is used.
+/// Requests a certificate and writes it to the identity directory named in the configuration file. If that file does
+/// not exist yet, a default directory beside the path `config` is used.
 fn join(config: &Path, line: Option<String>) -> Result<()> {
     let line = enrolment::read_invitation(line).context("cannot read the invitation")?;
     let identity = match config.exists() {

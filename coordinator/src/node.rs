@@ -261,9 +261,9 @@ pub async fn run<L: ConnectionListener>(
     tasks.spawn("clock polling", reachability.clone().poll_clocks(background.clone()));
 
     let accept = TlsAcceptOptions::default();
-    // The gRPC server has its own cancellation token, which is cancelled after the Raft log has shut down. With `stop`,
-    // the server would start draining connections at once. It polls no other future while it drains, so the log would
-    // never shut down.
+    // The gRPC server has its own cancellation token, which is cancelled after the Raft log has shut down. If the
+    // server used `stop`, it would start draining connections at once. No other future is polled while the server
+    // drains, so the log would never shut down.
     let closed = CancellationToken::new();
     let incoming = IncomingTlsConnections::start(env.listener, env.tls.clone(), accept.clone(), closed.clone());
     if let Some(address) = incoming.local_addr() {

@@ -83,8 +83,8 @@ impl RaftProposer {
         log_time.now(wall, latest, self.clock.monotonic_ms())
     }
 
-    /// Returns how far the latest log entry's timestamp is ahead of the time that a majority of the coordinators agrees
-    /// on. Ages computed with [`Self::now`] are too small by this much.
+    /// Returns how far the latest log entry's timestamp is ahead of the majority of the coordinators' clocks. An age
+    /// that is computed with [`Self::now`] may be too small by this amount.
     pub fn behind(&self) -> TimeSpan {
         let latest = self.log.with(|replica| replica.state.latest);
         latest.since(self.wall_time())
@@ -95,8 +95,8 @@ impl RaftProposer {
         ChangeActor::Coordinator(self.name.clone())
     }
 
-    /// Commits a command and returns the engine's response. A repeated `request` id returns the first response and is
-    /// not applied again, so a request with an unknown outcome is safe to retry.
+    /// Commits a command and returns the engine's response. If the `request` id was used before, the command is not
+    /// applied again, and the first response is returned. A request with an unknown outcome is therefore safe to retry.
     pub async fn propose(
         &self,
         actor: ChangeActor,
@@ -104,8 +104,8 @@ impl RaftProposer {
         request: Option<String>,
         command: LogCommand,
     ) -> Result<ProposalResult, ProposalError> {
-        // Get the majority's time before proposing. A timestamp from a fast local clock could not be corrected, because
-        // log time never decreases.
+        // Read the peers' clocks before proposing, so that the timestamp follows the majority. If a fast local clock
+        // set the timestamp, that could not be corrected, because log timestamps never decrease.
         if self.reachability.majority_time().is_none() {
             self.reachability.read_clocks().await;
         }
@@ -138,8 +138,8 @@ impl RaftProposer {
         self.log.with(|replica| replica.state.level)
     }
 
-    /// Rejects a proposal that is too new for some coordinator, according to its feature level. That coordinator would
-    /// stop when it reached the log entry.
+    /// Rejects a proposal that needs a newer Raft log format (feature level) than some coordinator supports. That
+    /// coordinator would stop when it reached the log entry.
     async fn check_feature_level(&self, proposal: &Proposal) -> Result<(), ProposalError> {
         // No check is needed if the cluster is already at this binary's feature level, because this binary writes
         // nothing newer.
@@ -182,8 +182,9 @@ impl RaftProposer {
         }
     }
 
-    /// Logs an operator's change together with the digest of the latest audit trail line. An external log collector
-    /// then holds evidence that no coordinator can alter.
+    /// Logs an operator's change together with the digest of the latest audit trail line. If the logs go to an external
+    /// collector, it then holds a digest that no coordinator can alter, which makes tampering with the audit trail
+    /// detectable.
     fn log_operator_change(&self, proposal: &Proposal, answer: &ProposalResult) {
         let ChangeAuthor { who: actor, why: reason, .. } = &proposal.author;
         if !matches!(actor, ChangeActor::Operator(_)) || *answer == ProposalResult::Already {
@@ -244,12 +245,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn proposal_enables_new_features_once_all_coordinators_support_them() {
+    async fn new_command_raises_feature_level_once_all_coordinators_support_it() {
         let directory = tempfile::tempdir().expect("a directory");
         let log = cluster_of_one(directory.path()).await;
         let proposer = RaftProposer::standalone(log, "c1");
         assert_eq!(proposer.level(), FeatureLevel::FIRST);
-        // The proposer has already raised the feature level automatically.
+        // The command raises the feature level. The response is `Already`, because the proposer raises the level by
+        // itself before it commits the command.
         assert_eq!(propose_newest_command(&proposer).await.expect("an answer"), ProposalResult::Already);
         assert_eq!(proposer.level(), FeatureLevel::SUPPORTED);
     }
@@ -269,7 +271,7 @@ mod tests {
         }
         assert!(!refused.contains("c1"), "{refused}");
         assert_eq!((proposer.level(), *log.applied().borrow()), (FeatureLevel::FIRST, before));
-        // A command that needs only the first feature level is still committed.
+        // A command that the oldest Raft log format (the first feature level) supports is still committed.
         let known = LogCommand::RaiseGeneration { generation: 1 };
         assert_eq!(
             proposer.propose(proposer.local_actor(), "", None, known).await.expect("an answer"),

@@ -43,6 +43,6 @@ fn sample_config_documents_all_keys() {
     assert!(read(&all).http.is_some_and(|http| http.metrics));
     let open = baton_platform::config::tables_accepting_unknown_keys::<CoordinatorConfig>(&all);
     assert!(open.is_empty(), "{open:?}");
-    // The sample is also the reference documentation for this file.
+    // The sample must list every key, because it also serves as the reference documentation for `coordinator.toml`.
     assert_eq!(baton_platform::config::keys_missing_from_sample::<CoordinatorConfig>(&all), [""; 0]);
 }

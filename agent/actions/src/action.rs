@@ -32,9 +32,8 @@ pub use registry::bind;
 /// An action bound to its parameters, ready to run on this host.
 #[async_trait]
 pub trait HostAction: Send + Sync {
-    /// Rejects invalid parameters without inspecting the host. [`bind`] calls this method only for actions that are
-    /// implemented directly on their parameter struct. An action with a separate type validates its parameters in its
-    /// constructor.
+    /// Rejects invalid parameters without inspecting the host. [`bind`] calls this method only if the parameter struct
+    /// itself implements this trait. Other actions validate their parameters in their constructors.
     fn validate(&self) -> Result<(), Fault> {
         Ok(())
     }
@@ -57,25 +56,26 @@ pub trait HostAction: Send + Sync {
 
     /// Brings the host to the desired state. Must return soon after [`ActionContext::cancelled`], having stopped all
     /// processes and queries that it started.
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure>;
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure>;
 
-    /// Like [`HostAction::act`], but the action's own result must prove that it took effect. Use this when the caller
-    /// cannot check the effect afterwards, for example when it stops a service after the primary's lease has expired.
+    /// Like [`HostAction::act`], for callers that cannot check the effect afterwards. An example is stopping a service
+    /// after the primary's lease has expired.
     ///
-    /// Fails with [`exec::UNVERIFIED_EFFECT_CODE`] if the result is no proof.
-    async fn act_unverified(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    /// The action's result must then prove that the action took effect. If it does not, this method fails with
+    /// [`exec::UNVERIFIED_EFFECT_CODE`].
+    async fn act_unverified(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         self.act(context).await
     }
 
-    /// Whether the action is safe to run again after a crash left its outcome unknown, provided that `observe` reports
-    /// that the host is not in the desired state.
+    /// Whether the action is safe to run again after a crash left its outcome unknown. This applies only if `observe`
+    /// reports that the host is not yet in the desired state.
     fn repeatable(&self) -> bool;
 
     /// Whether the action is safe to run again even if `observe` cannot determine the host's state. This is true if the
     /// action is idempotent or the runbook declares it safe.
     ///
-    /// A skip condition such as `creates` is not enough. Such an action runs again only if `observe` confirms that it
-    /// has not taken effect.
+    /// It is not enough that the step has a skip condition, such as the `creates` parameter. Such a step runs again
+    /// only if `observe` confirms that the earlier attempt had no effect.
     fn repeatable_without_check(&self) -> bool {
         false
     }
@@ -97,7 +97,7 @@ pub trait HostAction: Send + Sync {
 
 /// The result of a successful action.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct ActionEffect {
+pub struct ActionSuccess {
     /// A one-line summary for the operator.
     pub summary: String,
     /// The result data, which a runbook step can save for later steps with `register`.
@@ -107,7 +107,7 @@ pub struct ActionEffect {
     pub changed: Option<bool>,
 }
 
-impl ActionEffect {
+impl ActionSuccess {
     pub fn new(summary: impl Into<String>) -> Self {
         Self { summary: summary.into(), ..Self::default() }
     }

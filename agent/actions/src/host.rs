@@ -1,7 +1,7 @@
 //! Low-level access to the machine: programs, processes, users, services and databases.
 //!
 //! Actions decide what to do and call this module to do it. The module knows nothing about runs or runbooks. Tests
-//! replace parts of it through [`HostEnvironment`].
+//! replace parts of it through [`HostServiceEnvironment`].
 
 use std::{fmt, path::PathBuf, sync::Arc};
 
@@ -40,21 +40,21 @@ use start_condition::StartPermitProvider;
 /// The settings and interfaces through which actions reach this machine's service managers. Tests and simulated hosts
 /// override them.
 #[derive(Debug, Clone)]
-pub struct HostEnvironment {
+pub struct HostServiceEnvironment {
     /// The D-Bus address of the system bus, or `None` for the default.
     pub bus: Option<String>,
     /// The directory of the SysV init scripts.
     pub init_scripts: PathBuf,
     /// On a simulated host, the simulator that answers probes in place of the real machine.
     pub simulator: Option<Arc<dyn HostSimulator>>,
-    /// Answers when a systemd unit asks the agent for permission to start on this host. It is `None` if no unit on this
-    /// host needs that permission.
+    /// The source of start permits: files that a systemd unit requires before it may start on this host. It is `None`
+    /// if no unit on this host requires one.
     pub permits: Option<Arc<dyn StartPermitProvider>>,
     /// Finds a service's processes that were started outside its service manager. It is `None` during fencing, because
     /// the agent then uses each service's own probe to check that it has stopped.
     pub stray_process_detector: Option<Arc<dyn StrayProcessDetector>>,
-    /// The systemd units on this host that belong to other failover groups. Some units, such as Debian's `postgresql`,
-    /// only start and stop other units. When Baton lists the members of such a unit, it skips the units named here.
+    /// The systemd units on this host that belong to other failover groups. They are skipped when Baton lists the
+    /// members of a wrapper unit. A wrapper unit, such as Debian's `postgresql`, only starts and stops other units.
     ///
     /// This field is set during fencing and when checking whether a unit may start. It is empty for runbook tasks.
     pub other_groups_units: Vec<String>,
@@ -82,7 +82,7 @@ impl fmt::Debug for dyn HostSimulator {
     }
 }
 
-impl Default for HostEnvironment {
+impl Default for HostServiceEnvironment {
     fn default() -> Self {
         let init_scripts = PathBuf::from("/etc/init.d");
         Self {

@@ -219,8 +219,8 @@ impl Policy {
         let path: PathBuf = Path::new(program).components().collect();
         is_normal(&path) && self.programs.iter().any(|pattern| pattern.matches_path_with(&path, PATH_MATCH_OPTIONS))
     }
-    /// Checks that a program may be started in this working directory. The directory must either contain the program,
-    /// at any depth, or be covered by the policy's `paths` list.
+    /// Checks that a program may be started in this working directory. The directory is allowed if the program is in it
+    /// or in one of its subdirectories. Otherwise the policy's `paths` list must allow it.
     fn check_directory_with_hook(
         &self,
         directory: &str,
@@ -256,8 +256,8 @@ impl Policy {
             let example = format!("{}{}", paths::EXAMPLE_PROGRAM_DIRECTORY, Pattern::escape(program));
             let mut fault = self.denial("BTN-0403", "program", "programs", program);
             fault.remedy = format!(
-                "To allow it, the host's administrator edits {} to add the full path of each program with \
-                 that name (for example, programs = [{example:?}]) and {}.",
+                "The host's administrator can allow it in {}, by adding the full path of each program with \
+                 that name (for example, programs = [{example:?}]). The administrator then {}.",
                 self.file.display(),
                 os::RELOAD_HINT
             );
@@ -306,7 +306,7 @@ impl Policy {
             return Ok(());
         }
         let mut fault = self.denial("BTN-0410", "variable", "environment", name);
-        fault.message.push_str(" in a program's environment: it affects which code runs");
+        fault.message.push_str(" in a program's environment: this variable affects which code runs");
         Err(fault)
     }
     pub fn check_cmdlet(&self, name: &str) -> Result<(), Fault> {

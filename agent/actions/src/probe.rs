@@ -185,9 +185,8 @@ impl HealthProbe {
         })
     }
 
-    /// Whether the last check found the component's process missing from the host, while the same program was running
-    /// in a container. This is true only if the container's process cannot be the component, because the two were
-    /// running at the same time earlier.
+    /// Whether the last check found the component down, even though a matching process runs in a container. The
+    /// container's process is ruled out as the component only if both were running at the same time earlier.
     pub fn is_down_despite_container_match(&self) -> bool {
         matches!(&self.kind, HealthProbeKind::Process(process) if process.is_down_despite_container_match())
     }

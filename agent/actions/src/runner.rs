@@ -16,8 +16,8 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    action::{ActionContext, ActionContextOptions, ActionEffect, ActionFailure, HostAction},
-    host::{HostEnvironment, blocking, program},
+    action::{ActionContext, ActionContextOptions, ActionFailure, ActionSuccess, HostAction},
+    host::{HostServiceEnvironment, blocking, program},
     policy::{Policy, PolicyRequirement, policy_requirements},
     sanitize::{sanitize_fault, sanitize_observation},
     secrets::SecretProvider,
@@ -36,7 +36,7 @@ pub struct ActionRunner {
     /// The host's current policy, which is replaced on SIGHUP. A running task keeps the policy that it started with.
     pub policy: Arc<ArcSwap<Policy>>,
     pub secrets: Arc<dyn SecretProvider>,
-    pub host: HostEnvironment,
+    pub host: HostServiceEnvironment,
     pub bind: ActionFactory,
 }
 
@@ -79,8 +79,8 @@ impl ActionRunner {
         observed.map_err(|fault| sanitize_fault(&context, fault))
     }
 
-    /// Runs the action's own policy check, for resources that it can identify only by inspecting the host. Returns `Ok`
-    /// if that check times out.
+    /// Checks the policy for resources that the action can identify only by inspecting the host. The action itself
+    /// performs this check. Returns `Ok` if the check times out.
     pub async fn check_permitted(&self, perform: &dyn HostAction, timeout: Duration) -> Result<(), Fault> {
         let context = self.context(timeout);
         let result = tokio::time::timeout(timeout, perform.check_policy(&context)).await;
@@ -160,8 +160,8 @@ pub async fn observation_or_timeout(
 /// Runs an action. Returns `None`, and drops the action, if it does not finish soon after cancellation.
 pub async fn run_until_abandoned(
     context: &ActionContext,
-    acting: impl Future<Output = Result<ActionEffect, ActionFailure>>,
-) -> Option<Result<ActionEffect, ActionFailure>> {
+    acting: impl Future<Output = Result<ActionSuccess, ActionFailure>>,
+) -> Option<Result<ActionSuccess, ActionFailure>> {
     let acting = std::pin::pin!(acting);
     let timeout = async {
         context.cancelled().await;

@@ -14,7 +14,7 @@ use std::{
 use async_trait::async_trait;
 use baton_agent_actions::{
     action::{ActionContext, ActionContextOptions, ActionFailure, bind},
-    host::{HostEnvironment, users},
+    host::{HostServiceEnvironment, users},
     policy::Policy,
     probe::{HealthProbe, ProbeResult},
     secrets::{Secret, SecretProvider},
@@ -54,7 +54,7 @@ fn context_of(step: Option<&str>) -> ActionContext {
         run_directory: None,
         policy: Arc::new(Policy::parse(Path::new("/policy"), "databases = ['*']\nsecrets = ['*']").expect("a policy")),
         secrets: Arc::new(EmptySecretProvider),
-        host: HostEnvironment::default(),
+        host: HostServiceEnvironment::default(),
         timeout: Duration::from_secs(10),
         cancel: CancellationToken::new(),
         progress: None,

@@ -171,8 +171,8 @@ async fn forced_failover_lists_exactly_the_lost_rows() {
         let expected: BTreeSet<i64> = acknowledged.difference(&survived).copied().collect();
         let listed = parse_inserted_ids(&fixture.task_file(&format!("lost-rows-{database}.sql")));
         assert!(expected.len() >= 50 && expected.is_subset(&listed), "every acknowledged row that B lacks is listed");
-        // If the crash prevented a commit from being acknowledged, the row is on the old origin but not in the test's
-        // list of acknowledged writes.
+        // The list of lost rows may contain one row that the writer did not record. That row was committed on the old
+        // origin, but the crash prevented the acknowledgement.
         let unacknowledged: Vec<i64> = listed.difference(&expected).copied().collect();
         let on_a = ids(a, database).await;
         assert!(unacknowledged.len() <= 1 && unacknowledged.iter().all(|id| on_a.contains(id)), "{unacknowledged:?}");
@@ -202,8 +202,8 @@ async fn forced_failover_lists_exactly_the_lost_rows() {
     assert_eq!(again["rows"], report["rows"]);
     fixture.assert_fails_with("slony.drop", json!({ "server": a.server(), "evidence": report }), "BTN-0748").await;
     fixture.assert_changes("slony.drop", json!({ "server": a.server(), "evidence": again })).await;
-    // The saved list of lost rows is tied to the `slony.evidence` result that it was computed from. No list was saved
-    // for this modified result, so the action fails.
+    // The list of lost rows is saved for one specific `slony.evidence` result. Modify that result, so that
+    // `slony.lost_rows` finds no saved list for it and fails.
     let mut foreign = evidence.clone();
     foreign["fdb"]["applied"]["seqno"] = json!(1);
     fixture
@@ -230,7 +230,8 @@ async fn forced_failover_lists_exactly_the_lost_rows() {
     }
 }
 
-/// The vendor's manual prescribes this copy for recovery when the old primary's database is still accessible.
+/// `slony.copy` copies whole databases between servers. The vendor's manual prescribes such a copy for recovery when
+/// the old primary's database is still accessible.
 #[tokio::test(flavor = "multi_thread")]
 async fn slony_copy_transfers_everything_except_slony_schema() {
     let fixture = SlonyFixture::replicated().await;
@@ -266,8 +267,8 @@ async fn slony_copy_transfers_everything_except_slony_schema() {
             .await
             .expect("B takes writes, with a free key");
     }
-    // Create a table with a column `t`, which is also the table alias in the checksum query. The checksum must still
-    // cover the whole row, and so detect that the two servers differ in the other column.
+    // The checksum query uses `t` as its table alias. Create a table with a column that is also named `t`, and make the
+    // servers differ only in the other column. The checksum must cover the whole row and detect the difference.
     for (appliance, note) in [(a, "of A"), (b, "of B")] {
         let sql = format!("CREATE TABLE odd (t text, note text); INSERT INTO odd VALUES ('same', '{note}')");
         appliance.client(DATABASES[0]).await.batch_execute(&sql).await.expect("made");

@@ -11,11 +11,11 @@ use std::{
 };
 
 use baton_agent_actions::{
-    action::{ActionContext, ActionContextOptions, ActionEffect, ActionFailure, bind},
+    action::{ActionContext, ActionContextOptions, ActionFailure, ActionSuccess, bind},
     host::{
-        HostEnvironment,
+        HostServiceEnvironment,
         blocking::BlockingCallError,
-        deadline::DatabaseOperationLimits,
+        deadline::DeadlineAndCancellation,
         paths,
         postgres::{self, PgSession},
         processes::{self, ProcessHandle, ProcessMatcher, Signal},
@@ -67,7 +67,7 @@ fn context_in(run: Option<&Path>, timeout: Duration) -> ActionContext {
         run_directory: run.map(Path::to_owned),
         policy: Arc::new(policy(POLICY)),
         secrets: Arc::new(SecretStore::default()),
-        host: HostEnvironment::default(),
+        host: HostServiceEnvironment::default(),
         timeout,
         cancel: CancellationToken::new(),
         progress: None,
@@ -75,13 +75,13 @@ fn context_in(run: Option<&Path>, timeout: Duration) -> ActionContext {
     ActionContext::new(options).expect("a context")
 }
 
-async fn act(name: &str, params: Value) -> Result<ActionEffect, ActionFailure> {
+async fn act(name: &str, params: Value) -> Result<ActionSuccess, ActionFailure> {
     let run = tempfile::tempdir().expect("a directory");
     let perform = bind(&Action::parse(name, &params).expect("parameters"))?;
     perform.act(&context_in(Some(run.path()), TIMEOUT)).await
 }
 
-fn fault_code(result: Result<ActionEffect, ActionFailure>) -> String {
+fn fault_code(result: Result<ActionSuccess, ActionFailure>) -> String {
     match result.expect_err("refused") {
         ActionFailure::Failed(fault) | ActionFailure::UnknownOutcome(fault) => fault.code,
     }
@@ -324,7 +324,7 @@ async fn query_to_unresponsive_database_times_out_at_deadline() {
         encryption: postgres::PgTlsMode::Off,
         connect_timeout: TIMEOUT,
     };
-    let within = |time: Duration| DatabaseOperationLimits {
+    let within = |time: Duration| DeadlineAndCancellation {
         cancel: CancellationToken::new(),
         deadline: tokio::time::Instant::now() + time,
     };

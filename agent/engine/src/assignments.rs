@@ -67,7 +67,7 @@ pub fn admit(
         if assignment.index > fence.index {
             let message = format!(
                 "invalid role assignment for group {}: its Raft log index {} is higher than the index {} of \
-                 the message that carries it",
+                 the message that contains the assignment",
                 assignment.group, assignment.index, fence.index
             );
             return Err(Fault::new("BTN-0444", message, "Install the same version on agents and coordinators."));
@@ -96,8 +96,8 @@ pub fn admit(
         let is_unchanged = !assigning.is_complete && !is_former(existing);
         if is_unchanged { Some(existing.clone()) } else { former_assignment(existing, &in_use) }
     });
-    // Cap the total number of groups, so that they all fit into a heartbeat. Groups that this message omits are dropped
-    // first.
+    // Cap the total number of groups, so that they all fit into a heartbeat. If there are too many, drop stored groups
+    // that the new list of role assignments does not include.
     list.extend(retained.take(GROUPS_MAX.saturating_sub(assigning.assignments.len())));
     let assigned = StoredRoleAssignments { generation: fence.generation, index: fence.index, list };
     if assigned == **current {
@@ -111,8 +111,9 @@ pub fn admit(
 fn former_assignment(existing: &RoleAssignment, in_use: &[ComponentHostResources]) -> Option<RoleAssignment> {
     let is_supervised = match existing.part {
         HostRole::Standby | HostRole::Yielding => true,
-        // This host was the primary of the group that it has left. Keep its components stopped only if the group uses a
-        // lease. Without a lease, nothing forces an old primary to stop, so it may still be in use.
+        // This host was the group's primary until it was removed from the group. Keep the components stopped only if
+        // the group uses a lease. Without a lease, an old primary is not required to stop, so its components may still
+        // be in use.
         HostRole::Primary => existing.lease.is_some(),
         HostRole::Shared => false,
     };
@@ -133,7 +134,8 @@ pub fn is_former(assignment: &RoleAssignment) -> bool {
 }
 
 /// Whether the component can count as stopped while its process still runs, for example as a read-only replica. This is
-/// true if its stop action has its own definition of "stopped": `pg.stop`, or a command with `unless` or `creates`.
+/// the case if its stop action defines "stopped" in its own way. `pg.stop` does so, and so does a command that has an
+/// `unless` or `creates` parameter.
 pub fn may_serve_stopped(component: &AssignedComponent) -> bool {
     let stop = component.stop.as_ref().and_then(|stop| Action::parse(&stop.action, &stop.params).ok());
     match stop {
@@ -143,8 +145,8 @@ pub fn may_serve_stopped(component: &AssignedComponent) -> bool {
     }
 }
 
-/// The component's PostgreSQL server, if its stop action is `pg.stop`. The server may run on every host, but accepts
-/// writes on only one.
+/// Returns the component's PostgreSQL server, if the component's stop action is `pg.stop`. Such a server may run on
+/// every host of the group, but accepts writes on only one.
 pub fn server_of(component: &AssignedComponent) -> Option<PgServer> {
     match component.stop.as_ref().and_then(|stop| Action::parse(&stop.action, &stop.params).ok()) {
         Some(Action::PgStop(stop)) => Some(stop.server),

@@ -92,8 +92,8 @@ pub fn admit(
     if let Err(fault) = may_begin(ledger, task, order.fence) {
         return TaskOrderDecision::Refuse { fault, seen: current };
     }
-    // The coordinator resends every task that it still needs with the run's latest Raft log index. A new task that
-    // arrives with a lower index is therefore obsolete.
+    // Reject a new task whose Raft log index is lower than the highest one seen for its run. The task is obsolete: if
+    // the coordinator still needed it, it would resend it with the latest index.
     if order.fence.index < current.index {
         return TaskOrderDecision::Refuse {
             fault: superseded_error(task, order.fence.index, current.index),
@@ -108,8 +108,8 @@ pub fn admit(
     if order.fence.index > ledger.high_water_mark(&task.run) {
         changes.push(JournalChange::Mark(task.run.clone(), order.fence.index));
     }
-    // A group has only one run at a time, so a task of this run proves that all earlier runs have finished. Record this
-    // run's number as the lowest one to accept. The journal entries of earlier runs can then be removed.
+    // A group has only one run at a time, so the arrival of this task proves that the group's earlier runs have
+    // finished. From now on, reject lower run numbers. The journal entries of those earlier runs can then be removed.
     if task.run.number > ledger.low_water_mark(&task.run.group) {
         changes.push(JournalChange::Floor(task.run.group.clone(), task.run.number));
     }
@@ -169,7 +169,7 @@ pub(crate) fn check_leader(ledger: &JournalContents, from: &str, leader_term: Le
              announced term: {})",
             current.term
         );
-        return Err(Fault::new("BTN-0432", message, "The leader will announce its term and resend the order."));
+        return Err(Fault::new("BTN-0432", message, "The leader will announce its term and resend the task."));
     }
     if from != current.coordinator {
         let message =
@@ -185,8 +185,8 @@ pub fn may_begin(ledger: &JournalContents, task: &TaskId, fence: FencingToken) -
     let floor = ledger.low_water_mark(&task.run.group);
     if task.run.number < floor {
         let message = format!(
-            "task order rejected: run {} has finished (this host accepts only runs of {} numbered {floor} \
-             or higher)",
+            "task order rejected: run {} has finished (for group {}, this host accepts only run number \
+             {floor} or higher)",
             task.run, task.run.group
         );
         return Err(Fault::new("BTN-0433", message, ""));
@@ -205,8 +205,8 @@ pub fn has_open_task_below(ledger: &JournalContents, run: &RunId, index: u64) ->
     })
 }
 
-/// Whether this task must wait for tasks of the same run that have an outdated fencing token and are still unfinished.
-/// It must not overlap with them, because it may be undoing one of them.
+/// Whether this task must wait for unfinished tasks of the same run that have an outdated fencing token. This task may
+/// be undoing one of them, so they must not run concurrently.
 pub fn waits_for_superseded(ledger: &JournalContents, task: &TaskId, fence: FencingToken) -> bool {
     let raised = ledger.fence_index(&task.run);
     fence.index >= raised && has_open_task_below(ledger, &task.run, raised)
@@ -282,8 +282,10 @@ pub fn accept_cluster(
 }
 
 /// Finds runs that have unfinished tasks on this host, but that the coordinators no longer know after a disaster
-/// recovery. For each run, returns a Raft log index that is higher than that of any of those tasks. Raising the run's
-/// fencing token to that index blocks them.
+/// recovery.
+///
+/// Returns one Raft log index per run, which is higher than the index of each of its unfinished tasks. Raising the
+/// run's fencing token to that index blocks those tasks.
 fn unknown_runs(ledger: &JournalContents, is_known: impl Fn(&RunId) -> bool) -> BTreeMap<&RunId, u64> {
     let mut above = BTreeMap::new();
     for (task, entry) in ledger.tasks.iter().filter(|(task, entry)| entry.is_open() && !is_known(&task.run)) {
@@ -317,7 +319,8 @@ pub fn raise(
     Ok(advance_fence(ledger, run, fence.index))
 }
 
-/// Advances both the highest log index seen for the run and its fencing token to `index`, if they are lower.
+/// Returns the journal changes that raise two values of a run to `index`: the highest Raft log index seen, and the
+/// fencing token. Neither value is ever lowered.
 fn advance_fence(ledger: &JournalContents, run: &RunId, index: u64) -> Vec<JournalChange> {
     let current = (index > ledger.high_water_mark(run)).then(|| JournalChange::Mark(run.clone(), index));
     let raised = (index > ledger.fence_index(run)).then(|| JournalChange::Raised(run.clone(), index));
@@ -342,7 +345,7 @@ pub enum CrashRecoveryDecision {
     InPlace,
     /// Perform the task again.
     Act,
-    /// The task did not take full effect, and must not be run again. Either it has timed out, or its fencing token is
+    /// The task did not take full effect. It must not be run again, because it has timed out or its fencing token is
     /// outdated.
     NotDone,
     /// The outcome cannot be determined.

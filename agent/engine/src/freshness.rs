@@ -26,9 +26,9 @@ struct LeaderHeartbeatConfirmation {
 impl LeaderContactTracker {
     /// Records a response to the heartbeat sent at `sent_ms`, from a leader that a quorum has confirmed.
     ///
-    /// `shortest` is the shortest lease duration on this host. If the gap since the previous answered heartbeat is
-    /// longer than that, returns the time at which contact counts as lost. Tasks received before then may not start
-    /// until the leader resends them.
+    /// `shortest` is the shortest lease duration on this host. If more than that has passed since the previous answered
+    /// heartbeat, contact with the leader was lost in between. The function then returns the time of that loss. Tasks
+    /// received before that time may not start until the leader resends them.
     pub fn confirm(&mut self, by: &AcceptedLeader, sent_ms: u64, shortest: Option<TimeSpan>) -> Option<u64> {
         let mut gap = None;
         if let Some(before) = &self.confirmed {
@@ -121,7 +121,7 @@ mod tests {
         // As long as contact with the leader is uninterrupted, even an old task order may start.
         freshness.confirm(&leader(1), 1_100, Some(LEASE_DURATION));
         assert!(may_start(&freshness, 50, 1_200));
-        // After an interruption in contact with the leader, only task orders received since it began may start.
+        // Contact with the leader was lost for a while. A task may now start only if it was received after the loss.
         freshness.confirm(&leader(1), 2_101, Some(LEASE_DURATION));
         assert!(
             !may_start(&freshness, 50, 2_102)
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn task_orders_received_before_process_pause_must_be_resent() {
+    fn tasks_received_before_agent_was_paused_must_be_resent() {
         let mut freshness = LeaderContactTracker::default();
         freshness.confirm(&leader(1), 100, Some(LEASE_DURATION));
         freshness.paused(500);
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn leader_contact_is_timed_from_heartbeat_send_not_response() {
+    fn leader_contact_is_timed_from_when_heartbeat_was_sent() {
         let mut freshness = LeaderContactTracker::default();
         freshness.confirm(&leader(1), 5_000, Some(LEASE_DURATION));
         freshness.confirm(&leader(1), 100, Some(LEASE_DURATION));

@@ -63,8 +63,8 @@ pub struct HostState {
     outdated: Option<String>,
     /// Why the policy file was refused at the last reload.
     policy_error: Option<String>,
-    /// Why this host may be unable to stop its components before a lease expires: `baton-agent self-test` has not been
-    /// run, or found the host too slow.
+    /// Set if `baton-agent self-test` has not been run, or found this host too slow. The text explains why the host may
+    /// be unable to stop its components before a lease expires.
     unmeasured: Option<String>,
 }
 
@@ -79,17 +79,17 @@ pub struct WatchdogStatus {
 struct ComponentHealthRecord {
     report: ComponentProbeResult,
     version: u64,
-    /// Set once the component has been seen stopped, to the Raft log index of the role assignment at that time. Cleared
-    /// when the component is seen running again.
+    /// The Raft log index of the role assignment that was in effect when the component was seen stopped. Cleared when
+    /// the component is seen running again.
     stopped_under: Option<u64>,
-    /// Whether the agent would be able to stop the component, according to an advance check. `None` until that check
-    /// has run.
+    /// The result of the preflight check that tests whether the agent could stop this component. `None` until that
+    /// check has run.
     stop_preflight: Option<Result<(), String>>,
 }
 
 /// The action that the supervisor takes for a component.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SupervisorAction {
+pub enum ComponentSupervisorAction {
     /// The component may run, and the supervisor probes it. The value is the log index of the role assignment; a new
     /// index triggers an immediate probe.
     Probe(u64),
@@ -118,14 +118,14 @@ pub enum ComponentStopReason {
 
 /// The required state of the watchdog.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RequiredWatchdogMode {
+pub enum DesiredWatchdogState {
     /// Disarmed: no component here would need to be stopped.
     Off,
     /// The watchdog is armed, because primary-only components may be running. It resets the host if the agent stops
     /// feeding it. The value is the time allowed for stopping those components.
     Alive(TimeSpan),
-    /// Components are stopping, and no other host takes over until they have stopped. The agent keeps feeding the
-    /// watchdog.
+    /// The watchdog is armed while components are stopping. The agent keeps feeding it, because no other host will take
+    /// over until those components have stopped.
     Stopping(TimeSpan),
     /// Components that must not run have not been observed stopped. The agent stops feeding the watchdog, so the host
     /// resets unless they stop in time.
@@ -284,8 +284,8 @@ impl HostState {
         self.update_possibly_running(now_ms);
     }
 
-    /// Records an observation of a component. `stopped_under` is the log index of the role assignment under which it
-    /// was observed stopped.
+    /// Records a component's observed health. If the component was seen stopped, `stopped_under` is the Raft log index
+    /// of the role assignment that was in effect then.
     pub fn record_observation(
         &mut self,
         key: &ComponentKey,
@@ -342,12 +342,12 @@ impl HostState {
     }
 
     /// Returns every component on this host with the action that the supervisor must take now.
-    pub fn supervisor_actions(&self, now_ms: u64) -> Vec<(ComponentKey, AssignedComponent, SupervisorAction)> {
+    pub fn supervisor_actions(&self, now_ms: u64) -> Vec<(ComponentKey, AssignedComponent, ComponentSupervisorAction)> {
         let of = |assignment: &RoleAssignment| {
             let stopping = self.stop_requirement(assignment, now_ms);
             let action = move |spec: &AssignedComponent| match stopping {
-                Some(stopping) if spec.exclusive => SupervisorAction::Stop(stopping),
-                _ => SupervisorAction::Probe(assignment.index),
+                Some(stopping) if spec.exclusive => ComponentSupervisorAction::Stop(stopping),
+                _ => ComponentSupervisorAction::Probe(assignment.index),
             };
             let key = |spec: &AssignedComponent| (assignment.group.clone(), spec.component.clone());
             assignment.components.iter().map(|w| (key(w), w.clone(), action(w))).collect::<Vec<_>>()
@@ -358,8 +358,8 @@ impl HostState {
     /// Whether a component that must not run should be killed now.
     ///
     /// The component first gets the group's `stop_within` period, counted from `since_ms`, to stop gracefully. After
-    /// that it is killed in two cases: the operator forced the run, or the next primary may take over without waiting
-    /// for this host to confirm the stop.
+    /// that it is killed in any of these cases: the operator forced the run; the agent's shutdown grace period has
+    /// ended; or the next primary may take over without waiting for this host to confirm the stop.
     pub fn should_kill(&self, group: &GroupName, stopping: &RequiredComponentStop, since_ms: u64, now_ms: u64) -> bool {
         let passed = now_ms.saturating_sub(since_ms);
         let Some(lease) = self.assigned.lease(group).filter(|lease| passed >= lease.stop_within.0) else {
@@ -376,14 +376,16 @@ impl HostState {
     fn is_awaited(&self, group: &GroupName, lease: Lease, reason: ComponentStopReason, now_ms: u64) -> bool {
         match reason {
             ComponentStopReason::Standby | ComponentStopReason::LeaseExpired => false,
-            // As long as the leader is in contact with this host, it waits for this host to report the stop.
+            // This host is handing over the primary role. The Raft leader waits for it to report the stop, as long as
+            // the two remain in contact.
             ComponentStopReason::Yielding => self.freshness.has_recent_contact(lease.lasts, now_ms),
             ComponentStopReason::AgentShutdown => self.leases.allows_serving(group, now_ms),
         }
     }
 
-    /// Whether another host may take over without waiting for this host to confirm that the component has stopped. This
-    /// is the case once this host's lease has expired, or whenever this host's watchdog would reset it.
+    /// Whether another host may take over without waiting for this host to confirm that the component has stopped. That
+    /// happens once this host's lease has expired. It also happens in any state in which the watchdog would reset this
+    /// host.
     pub fn is_stop_assumed(&self, group: &GroupName, reason: ComponentStopReason, now_ms: u64) -> bool {
         let may_serve = reason != ComponentStopReason::Standby || self.possibly_running.contains(group);
         self.assigned.lease(group).is_some_and(|lease| may_serve && !self.is_awaited(group, lease, reason, now_ms))
@@ -438,21 +440,21 @@ impl HostState {
         (new.map(|record| record.report.clone()).collect(), self.version)
     }
 
-    pub fn watchdog_demand(&self, now_ms: u64) -> RequiredWatchdogMode {
+    pub fn watchdog_demand(&self, now_ms: u64) -> DesiredWatchdogState {
         let exposed = self.possibly_running.iter().filter_map(|group| self.assigned.of(group));
         let exposed: Vec<&RoleAssignment> = exposed.collect();
         let within = exposed.iter().filter_map(|assignment| assignment.lease).map(|lease| lease.stop_within).min();
-        let Some(within) = within else { return RequiredWatchdogMode::Off };
-        let mut demand = RequiredWatchdogMode::Alive(within);
+        let Some(within) = within else { return DesiredWatchdogState::Off };
+        let mut demand = DesiredWatchdogState::Alive(within);
         for assignment in exposed {
             let Some(stopping) = self.stop_requirement(assignment, now_ms) else { continue };
             let group = &assignment.group;
             let is_awaited =
                 assignment.lease.is_some_and(|lease| self.is_awaited(group, lease, stopping.reason, now_ms));
             if !is_awaited {
-                return RequiredWatchdogMode::Fencing;
+                return DesiredWatchdogState::Fencing;
             }
-            demand = RequiredWatchdogMode::Stopping(within);
+            demand = DesiredWatchdogState::Stopping(within);
         }
         demand
     }

@@ -15,19 +15,19 @@ pub const STORED_INTERVENTIONS_MAX: usize = 1000;
 
 /// An action that the agent took on its own, to be recorded in the journal. The journal assigns its number.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NewAgentIntervention {
+pub struct NewComponentStopRecord {
     pub group: GroupName,
     pub component: ComponentName,
     pub at: Moment,
     pub description: String,
     pub failed: bool,
-    /// Whether this is the result of a component stop that the journal already lists as pending.
+    /// Whether this record is the result of a component stop that the journal lists as still in progress.
     pub completes_pending: bool,
 }
 
 /// Records an action that the agent took on its own. If the journal is full, an older record is dropped.
-pub fn record(ledger: &JournalContents, new_intervention: NewAgentIntervention) -> Vec<JournalChange> {
-    let NewAgentIntervention { group, component, at, description: mut what, failed, completes_pending: ends } =
+pub fn record(ledger: &JournalContents, new_intervention: NewComponentStopRecord) -> Vec<JournalChange> {
+    let NewComponentStopRecord { group, component, at, description: mut what, failed, completes_pending: ends } =
         new_intervention;
     if what.len() > DESCRIPTION_BYTES_MAX {
         what.truncate(what.floor_char_boundary(DESCRIPTION_BYTES_MAX));
@@ -65,11 +65,11 @@ pub fn acknowledge(ledger: &JournalContents, from: &str, number: u64) -> Vec<Jou
 
 /// Returns records for the interventions that an earlier agent process started but did not finish. Their outcome is
 /// unknown.
-pub fn interrupted(ledger: &JournalContents, now: Moment) -> Vec<NewAgentIntervention> {
+pub fn interrupted(ledger: &JournalContents, now: Moment) -> Vec<NewComponentStopRecord> {
     let of = |((group, component), pending_intervention): (
         &(GroupName, ComponentName),
         &crate::ledger::PendingComponentStop,
-    )| NewAgentIntervention {
+    )| NewComponentStopRecord {
         group: group.clone(),
         component: component.clone(),
         at: now,
@@ -89,8 +89,8 @@ pub fn next_batch(ledger: &JournalContents) -> Vec<AgentIntervention> {
 mod tests {
     use super::*;
 
-    fn new_intervention(at: u64, failed: bool) -> NewAgentIntervention {
-        NewAgentIntervention {
+    fn new_intervention(at: u64, failed: bool) -> NewComponentStopRecord {
+        NewComponentStopRecord {
             group: "g".parse().expect("a name"),
             component: "c".parse().expect("a name"),
             at: Moment(at),
@@ -100,13 +100,13 @@ mod tests {
         }
     }
 
-    fn store(ledger: &mut JournalContents, new_intervention: NewAgentIntervention) -> u64 {
+    fn store(ledger: &mut JournalContents, new_intervention: NewComponentStopRecord) -> u64 {
         record(ledger, new_intervention).into_iter().for_each(|change| ledger.apply(change));
         ledger.intervention_last
     }
 
     #[test]
-    fn agent_intervention_numbers_are_never_reused() {
+    fn sequence_numbers_of_component_stop_records_are_never_reused() {
         let mut ledger = JournalContents::default();
         let first = store(&mut ledger, new_intervention(500, false));
         // Simulate the wall clock going backwards.
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn only_leader_can_acknowledge_agent_interventions() {
+    fn only_leader_can_acknowledge_component_stop_records() {
         let mut ledger = JournalContents::default();
         ledger.leader.coordinator = "c1".into();
         let first = store(&mut ledger, new_intervention(1, false));
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn full_journal_evicts_successful_interventions_first() {
+    fn full_journal_evicts_records_of_successful_stops_before_failed_ones() {
         let mut ledger = JournalContents::default();
         let failed = store(&mut ledger, new_intervention(1, true));
         for _ in 0..STORED_INTERVENTIONS_MAX + 5 {

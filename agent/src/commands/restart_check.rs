@@ -101,9 +101,9 @@ pub fn may_restart(state: &Path) -> Result<(), Fault> {
         return Ok(());
     }
     let Some(RestartSafetyStatus { groups, works: task_running, .. }) = RestartSafetyStatus::read(state) else {
-        let message = "cannot determine whether a restart is safe: the running agent is too old a version to report this, \
-         or has just started";
-        let remedy = "Restart it manually when this host is not primary of any group with a lease.";
+        let message = "cannot determine whether a restart is safe: the running agent has just started, or its version is \
+         too old to report this";
+        let remedy = "Restart the agent manually at a time when this host holds no primary lease for any group.";
         return Err(Fault::new("BTN-0486", message, remedy));
     };
     if groups.is_empty() && task_running {

@@ -24,8 +24,8 @@ use sysinfo::System;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    action::{self, ActionContext, ActionContextOptions, ActionEffect, ActionFailure, HostAction},
-    host::HostEnvironment,
+    action::{self, ActionContext, ActionContextOptions, ActionFailure, ActionSuccess, HostAction},
+    host::HostServiceEnvironment,
     policy::Policy,
     secrets::{SecretRedactor, SecretStore, passwords},
 };
@@ -49,7 +49,7 @@ pub struct SelfTestOptions {
     /// This host's name in the group file. Defaults to the machine's host name.
     pub host: Option<String>,
     pub secrets: Arc<SecretStore>,
-    pub host_access: HostEnvironment,
+    pub host_access: HostServiceEnvironment,
     pub now: Moment,
 }
 
@@ -88,7 +88,8 @@ pub async fn perform(options: &SelfTestOptions) -> anyhow::Result<SelfTestOutcom
 }
 
 fn read_group(path: &Path, product: &str) -> anyhow::Result<Group> {
-    let remedy = "Pass your group file with --group. If it has \"use\", expand it first with \"baton expand\"";
+    let remedy =
+        "Pass your group file with --group. If the file has a \"use\" key, expand it first with \"baton expand\"";
     let bytes =
         std::fs::read(path).with_context(|| format!("BTN-0482 cannot read group file {}. {remedy}", path.display()))?;
     let text = baton_encoding::decode(bytes).map_err(|foreign| {
@@ -193,7 +194,7 @@ impl SelfTestCheckRunner<'_> {
     }
 
     /// Performs a read-only action outside any task, as a dry run does. Other actions are rejected.
-    async fn run_action(&mut self, action: &Action) -> anyhow::Result<Result<ActionEffect, Fault>> {
+    async fn run_action(&mut self, action: &Action) -> anyhow::Result<Result<ActionSuccess, Fault>> {
         let perform = match action::bind(action) {
             Ok(perform) if is_read_only(action, perform.as_ref()) => perform,
             Ok(_) => {

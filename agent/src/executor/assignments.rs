@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::{RESEND_INTERVAL, TaskExecutor};
 use crate::{
     assignments,
-    interventions::{self, NewAgentIntervention},
+    interventions::{self, NewComponentStopRecord},
     ledger::JournalChange,
     state::journal::JournalError,
 };
@@ -74,7 +74,7 @@ impl TaskExecutor {
         interrupted.into_iter().try_for_each(|event| self.record_intervention(event))
     }
 
-    pub(super) fn record_intervention(&mut self, event: NewAgentIntervention) -> Result<(), JournalError> {
+    pub(super) fn record_intervention(&mut self, event: NewComponentStopRecord) -> Result<(), JournalError> {
         self.journal.commit(interventions::record(self.journal.ledger(), event))?;
         self.interventions = LastInterventionReport::default();
         self.send_interventions();

@@ -25,7 +25,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::{ExecutorOptions, cancelled, directories::RunDirectories, failpoints::Failpoint, report::build_report};
 use crate::{
-    action::{ActionContext, ActionContextOptions, ActionEffect, ActionFailure, HostAction, PollBackoff, ProgressNote},
+    action::{
+        ActionContext, ActionContextOptions, ActionFailure, ActionSuccess, HostAction, PollBackoff, ProgressNote,
+    },
     decide::{self, CrashRecoveryDecision, TaskStartDecision},
     host::{
         program::{KILL_INCOMPLETE, orphans},
@@ -37,8 +39,8 @@ use crate::{
 /// Timeout for checking the host's state after an action. The check gets this much time even if the task's deadline has
 /// passed.
 ///
-/// After the deadline, a check that runs a command or queries a server is skipped. Otherwise an action that was merely
-/// slow would be reported as failed.
+/// The exception is a check that runs a command or queries a server: it is skipped after the deadline. Otherwise it
+/// could report an action as failed although the action was merely slow.
 const OBSERVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for a successful action's effect to become visible; a service that has just started can be busy.
 /// After this timeout, the agent assumes that something else is reverting the effect.
@@ -47,7 +49,7 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A request from a task attempt to the executor.
-pub(super) enum TaskAttemptRequest {
+pub(super) enum AttemptToExecutorMessage {
     /// Asks for permission to start the action. The executor replies once it has written the start to the journal. It
     /// refuses if it has seen a newer fencing token in the meantime.
     Begin {
@@ -70,7 +72,7 @@ pub(super) struct TaskAttempt {
     pub cancel: CancellationToken,
     pub options: ExecutorOptions,
     pub directories: RunDirectories,
-    pub requests: mpsc::Sender<TaskAttemptRequest>,
+    pub requests: mpsc::Sender<AttemptToExecutorMessage>,
 }
 
 /// The result of an attempt, from which the task report is built.
@@ -88,10 +90,11 @@ impl TaskAttemptResult {
     fn failure(outcome: TaskOutcome, fault: Fault) -> Self {
         Self { outcome, summary: fault.message.clone(), fault: Some(fault), data: serde_json::Value::Null }
     }
-    /// Adjusts the outcome of a task that began before the agent restarted.
+    /// Adjusts the outcome of a task that began before the agent restarted: "unchanged" becomes "changed", and
+    /// "refused" becomes "failed".
     ///
-    /// The task may have changed the host before the restart, so it must not be reported as "unchanged" or "refused".
-    /// If the run were aborted, a task with either outcome would not be rolled back.
+    /// The task may have changed the host before the restart. An aborted run does not roll back tasks that were
+    /// reported as "unchanged" or "refused".
     fn adjust_for_interruption(self) -> Self {
         let outcome = match self.outcome {
             TaskOutcome::Unchanged => TaskOutcome::Changed,
@@ -129,7 +132,9 @@ impl TaskAttempt {
         {
             let fault = Fault::new(
                 "BTN-0492",
-                format!("processes started by task {task} before the agent restarted are still running: {error}"),
+                format!(
+                    "task {task} started processes before the agent restarted, and they are still running: {error}"
+                ),
                 "Kill them manually.",
             );
             return build_report(TaskAttemptResult::failure(TaskOutcome::Unknown, fault), None, started, self.now());
@@ -326,7 +331,7 @@ impl TaskAttempt {
         &self,
         host_action: &dyn HostAction,
         context: &ActionContext,
-        effect: ActionEffect,
+        effect: ActionSuccess,
     ) -> TaskAttemptResult {
         let outcome = if effect.changed == Some(false) { TaskOutcome::Unchanged } else { TaskOutcome::Changed };
         match wait_for_effect(host_action, context).await {
@@ -365,7 +370,7 @@ impl TaskAttempt {
         let (reply_tx, reply) = oneshot::channel();
         let shutting_down_fault = || Fault::new("BTN-0493", "the agent is shutting down", "");
         self.requests
-            .send(TaskAttemptRequest::Begin { task: self.order.task.clone(), reply: reply_tx })
+            .send(AttemptToExecutorMessage::Begin { task: self.order.task.clone(), reply: reply_tx })
             .await
             .map_err(|_| shutting_down_fault())?;
         tokio::select! {
@@ -455,8 +460,8 @@ impl TaskAttempt {
     }
 }
 
-/// Adds the action's result data to the result. Later steps may need that data even if the action had nothing to
-/// change.
+/// Reads the action's output data and adds it to `result`. Later steps may need that data even if the action had
+/// nothing to change.
 async fn with_result_data(
     host_action: &dyn HostAction,
     context: &ActionContext,
@@ -525,12 +530,12 @@ async fn wait_for_effect(
 
 async fn forward_progress(
     mut notes: mpsc::Receiver<ProgressNote>,
-    requests: &mpsc::Sender<TaskAttemptRequest>,
+    requests: &mpsc::Sender<AttemptToExecutorMessage>,
     task: &TaskId,
 ) -> std::convert::Infallible {
     while let Some(note) = notes.recv().await {
         // Drop the progress update if the channel is full, because the next update replaces it.
-        let _ = requests.try_send(TaskAttemptRequest::Progress { task: task.clone(), note });
+        let _ = requests.try_send(AttemptToExecutorMessage::Progress { task: task.clone(), note });
     }
     std::future::pending().await
 }

@@ -12,14 +12,14 @@ use crate::host::program::{ALL_KILLED, KILL_INCOMPLETE};
 pub(super) fn cancellation_fault(mut stop: Fault, action_fault: &Fault, idempotent: bool) -> Fault {
     let still_runs = action_fault.code == KILL_INCOMPLETE;
     stop.message = format!("{}: {}", stop.message, action_fault.message);
-    // Put the action's remedy before the general advice about timeouts. If an operator cancelled the task, there is no
-    // such advice, and a remedy is added only if the task's processes are still running.
+    // Put the action's remedy before the general advice about timeouts. A task that an operator cancelled has no such
+    // advice. It gets the action's remedy only if its processes are still running.
     if still_runs || !stop.remedy.is_empty() {
         stop.remedy = format!("{} {}", action_fault.remedy, stop.remedy).trim().to_owned();
     }
     // Use the action's error code instead of the timeout code, because it says whether any process survived. The
-    // coordinator moves past an optional step only on `ALL_KILLED`. It cannot rely on the timeout code, which older
-    // agents sent even if processes were still running.
+    // coordinator continues after a timed-out optional step only if the code is `ALL_KILLED`. The timeout code is not
+    // enough for that, because older agents sent it even if processes were still running.
     if still_runs || (idempotent && action_fault.code == ALL_KILLED) {
         stop.code.clone_from(&action_fault.code);
     }

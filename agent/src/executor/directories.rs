@@ -19,7 +19,7 @@ pub const RETAINED_RUNS: u64 = 20;
 /// Maximum number of runs per group whose files are kept. The newest [`RETAINED_RUNS`] are always kept. Older runs are
 /// kept only while their files total at most [`OLDER_BYTES_MAX`].
 ///
-/// The run history on the coordinators can be this long, but the full output of those runs exists only on this host.
+/// The coordinators' run history can list this many runs, but only this host has their full output.
 pub const RETAINED_OLDER_RUNS: u64 = 60;
 const OLDER_BYTES_MAX: u64 = 256 * 1024 * 1024;
 /// Files that list rows lost in a failover are kept for this many runs, because the coordinators refer operators to
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn runs_with_lost_row_files_are_pruned_later_than_others() {
+    fn directories_of_runs_that_saved_lost_rows_are_kept_longer() {
         let state = tempfile::tempdir().expect("a directory");
         let directories = RunDirectories::new(state.path().to_owned());
         for (run, file) in [("g-1", "lost-rows-fdb.csv"), ("g-2", "output.txt"), ("g-70", "output.txt")] {
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn pruning_retains_older_runs_within_disk_budget() {
+    fn older_run_directories_are_kept_while_they_fit_disk_budget() {
         let state = tempfile::tempdir().expect("a directory");
         let directories = RunDirectories::new(state.path().to_owned());
         for (run, bytes) in [("g-1", 1), ("g-2", OLDER_BYTES_MAX), ("g-3", OLDER_BYTES_MAX), ("g-4", 0)] {

@@ -13,7 +13,7 @@ impl TaskExecutor {
     pub(super) fn advance_fence(
         &mut self,
         from: String,
-        raised: wire::AdvanceFenceRequest,
+        raised: wire::AdvanceFencingTokenRequest,
     ) -> Result<(), JournalError> {
         match decide::raise(self.journal.ledger(), &from, &raised.run, raised.fence) {
             Err(fault) => tracing::warn!(%fault, run = %raised.run, "fence advance rejected"),
@@ -26,8 +26,8 @@ impl TaskExecutor {
         Ok(())
     }
 
-    /// Cancels unfinished tasks from earlier runs of the same group. The new task, `task`, must wait for them to end,
-    /// so a progress update is sent to explain the wait.
+    /// Cancels unfinished tasks from earlier runs of the same group. The new `task` must wait until they have ended, so
+    /// this also sends the coordinator a progress update that explains the delay.
     pub(super) fn cancel_earlier_runs(&mut self, task: &TaskId) -> Result<(), JournalError> {
         let Some(earlier_task) = decide::open_task_of_earlier_run(self.journal.ledger(), task).cloned() else {
             return Ok(());
@@ -73,7 +73,7 @@ impl TaskExecutor {
             .into_iter()
             .partition(|(_, raised)| decide::has_open_task_below(ledger, &raised.run, raised.fence.index));
         self.pending_fence_advances = waiting;
-        for (from, wire::AdvanceFenceRequest { request, fence, .. }) in settled {
+        for (from, wire::AdvanceFencingTokenRequest { request, fence, .. }) in settled {
             let (leader_term, index) = (fence.leader_term(), fence.index);
             let answer = wire::FenceAcknowledgement { request, term: leader_term, index, open_tasks: Vec::new() };
             self.send(&from, Up::Acknowledged(wire::acknowledged(&answer)));

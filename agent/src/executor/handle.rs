@@ -13,7 +13,7 @@ use baton_wire::agent as wire;
 use tokio::sync::{mpsc, oneshot};
 
 use super::ReadOnlyQueryKind;
-use crate::{interventions::NewAgentIntervention, ledger::PendingComponentStop};
+use crate::{interventions::NewComponentStopRecord, ledger::PendingComponentStop};
 
 /// Capacity of the outgoing queue for one coordinator. The session is closed if the queue fills up.
 pub const OUTBOUND_CAPACITY: usize = 256;
@@ -37,7 +37,7 @@ pub enum ExecutorRequest {
     },
     AdvanceFence {
         from: String,
-        raised: wire::AdvanceFenceRequest,
+        raised: wire::AdvanceFencingTokenRequest,
     },
     Execute {
         from: String,
@@ -65,7 +65,7 @@ pub enum ExecutorRequest {
         done: oneshot::Sender<()>,
     },
     /// The fencing supervisor reports the result of stopping a component.
-    InterventionResult(NewAgentIntervention),
+    InterventionResult(NewComponentStopRecord),
     Forget {
         from: String,
         task: TaskId,

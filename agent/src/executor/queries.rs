@@ -34,8 +34,8 @@ impl ReadOnlyQueryKind {
         match self {
             Self::DryRun => {
                 let mut observed = performer.dry_run(action, timeout).await;
-                // Fail the dry run if this host is not fit to become primary, because rejecting the plan now is better
-                // than halting the run midway. A dry run does not name its group, so check every group that uses a
+                // Fail the dry run if this host may not become primary. It is better to reject the plan now than to
+                // halt the run midway. The request does not say which group it is for, so check every group that uses a
                 // lease.
                 if matches!(observed, Ok(DryRunObservation::Differs { .. } | DryRunObservation::CannotTell { .. }))
                     && let Err(fault) = host_state.may_take_over(None)

@@ -42,8 +42,8 @@ pub(super) fn build_report(
             // Fail the task, because its result data was too large to keep and later steps need that data. The error
             // message still says what the action did.
             let message = format!(
-                "{}; however, the action's result exceeds the {DATA_BYTES_MAX}-byte limit for data saved \
-                 with \"register\"",
+                "{}; however, the action's result exceeds the {DATA_BYTES_MAX}-byte limit for results that \
+                 a step saves for later steps with \"register\"",
                 context.redact(&summary)
             );
             fault = Some(truncate_fault(Fault::new("BTN-0464", message, "Return fewer rows or columns.")));

@@ -267,8 +267,8 @@ impl StartConditionReconciler<'_> {
         written: &SystemdDropInWriteResult,
     ) -> BTreeMap<ComponentKey, String> {
         let mut found = BTreeMap::new();
-        // A service that may run as a replica is safe to start at boot, so it needs no warning. Warn anyway if the
-        // host's policy lists the service under `start_conditions`.
+        // A service that may run as a replica is safe to start at boot, so it normally needs no warning. It does need
+        // one if the host's policy asks for a start condition on it, by listing it under `start_conditions`.
         let needs_warning = |bound: &PrimaryOnlyService| {
             !bound.may_serve_stopped || self.policy.check_start_condition(&bound.service).is_ok()
         };
@@ -291,8 +291,8 @@ impl StartConditionReconciler<'_> {
     ) -> String {
         let boot_critical = unit.blocked_boot_target.as_ref().map(|target| {
             let message = format!(
-                "cannot add a start condition: {target} requires this systemd unit, so blocking it could put \
-             the boot into emergency mode"
+                "cannot add a start condition: {target} requires this systemd unit, so a blocked start \
+                 could make the host boot into emergency mode"
             );
             Fault::new("BTN-0518", message, "Add noauto or nofail to its mount in /etc/fstab on the host.")
         });

@@ -19,7 +19,7 @@ use crate::{
     assignments::shortest_stop,
     executor,
     fencing::{start_permits::StartPermitFiles, watchdog::Watchdog},
-    host_state::{ComponentKey, HostState, RequiredWatchdogMode, SupervisorAction, WatchdogStatus},
+    host_state::{ComponentKey, ComponentSupervisorAction, DesiredWatchdogState, HostState, WatchdogStatus},
     runner::ActionRunner,
     state::shared_state::SharedHostState,
 };
@@ -79,21 +79,21 @@ struct SupervisedComponent {
 /// The desired state that is sent to a component's supervisor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct ComponentSupervisorInput {
-    duty: SupervisorAction,
-    /// How many times the component has gone from "must be stopped" to "may run". When this count increases, the
-    /// component's supervisor knows that the component may have been restarted.
+    duty: ComponentSupervisorAction,
+    /// How many times the component has gone from "must be stopped" to "may run". An increase tells the component's
+    /// supervisor that the component may have been started since it was last seen stopped.
     allowed_count: u64,
 }
 
 impl ComponentSupervisorInput {
-    fn new(supervisor_action: SupervisorAction) -> Self {
+    fn new(supervisor_action: ComponentSupervisorAction) -> Self {
         Self { duty: supervisor_action, allowed_count: 0 }
     }
 
     /// Stores the action that the component's supervisor must perform, and returns whether it changed.
-    fn update(&mut self, supervisor_action: SupervisorAction) -> bool {
+    fn update(&mut self, supervisor_action: ComponentSupervisorAction) -> bool {
         let is_new = self.duty != supervisor_action;
-        self.allowed_count += u64::from(is_new && matches!(supervisor_action, SupervisorAction::Probe(_)));
+        self.allowed_count += u64::from(is_new && matches!(supervisor_action, ComponentSupervisorAction::Probe(_)));
         self.duty = supervisor_action;
         is_new
     }
@@ -152,7 +152,7 @@ async fn run_on(
 
 /// Waits until no group that uses a lease has a primary-only component that may still be running on this host.
 pub async fn wait_until_fenced(host_state: &SharedHostState) {
-    while host_state.watchdog_demand() != RequiredWatchdogMode::Off {
+    while host_state.watchdog_demand() != DesiredWatchdogState::Off {
         tokio::time::sleep(TICK).await;
     }
 }
@@ -164,7 +164,7 @@ impl FencingSupervisor {
             self.reconcile();
             let demand = self.host_state.watchdog_demand();
             self.options.watchdog.update(demand, now_ms);
-            if demand == RequiredWatchdogMode::Off {
+            if demand == DesiredWatchdogState::Off {
                 let within = self.host_state.read(|state, _| shortest_stop(&state.assigned().list));
                 self.options.watchdog.preflight(within, now_ms);
             }
@@ -208,10 +208,11 @@ impl FencingSupervisor {
         if let Some(permits) = &self.options.permits {
             permits.sync_files(&permissions);
         }
-        let mut supervisor_actions: HashMap<ComponentKey, (AssignedComponent, SupervisorAction)> = supervisor_actions
-            .into_iter()
-            .map(|(key, watched, supervisor_action)| (key, (watched, supervisor_action)))
-            .collect();
+        let mut supervisor_actions: HashMap<ComponentKey, (AssignedComponent, ComponentSupervisorAction)> =
+            supervisor_actions
+                .into_iter()
+                .map(|(key, watched, supervisor_action)| (key, (watched, supervisor_action)))
+                .collect();
         self.components.retain(|key, supervised| {
             let is_unchanged = supervisor_actions.get(key).is_some_and(|(watched, _)| *watched == supervised.watched);
             let is_unchanged = is_unchanged && !supervised.task.is_finished();

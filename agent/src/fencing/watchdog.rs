@@ -11,7 +11,7 @@ use std::{io, path::PathBuf};
 use baton_model::time::TimeSpan;
 use serde::Deserialize;
 
-use crate::host_state::{RequiredWatchdogMode, WatchdogStatus};
+use crate::host_state::{DesiredWatchdogState, WatchdogStatus};
 
 #[cfg_attr(windows, path = "watchdog/windows.rs")]
 mod device;
@@ -21,13 +21,13 @@ pub use device::validate_options;
 /// The watchdog timeout is the lease's stop timeout (`stop_within`) plus this margin. The margin leaves time to kill a
 /// component that does not stop.
 const TIMEOUT_MARGIN: TimeSpan = TimeSpan::from_secs(2);
-/// The watchdog timeout may exceed the group's stop timeout (`stop_within`) by at most this much. The coordinators fail
-/// over only four seconds after that stop timeout, so a later reset risks split brain.
+/// The watchdog timeout may exceed the group's stop timeout (`stop_within`) by at most this much. The coordinators may
+/// fail over as soon as four seconds after the stop timeout expires, so a later reset risks split brain.
 const MAX_TIMEOUT_MARGIN: TimeSpan = TimeSpan::from_secs(3);
 /// Retry interval after the device could not be opened.
 const OPEN_RETRY_MS: u64 = 10_000;
-/// Interval between advance tests of a watchdog that failed the last one. These tests run while this host does not need
-/// the watchdog yet.
+/// How long to wait before repeating a failed preflight test of the watchdog. These tests run before this host needs
+/// the watchdog.
 const PREFLIGHT_RETRY_MS: u64 = 60_000;
 
 /// The section `[watchdog]` of the configuration.
@@ -64,9 +64,10 @@ pub trait WatchdogDevice: Send {
     fn disarm(&mut self) -> io::Result<()>;
     /// Whether the device cannot be disarmed once opened (`nowayout`).
     fn is_nowayout(&self) -> bool;
-    /// Whether the timeout may have to expire twice before the host resets. This cannot be determined in advance.
+    /// Whether the device may reset the host only after two timeout periods instead of one. Which of the two it will do
+    /// cannot be determined in advance.
     fn may_expire_twice(&self) -> bool;
-    /// Explains why this device would not reset the host after the agent dies, even though it can be fed.
+    /// If this device accepts keepalives but would not reset the host after the agent dies, returns the reason.
     fn limitation(&self) -> Option<&'static str>;
 }
 
@@ -147,23 +148,23 @@ impl Watchdog {
 
     /// Feeds or disarms the watchdog; the fencing supervisor calls this on every tick. While a component is being
     /// fenced the watchdog is not fed, so the host resets if the stop takes too long.
-    pub fn update(&mut self, demand: RequiredWatchdogMode, now_ms: u64) {
+    pub fn update(&mut self, demand: DesiredWatchdogState, now_ms: u64) {
         if let Some(timer) = &mut self.timer {
             return match demand {
-                RequiredWatchdogMode::Off => timer.close(),
-                RequiredWatchdogMode::Fencing => {}
-                RequiredWatchdogMode::Alive(stop_within) | RequiredWatchdogMode::Stopping(stop_within) => {
+                DesiredWatchdogState::Off => timer.close(),
+                DesiredWatchdogState::Fencing => {}
+                DesiredWatchdogState::Alive(stop_within) | DesiredWatchdogState::Stopping(stop_within) => {
                     timer.feed(stop_within)
                 }
             };
         }
         match demand {
-            RequiredWatchdogMode::Off => {
+            DesiredWatchdogState::Off => {
                 self.failed_ms = None;
                 self.disarm_or_feed();
             }
-            RequiredWatchdogMode::Fencing => {}
-            RequiredWatchdogMode::Alive(stop_within) | RequiredWatchdogMode::Stopping(stop_within) => {
+            DesiredWatchdogState::Fencing => {}
+            DesiredWatchdogState::Alive(stop_within) | DesiredWatchdogState::Stopping(stop_within) => {
                 self.keep_alive(stop_within, now_ms)
             }
         }
@@ -185,14 +186,14 @@ impl Watchdog {
 
     /// Called on agent exit. The device stays armed if fencing is incomplete, and is disarmed if components are
     /// deliberately left running.
-    pub fn shut_down(&mut self, demand: RequiredWatchdogMode) {
-        if matches!(demand, RequiredWatchdogMode::Fencing | RequiredWatchdogMode::Stopping(_)) {
+    pub fn shut_down(&mut self, demand: DesiredWatchdogState) {
+        if matches!(demand, DesiredWatchdogState::Fencing | DesiredWatchdogState::Stopping(_)) {
             return;
         }
-        self.update(RequiredWatchdogMode::Off, 0);
+        self.update(DesiredWatchdogState::Off, 0);
         if let Some(timeout) = self.opened.as_ref().map(|opened| opened.timeout) {
-            // The device is believed to be `nowayout`, but try to disarm it anyway. That belief is only a guess if the
-            // driver does not report the setting.
+            // Try to disarm the device, although it is assumed to be `nowayout` (impossible to disarm). The assumption
+            // may be wrong, because some drivers do not report that setting.
             self.disarm();
             tracing::warn!(
                 "the watchdog may still be armed; if so, it resets the host in {timeout} unless the agent restarts"
@@ -268,8 +269,8 @@ impl Watchdog {
         }
         let opened = self.opened.as_mut().expect("it was opened above");
         if opened.stop_within != Some(stop_within) {
-            // Some watchdogs reset the host only when the timeout expires a second time. In required mode, request half
-            // the timeout so that the reset is never late, although it may be early.
+            // Some watchdogs reset the host only when the timeout expires a second time. If the watchdog mode is
+            // `required`, request half the timeout for such a device. The reset may then come early, but never late.
             let halve_timeout = self.options.mode == WatchdogMode::Required && opened.device.may_expire_twice();
             let expirations = if halve_timeout { 2 } else { 1 };
             let each = opened

@@ -120,8 +120,8 @@ impl HostRoleProvider for HttpStatusSource {
     }
 }
 
-/// Whether this host needs a lease to be primary. It does if the group uses leases and the host has a primary-only
-/// component to stop on expiry.
+/// Whether this host needs a lease to be primary. That is the case if the group uses leases, and the host has a
+/// primary-only component that must be stopped when the lease expires.
 pub(crate) fn is_leased(assignment: &RoleAssignment) -> bool {
     assignment.lease.is_some() && assignment.components.iter().any(|watched| watched.exclusive)
 }
@@ -161,13 +161,13 @@ mod tests {
     use super::*;
     use crate::ledger::{JournalContents, StoredRoleAssignments};
 
-    /// Returns the role status of a primary that has no exclusive component.
+    /// Returns the role status of a primary host that has no primary-only component.
     async fn primary(source: &HttpStatusSource) -> baton_web::HostRoleStatus {
         source.role_status("g", None).await.expect("the group is known")
     }
 
     #[tokio::test]
-    async fn status_endpoint_reports_leaseless_primary_only_while_coordinators_confirm_it() {
+    async fn status_endpoint_reports_primary_only_while_coordinators_confirm_the_role() {
         const LASTS: TimeSpan = TimeSpan::from_secs(5);
         let lease = Lease { lasts: LASTS, stop_within: TimeSpan::from_secs(1) };
         for (lease, max_age) in [(None, TimeSpan(UNCONFIRMED_MAX.as_millis() as u64)), (Some(lease), LASTS)] {

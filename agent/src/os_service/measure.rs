@@ -51,8 +51,8 @@ impl AgentRestartDuration {
     }
 }
 
-/// Returns why this host must not hold a lease: the agent's restart time has not been measured, or is too long. `state`
-/// is the agent's state directory.
+/// If the agent's restart time has not been measured or is too long, returns a message that explains why this host must
+/// not hold a lease. `state` is the agent's state directory.
 pub fn restart_time_problem(state: &Path) -> Option<String> {
     let known =
         fs::read(state.join(FILE)).ok().and_then(|text| serde_json::from_slice::<AgentRestartDuration>(&text).ok());

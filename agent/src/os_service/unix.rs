@@ -4,13 +4,14 @@ use std::path::{Path, PathBuf};
 
 use baton_platform::telemetry::LogTarget;
 
-/// Always fails on Unix. The agent's restart time is measured only on Windows; here systemd and the watchdog enforce
-/// leases.
+/// Would measure the agent's restart time, but always returns an error on Unix. Only Windows needs that measurement; on
+/// Unix, systemd and the watchdog enforce leases.
 pub async fn measure(_: &Path) -> anyhow::Result<String> {
     anyhow::bail!("BTN-0567 cannot run this self-test: the agent's restart time is measured only on Windows hosts")
 }
 
-/// Explains why this host may be unable to hold a lease. Always `None` on Linux, which has systemd and the watchdog.
+/// Always returns `None` on Unix. The agent's restart time matters only on Windows, because on Unix systemd and the
+/// watchdog enforce leases.
 pub fn restart_time_problem(_: &Path) -> Option<String> {
     None
 }

@@ -133,7 +133,7 @@ unsafe extern "system" fn control_handler(control: u32, _: u32, _: *mut c_void, 
         SERVICE_CONTROL_STOP | SERVICE_CONTROL_PRESHUTDOWN => {
             report_status(SERVICE_STOP_PENDING, NO_ERROR);
             if !shutdown::forward_signal(ProcessSignal::Terminate { signal: TERMINATE }) {
-                // The agent is not listening for signals yet, so it has not started any work.
+                // Exit at once. The agent has not installed its signal handler yet, so it has not started any work.
                 report_status(SERVICE_STOPPED, NO_ERROR);
                 process::exit(0);
             }

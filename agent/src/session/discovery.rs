@@ -43,8 +43,8 @@ struct CoordinatorAddressBookInner {
     /// When each address was last advertised.
     advertised: Mutex<BTreeMap<HostPort, Instant>>,
     changed: Notify,
-    /// Whether any discovered address is in use. The agent checks for duplicate sessions to the same coordinator only
-    /// in that case.
+    /// Whether the agent uses any coordinator address that is not in its configuration. Only then does it check for
+    /// duplicate sessions to the same coordinator.
     has_discovered: AtomicBool,
     /// The coordinators that have a session, each with its address.
     connected: Mutex<BTreeMap<String, HostPort>>,
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn coordinator_stays_connected_when_only_its_older_session_closes() {
+    fn closing_old_session_does_not_mark_reconnected_coordinator_as_disconnected() {
         let directory = CoordinatorAddressBook::default();
         let old = directory.mark_connected("c1", &at("c1:7400"));
         let new = directory.mark_connected("c1", &at("10.0.0.1:7400"));

@@ -46,8 +46,8 @@ impl HeartbeatTracker {
         Some(sent_ms)
     }
 
-    /// Whether a message that arrives now may have been in transit for longer than the shortest lease. This is assumed
-    /// if the last acknowledged heartbeat was sent longer ago than that.
+    /// Whether a message that arrives now may have been in transit for longer than the shortest lease duration. This is
+    /// assumed if more than that duration has passed since the last acknowledged heartbeat was sent.
     pub fn is_stale(&self, shortest: Option<TimeSpan>, now_ms: u64) -> bool {
         shortest.is_some_and(|lasts| now_ms.saturating_sub(self.answered_ms) > lasts.0)
     }

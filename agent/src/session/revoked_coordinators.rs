@@ -13,7 +13,8 @@ use baton_platform::identity::{CertificateSubject, RevocationList};
 /// The coordinators' revocation reports. Clones share state.
 #[derive(Debug, Clone)]
 pub struct RevokedCoordinators {
-    /// The number of coordinators in the agent's configuration. The cluster may have grown since it was written.
+    /// The number of coordinators listed in the agent's configuration. The cluster may have gained coordinators since
+    /// then.
     coordinators: usize,
     /// The latest report of each coordinator.
     reports: Arc<Mutex<BTreeMap<String, CertificateRevocationReport>>>,
@@ -21,9 +22,9 @@ pub struct RevokedCoordinators {
 
 #[derive(Debug)]
 struct CertificateRevocationReport {
-    /// The cluster size according to this coordinator.
+    /// The cluster size according to the coordinator that sent this report.
     coordinators: usize,
-    /// The coordinators it reports as revoked, each with the revocation time in seconds.
+    /// The coordinators whose certificates are reported as revoked, each with the revocation time in seconds.
     revoked: HashMap<String, u64>,
     /// The revocation ID for each revoked coordinator, where the revocation has an ID.
     ids: HashMap<String, String>,
@@ -55,8 +56,8 @@ impl RevokedCoordinators {
         cluster_sizes.sort_unstable();
         let majority = self.coordinators.max(cluster_sizes[(cluster_sizes.len() - 1) / 2]) / 2 + 1;
         let agreed = since.into_iter().filter_map(|(name, mut seconds)| {
-            // Use the latest revocation time that a majority supports: that many coordinators must report this time or
-            // a later one.
+            // The coordinators may report different revocation times. Use the latest time T for which a majority
+            // reports T or later.
             seconds.sort_unstable_by(|a, b| b.cmp(a));
             let revoked_at = i64::try_from(*seconds.get(majority - 1)?).unwrap_or(i64::MAX);
             Some((format!("coordinator/{name}").parse::<CertificateSubject>().ok()?, revoked_at))

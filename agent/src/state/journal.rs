@@ -151,8 +151,8 @@ impl Journal {
         Ok(Self { database, ledger, buffered: Vec::new() })
     }
 
-    /// At startup, records when the host began waiting for its first lease renewal, if it has a lease. `boot_id_file`
-    /// holds the kernel boot id from the agent's previous start.
+    /// Called at startup. If the host is a primary that needs a lease, records when it began waiting for its first
+    /// lease renewal. `boot_id_file` holds the kernel boot id from the agent's previous start.
     pub fn begin_waiting(&mut self, clock: &dyn Clock, boot_id_file: &Path) -> Result<(), JournalError> {
         let boot_id = os::boot_id();
         // If the file is lost or unreadable, this counts as a new boot, which is the safer assumption.
@@ -240,8 +240,8 @@ fn create(path: &Path) -> Result<(), JournalError> {
     Ok(())
 }
 
-/// Whether an agent process has this journal open. The check locks the file briefly, so an agent that is just starting
-/// waits for it.
+/// Whether an agent process has this journal open. The check briefly locks the file, which can delay an agent that is
+/// just starting.
 pub fn is_open(path: &Path) -> bool {
     matches!(ReadOnlyDatabase::open(path), Err(DatabaseError::DatabaseAlreadyOpen))
 }

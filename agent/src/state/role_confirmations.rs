@@ -1,8 +1,9 @@
-//! Tracks when the coordinators last confirmed this host's role, meaning that no other host had become primary.
+//! Tracks when the coordinators last confirmed this host's role. A confirmation means that no other host had become
+//! primary at that time.
 //!
 //! In groups without a lease, the HTTP endpoints for load balancers rely on this. A response from one coordinator is
-//! not enough, because a partitioned coordinator keeps naming the old primary. So each confirmation is dated to the
-//! last time that a majority of the coordinators agreed on it.
+//! not enough, because a partitioned coordinator keeps naming the old primary. So the time of a confirmation is the
+//! last time that a majority of the coordinators agreed on the role.
 
 use std::{
     collections::BTreeMap,
@@ -32,8 +33,9 @@ impl RoleConfirmations {
     ) {
         // An older coordinator does not say what it confirms, so any response counts as a confirmation.
         let Some(response) = response else { return self.record(sent_ms, reported) };
-        // The response says how long ago a majority last agreed. Count back from when the heartbeat was sent, which is
-        // earlier than the response, so that the confirmation never appears newer than it is.
+        // The response says how long ago a majority of the coordinators last agreed on the role. Subtract that from the
+        // time the heartbeat was sent, not from the time the response arrived. The confirmation then never appears
+        // newer than it is.
         if let Some(at_ms) = sent_ms.checked_sub(response.majority_ago_ms) {
             self.record(
                 at_ms,
@@ -66,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn role_counts_as_confirmed_from_when_coordinator_majority_last_agreed() {
+    fn role_confirmation_is_timed_from_last_agreement_of_coordinator_majority() {
         let confirmations = RoleConfirmations::default();
         let confirm = |sent_ms, groups: &[&str], majority_ago_ms| {
             let groups = groups.iter().map(|group| (*group).to_owned()).collect();
@@ -86,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn any_heartbeat_response_from_older_coordinator_confirms_host_role() {
+    fn any_heartbeat_response_from_older_coordinator_version_confirms_host_role() {
         let confirmations = RoleConfirmations::default();
         confirmations.record_response(10_000, None, groups());
         assert_eq!((confirmations.last("g"), confirmations.last("h")), (Some(10_000), Some(10_000)));

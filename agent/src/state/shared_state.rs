@@ -20,7 +20,7 @@ use tokio::sync::{Notify, watch};
 use crate::{
     assignments::{ComponentHostResources, units_of_other_groups},
     host_state::{
-        ComponentKey, HostState, RequiredComponentStop, RequiredWatchdogMode, SupervisorAction, WatchdogStatus,
+        ComponentKey, ComponentSupervisorAction, DesiredWatchdogState, HostState, RequiredComponentStop, WatchdogStatus,
     },
     ledger::{AcceptedLeader, JournalContents, StoredRoleAssignments},
     state::counters::AgentCounters,
@@ -29,13 +29,14 @@ use crate::{
 /// Change counters. A session compares them with the values it last saw to detect updates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct HostStateChangeCounters {
-    /// Incremented when heartbeat content changes, other than the remaining lease time.
+    /// Incremented when the lease reports that heartbeats carry have changed. A change in only the remaining lease time
+    /// does not count.
     pub lease_reports: u64,
     /// Incremented when a component's health changes.
     pub health: u64,
     /// Incremented on each heartbeat response from a confirmed leader.
     pub confirmed: u64,
-    /// Incremented when the process was paused for longer than a lease, or the whole VM was paused.
+    /// Incremented when the agent process was paused for longer than a lease duration, or the whole VM was paused.
     pub paused: u64,
     /// When the agent last lost contact with a confirmed leader. Tasks received before this time are stale, and the
     /// coordinator must resend them. The time is in milliseconds, on the monotonic clock that includes system suspend.
@@ -217,7 +218,7 @@ impl SharedHostState {
         self.with_state(|state, _| state.changes_since(version))
     }
 
-    pub fn watchdog_demand(&self) -> RequiredWatchdogMode {
+    pub fn watchdog_demand(&self) -> DesiredWatchdogState {
         self.with_state(|state, now_ms| state.watchdog_demand(now_ms))
     }
 
@@ -229,7 +230,8 @@ impl SharedHostState {
     /// The components that other groups may run on this host.
     pub(crate) fn other_groups_components(&self, group: &GroupName) -> Vec<(ComponentKey, ComponentHostResources)> {
         let here = self.with_state(HostState::supervisor_actions).into_iter();
-        let others = here.filter(|((of, _), _, duty)| of != group && matches!(duty, SupervisorAction::Probe(_)));
+        let others =
+            here.filter(|((of, _), _, duty)| of != group && matches!(duty, ComponentSupervisorAction::Probe(_)));
         others.map(|(key, watched, _)| (key, ComponentHostResources::of(&watched))).collect()
     }
 
@@ -258,8 +260,8 @@ impl SharedHostState {
         self.change(|state, _| state.set_outdated(detail));
     }
 
-    /// Records that the agent's restart time is unmeasured or too long, so this host cannot become primary of a group
-    /// with a lease. See [`HostState::may_take_over`].
+    /// Records why this host may not become primary of a group with a lease: the time that the agent needs to restart
+    /// has not been measured, or is too long. See [`HostState::may_take_over`].
     pub fn set_restart_time_problem(&self, reason: String) {
         self.change(|state, _| state.set_unmeasured(reason));
     }
@@ -306,7 +308,8 @@ impl SharedHostState {
         reader(&locked.state, self.now_ms())
     }
 
-    /// Modifies the state, and notifies the sessions if the change or the elapsed time affects their reports.
+    /// Modifies the state, then notifies the coordinator sessions if the lease reports or component health have
+    /// changed. Lease reports can also change just because time has passed.
     fn change<T>(&self, change: impl FnOnce(&mut HostState, u64) -> T) -> T {
         let mut locked = self.lock();
         let now_ms = self.now_ms();
@@ -401,9 +404,9 @@ mod tests {
         );
         // A response to a heartbeat sent before the pause does not renew the lease.
         host_state.apply_leader_response("c1", 2, 50, &[renewal()]);
-        assert!(host_state.awaits_renewal() && host_state.watchdog_demand() != RequiredWatchdogMode::Fencing);
+        assert!(host_state.awaits_renewal() && host_state.watchdog_demand() != DesiredWatchdogState::Fencing);
         clock.advance_ms(1_000);
-        assert_eq!(host_state.watchdog_demand(), RequiredWatchdogMode::Fencing, "the component must be stopped now");
+        assert_eq!(host_state.watchdog_demand(), DesiredWatchdogState::Fencing, "the component must be stopped now");
         host_state.apply_leader_response("c1", 2, 1_050, &[renewal()]);
         assert_eq!(host_state.lease_reports()[0].lease_left, TimeSpan(4_950));
     }

@@ -9,7 +9,7 @@ use std::{
 use baton_agent::{
     action::{ActionContext, ActionContextOptions, bind},
     executor::failpoints::Failpoint,
-    host::HostEnvironment,
+    host::HostServiceEnvironment,
 };
 use baton_model::{
     action::Action,
@@ -104,13 +104,13 @@ impl CrashableAgent {
         self.execute_in_process(&order, None).await.expect("the restarted agent process is not killed")
     }
 
-    /// Checks what the action would change, as a dry run does, without starting a task. The action sees itself as step
-    /// 1 of the current run.
+    /// Checks what the action would change, as a dry run does, without starting a task. The action's context identifies
+    /// it as step 1 of the current run.
     pub async fn observe(&self, action: &str, params: &Value) -> Result<DryRunObservation, Fault> {
         let perform = bind(&Action::parse(action, params).unwrap_or_else(|error| panic!("{error}")))?;
         let run_directory = self.run_directory();
         std::fs::create_dir_all(&run_directory).expect("made");
-        let mut host = HostEnvironment::default();
+        let mut host = HostServiceEnvironment::default();
         if let Some(directory) = &self.init_scripts {
             host.init_scripts = directory.clone();
         }

@@ -20,7 +20,7 @@ use baton_agent::{
         self, ExecutorRequest, OUTBOUND_CAPACITY, TaskExecutor,
         failpoints::{Failpoint, FailpointHook},
     },
-    host::HostEnvironment,
+    host::HostServiceEnvironment,
     policy::Policy,
     runner::ActionRunner,
     secrets::{Secret, SecretProvider},
@@ -80,9 +80,9 @@ impl SecretProvider for StaticSecretProvider {
     }
 }
 
-struct KillProcessFailpointHook(Option<Failpoint>);
+struct SigkillAtFailpoint(Option<Failpoint>);
 
-impl FailpointHook for KillProcessFailpointHook {
+impl FailpointHook for SigkillAtFailpoint {
     fn at(&self, point: Failpoint) {
         if self.0 == Some(point) {
             // SAFETY: plain system calls, about this process alone.
@@ -107,7 +107,7 @@ pub fn run_child() {
 async fn execute_order(args: &AgentProcessArgs) -> TaskReport {
     let journal = Journal::open(&args.state.join("journal.redb")).expect("a journal");
     let clock = Arc::new(SystemClock::new());
-    let mut host = HostEnvironment::default();
+    let mut host = HostServiceEnvironment::default();
     if let Some(directory) = &args.init_scripts {
         host.init_scripts = directory.clone();
     }
@@ -123,7 +123,7 @@ async fn execute_order(args: &AgentProcessArgs) -> TaskReport {
         clock: clock.clone(),
         tasks_max: 4,
         observations_max: 4,
-        crash: Arc::new(KillProcessFailpointHook(args.dies_at.map(|index| FAILPOINTS[index]))),
+        crash: Arc::new(SigkillAtFailpoint(args.dies_at.map(|index| FAILPOINTS[index]))),
         host_state: SharedHostState::new(clock.clone(), journal.ledger()),
     };
     let (executor, handle) = TaskExecutor::new(options, journal);

@@ -24,7 +24,7 @@ pub trait SystemUnderTest: Send + Sync {
     /// Restores the initial state, for changes that no action can undo.
     async fn undo(&self) {}
 
-    /// Breaks the system so that a check action fails.
+    /// Breaks the system, so that a read-only check action fails when run against it.
     async fn inject_failure(&self) {}
 }
 
@@ -41,7 +41,8 @@ pub enum ActionUndoMethod {
 pub enum ActionEffectKind {
     /// The action changes something that can be observed before and after.
     Changes(ActionUndoMethod),
-    /// A read-only check. `fails_within` is the timeout for the attempt in which the test makes the check fail.
+    /// The action is a read-only check. The test also makes the check fail on purpose, and uses `fails_within` as the
+    /// timeout of that attempt.
     Checks { fails_within: TimeSpan },
     /// The effect cannot be observed. After a crash mid-action the outcome is *unknown*, and the agent does not retry
     /// automatically.

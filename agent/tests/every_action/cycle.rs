@@ -137,8 +137,8 @@ async fn test_check_action(agent: &CrashableAgent, case: &ActionTestCase<'_>, fa
         assert_eq!(report.outcome, TaskOutcome::Unchanged, "{name}: {report:?}");
         same(step).await;
     }
-    // A read-only check changes nothing, so test only the failpoints at which the agent receives the task or reports
-    // its outcome.
+    // The action is a read-only check, so it changes nothing. Crash the agent only after it has received the task, and
+    // around the time it records the outcome.
     for point in [Failpoint::Received, Failpoint::BeforeFinished, Failpoint::Finished] {
         agent.next_run();
         let report = agent.perform_with_crash("1", case, point).await;

@@ -36,7 +36,7 @@ struct AvailabilityGroupFixture {
     counted_statement: &'static str,
     /// The instance that is down in the initial state.
     down_instance: Option<&'static str>,
-    /// The SQL Server instance that the test kills, so that a check action fails.
+    /// The SQL Server instance that the test kills when it needs a read-only check action to fail.
     instance_to_kill: Option<&'static str>,
 }
 

@@ -170,8 +170,8 @@ async fn pg_stop_and_start_are_idempotent(stop: &'static str, start: &'static st
     )
     .await;
 
-    // The stop action must read a crashed server's final WAL position without starting the server. To verify that
-    // position, start the server as a standby and see how far it replays.
+    // `pg.stop` must read a crashed server's final WAL position without starting the server. The test verifies that
+    // position by starting the server as a standby and checking how far it replays.
     agent.prepare(start, &start_params).await;
     pair.a.kill().expect("it runs");
     let read = json!({ "server": pair.a.location(), "checkpoint": false, "read_log": true });
@@ -185,8 +185,8 @@ async fn pg_stop_and_start_are_idempotent(stop: &'static str, start: &'static st
     let between = end(&read).checked_sub(end(&replayed));
     assert!(between.is_some_and(|bytes| bytes <= 40), "{read:?} {replayed:?}");
 
-    // Simulate a failover during a manual restart of the primary: the stop step runs while the server is down. When the
-    // server comes back, it must not accept writes beyond the WAL position that the step reported.
+    // Simulate a failover while an operator is restarting the primary, so that `pg.stop` runs while the server is down.
+    // When the server comes back, it must not write beyond the WAL position that `pg.stop` reported.
     pair.undo().await;
     agent.next_run();
     pair.a.run_init_script("stop").expect("it stops");
@@ -269,8 +269,8 @@ async fn pg_promote_and_follow_are_idempotent(
         "the summary must warn about the unused slot: {promoted:?}"
     );
     pair.save_initial_state();
-    // `upstream` holds only the address and user for connecting to the new primary. The standby's own service and data
-    // directory are passed in `server`.
+    // `upstream` describes the new primary, and needs only its address and a user. `server` describes the local server
+    // that is to follow it, including its service and data directory.
     let upstream = json!({ "host": pair.b.address, "port": pair.b.port, "user": "postgres" });
     let behind = json!({ "server": pair.a.location(), "name": "a", "upstream": upstream, "at_worst": "rewind" });
     run_cycle(&agent, &ActionTestCase::changes(follow, behind.clone(), ActionUndoMethod::RestoreFixture, &pair)).await;

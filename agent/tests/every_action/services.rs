@@ -46,7 +46,7 @@ exit 0
 /// A SysV init service named `pom`, backed by a real process.
 struct SysvServiceFixture {
     directory: tempfile::TempDir,
-    /// The command whose calls are counted as effects.
+    /// The init script command to count. Each call of that command counts as one effect of the action.
     counted: &'static str,
     /// Whether the service is running in the initial state.
     initially_running: bool,

@@ -40,7 +40,8 @@ const SHORT: TimeSpan = TimeSpan::from_secs(20);
 /// The directories that the test restores to undo a change. The agent's own files are not included.
 const RESTORED_DIRECTORIES: [&str; 3] = ["world", "share", "own"];
 
-/// Identifies the SQL statement whose executions the test counts: an instance name and a substring of the statement.
+/// Identifies the SQL statement whose executions the test counts. Holds the name of a SQL Server instance and a
+/// substring of the statement.
 type SqlStatementToCount = Option<(&'static str, &'static str)>;
 
 struct LogShippingSystemUnderTest {
@@ -201,7 +202,7 @@ async fn database_backup_is_idempotent(action: &'static str) {
     );
     let params = shipped.params(PRIMARY, json!({ "path": text(&shipped.fixture, "share/mine.bak") }));
     // Compare file names only, because a backup contains a timestamp and its bytes differ each time.
-    let named = LogShippingFileNamesOnlyFixture(&shipped);
+    let named = LogShippingComparedByFileName(&shipped);
     run_cycle(
         &CrashableAgent::new(),
         &ActionTestCase::changes(action, params, ActionUndoMethod::RestoreFixture, &named),
@@ -210,10 +211,10 @@ async fn database_backup_is_idempotent(action: &'static str) {
 }
 
 /// Like the wrapped fixture, but its snapshot lists the files on the share by name only.
-struct LogShippingFileNamesOnlyFixture<'a>(&'a LogShippingSystemUnderTest);
+struct LogShippingComparedByFileName<'a>(&'a LogShippingSystemUnderTest);
 
 #[async_trait]
-impl SystemUnderTest for LogShippingFileNamesOnlyFixture<'_> {
+impl SystemUnderTest for LogShippingComparedByFileName<'_> {
     async fn snapshot(&self, _kept: &Path) -> String {
         let verified = format!("{:?}\n", self.0.fixture.files("share"));
         self.0.describe_instances() + &verified

@@ -31,7 +31,8 @@ rows! {
     slony_failover_actions_are_idempotent("slony.evidence", "slony.lost_rows", "slony.advance_sequences", "slony.failover");
 }
 
-/// Timeout for a check that is expected to fail immediately. `WAIT_TIMEOUT` is for checks that fail only by timing out.
+/// Timeout for a check action that is expected to fail immediately. Check actions that fail only by timing out use
+/// `WAIT_TIMEOUT` instead.
 const SHORT: TimeSpan = TimeSpan::from_secs(15);
 const WAIT_TIMEOUT: TimeSpan = TimeSpan::from_secs(4);
 
@@ -42,7 +43,7 @@ struct SlonyPairFixture {
     slons: [bool; 2],
     /// The index of the server that is down in the initial state, if any.
     down_server: Option<usize>,
-    /// How a check is made to fail.
+    /// The fault that the test injects to make a read-only check action fail.
     fault: InjectedSlonyFault,
 }
 

@@ -50,8 +50,8 @@ async fn primary_endpoint_returns_200_only_while_lease_is_valid() {
     peer.assigned(11).await;
     assert_eq!(http_get(port, &primary_path).0, 503);
     assert_eq!(http_get(port, &format!("/groups/{group}/standby")).0, 200);
-    // Make the host primary again in a new epoch, then let its lease expire. The HTTP endpoint must stop reporting it
-    // as primary without any message from a coordinator.
+    // Make the host primary again in a new epoch, then let its lease expire. The HTTP endpoint must stop reporting the
+    // host as primary, even though no coordinator has told it to.
     let mut again = assignment(HostRole::Primary, 12, lease(3_000), vec![daemon.borrow().watched(PROBE_INTERVAL)]);
     again.epoch.0 += 1;
     peer.renew(1, std::slice::from_ref(&again));
@@ -75,7 +75,7 @@ async fn primary_endpoint_needs_coordinator_confirmation_if_group_has_no_lease()
     let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
     let primary = assignment(HostRole::Primary, 10, None, Vec::new());
     let primary_path = format!("/groups/{}/primary", primary.group);
-    // This coordinator is the leader, but no quorum has confirmed it.
+    // The coordinator responds to heartbeats, but does not confirm this host's role in any group.
     peer.confirmation = Some(pb::Confirmation::default());
     peer.assign((1, 10), std::slice::from_ref(&primary)).await;
     peer.assigned(10).await;

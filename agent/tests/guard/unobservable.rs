@@ -50,7 +50,7 @@ async fn assert_stopped_despite_broken_check(unless: impl Fn(&str) -> serde_json
     peer.until("the component to stop", async |_| !daemon.borrow_mut().is_running()).await;
     peer.until("the host to be fenced", async |peer| is_fenced(peer)).await;
     assert!(peer.interventions.iter().all(|intervention| !intervention.failed), "{:?}", peer.interventions);
-    // The host stays fenced, although the check of the component's state never succeeds.
+    // The host must keep being reported as fenced, although the stop action's `unless` check can never run.
     assert_stays_true(&mut peer, async |peer| assert!(is_fenced(peer), "{:?}", peer.health_reports)).await;
 }
 
@@ -100,7 +100,7 @@ async fn stop_slow_component(seconds: f32, has_working_check: bool, stop: impl F
 /// A failed health probe does not prove that a component has stopped. If the component was seen running after its last
 /// stop, the stop action must succeed again.
 #[tokio::test]
-async fn component_seen_running_after_stop_must_be_stopped_again() {
+async fn stop_is_not_confirmed_while_probe_still_sees_component_running() {
     let mut env = AgentTestEnv::new();
     let missing_path = missing_program(&mut env);
     let (once, up) = (env.path_string("once"), env.path_string("up"));
@@ -134,8 +134,9 @@ async fn hung_probe_does_not_block_next_stop() {
 }
 
 /// Lets the lease expire twice, with a renewal in between, and asserts that the agent stops the component both times.
-/// If `hangs_after_stop` is set, the health probe hangs right after the first stop. Otherwise it first reports the
-/// component as stopped, and then hangs.
+///
+/// If `hangs_after_stop` is set, the health probe starts hanging right after the first stop. Otherwise the probe first
+/// reports the component as stopped, and starts hanging later.
 async fn assert_stopped_on_each_expiry(hangs_after_stop: bool) {
     let mut env = AgentTestEnv::new();
     let missing_path = missing_program(&mut env);
@@ -227,7 +228,7 @@ async fn stopped_component_is_polled_at_normal_interval() {
     let unless = serde_json::json!({ "argv": ["/bin/sh", "-c", check_script, checks_file] });
     let watched = AssignedComponent { stop: Some(kill_unless(pid, unless)), ..daemon.borrow().watched(PROBE_INTERVAL) };
     let primary = assignment(HostRole::Primary, 10, lease(3_000), vec![watched]);
-    // Start as primary with a running component. The test later counts how often the stop action's `unless` check runs.
+    // Start with this host as primary, with a valid lease and a running component.
     peer.renew(1, std::slice::from_ref(&primary));
     peer.assign((1, 10), &[primary]).await;
     peer.until("a health report", async |peer| {

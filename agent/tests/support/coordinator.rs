@@ -59,8 +59,8 @@ pub struct AgentConnection {
     down: mpsc::Sender<Result<pb::ToAgent, Status>>,
     /// All messages that arrived while the test waited for something else.
     pub log: Vec<Up>,
-    /// The leader term that the mock's heartbeat responses report as confirmed by a quorum. 0 means that no term is
-    /// confirmed.
+    /// The Raft term that the mock puts in its heartbeat responses, to say that a quorum has confirmed its leadership
+    /// in that term. 0 means not confirmed.
     pub confirmed_term: u64,
     pub renewals: Vec<LeaseRenewalMessage>,
     /// The part of each heartbeat response that confirms the host's role in its groups. `None` imitates an older

@@ -12,7 +12,7 @@ use std::{
 use async_trait::async_trait;
 use baton_agent::{
     action::{ActionContext, ActionContextOptions},
-    host::HostEnvironment,
+    host::HostServiceEnvironment,
     policy::Policy,
     secrets::{Secret, SecretProvider},
 };
@@ -82,12 +82,16 @@ impl VirtualHost {
         self.context_with_other_units(&[])
     }
 
-    /// Builds the context in which the agent runs an action to fence this host. `others` lists the systemd units that
-    /// belong to other groups.
+    /// Builds the action context that the agent uses when it stops a component on its own initiative. `others` lists
+    /// the systemd units that belong to other groups on the host.
     pub fn context_with_other_units(&self, others: &[&str]) -> ActionContext {
         let other_groups_units = others.iter().map(|unit| (*unit).to_owned()).collect();
         context_on(
-            HostEnvironment { bus: Some(self.address()), other_groups_units, ..HostEnvironment::default() },
+            HostServiceEnvironment {
+                bus: Some(self.address()),
+                other_groups_units,
+                ..HostServiceEnvironment::default()
+            },
             None,
         )
     }
@@ -95,7 +99,7 @@ impl VirtualHost {
 
 /// Builds an action context for the given host. With a `task`, the action runs as a runbook step. Without one, it runs
 /// on the agent's own initiative.
-pub fn context_on(host: HostEnvironment, task: Option<TaskId>) -> ActionContext {
+pub fn context_on(host: HostServiceEnvironment, task: Option<TaskId>) -> ActionContext {
     let policy = Policy::parse(Path::new("/policy"), "services = ['*']\nprograms = ['/**']").expect("a policy");
     ActionContext::new(ActionContextOptions {
         task,

@@ -103,8 +103,8 @@ async fn systemd_unit_with_start_condition_starts_only_on_primary() {
     let mut env = agent_env_for(&host, "services = ['db']\nstart_conditions = ['db']\n");
     let mut coordinator = env.coordinator("c1").await;
     let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
-    // Send the start task right after the role assignment. It must succeed even if the agent has not yet written the
-    // permit file that lets systemd start the unit.
+    // Send the task that starts the service immediately after the role assignment. The task must succeed even if the
+    // agent has not yet written the permit file that lets systemd start the unit.
     peer.assign((1, 10), &[assignment(HostRole::Primary, 10, None, vec![watched()])]).await;
     let report = start(&mut peer, "1", 11).await;
     assert_eq!(report.outcome, TaskOutcome::Changed, "{report:?}");
@@ -215,7 +215,7 @@ async fn replica_enabled_at_boot_raises_no_warning() {
 /// The agent must not add a start condition to a mount that the boot requires. If systemd refused that mount, the host
 /// could boot into emergency mode.
 #[tokio::test]
-async fn agent_only_warns_about_primary_only_mount_that_boot_requires() {
+async fn mount_required_at_boot_gets_warning_instead_of_start_condition() {
     let mount = "[Mount]\nWhat=tmpfs\nWhere=/srv/db\nType=tmpfs\n";
     let units = [BOOT, ("srv-db.mount", mount), ("local-fs.target.d/db.conf", "[Unit]\nRequires=srv-db.mount\n")];
     let Some(host) = VirtualHost::boot(&units).await else { return };

@@ -6,7 +6,7 @@ use std::{fs, os::unix::fs::PermissionsExt as _, time::Duration};
 use baton_agent::{
     action::{self, ActionFailure, HostAction},
     host::{
-        HostEnvironment,
+        HostServiceEnvironment,
         services::{
             self, ManagedServiceState, ServiceManager as _, scripts::SysvServiceManager, systemd::SystemdManager,
         },
@@ -120,9 +120,10 @@ async fn masked_wrapper_unit_is_reported_running_while_its_server_runs() {
     act(&host, "stopped", "db").await.expect_err("its server runs again");
 }
 
-/// Two groups each have their own server on the host, and one group refers to its server by Debian's wrapper unit.
+/// Two groups each have their own database server on the host. One group names a Debian-style wrapper unit as its
+/// service, and that unit covers both servers.
 #[tokio::test]
-async fn stopping_systemd_wrapper_unit_leaves_other_groups_server_running() {
+async fn stopping_wrapper_unit_does_not_stop_server_of_another_group() {
     let wrapper =
         "[Unit]\nWants=db@a.service db@b.service\n[Service]\nType=oneshot\nExecStart=/bin/true\nRemainAfterExit=on\n";
     let server = "[Unit]\nPartOf=db.service\n[Service]\nExecStart=/bin/sleep infinity\n";
@@ -198,8 +199,8 @@ async fn agent_detects_units_started_through_bindsto_or_upholds() {
     assert!(failure.contains("db-main") && failure.contains("a start condition of the unit"), "{failure}");
 }
 
-/// The `helper` unit has failed, but that must not affect the service's status. The helper is only `PartOf` the
-/// service: the service never starts it.
+/// The test includes a failed `helper` unit, which must not affect the status of the `db` service. The helper declares
+/// `PartOf=db.service`, but `db` never starts it.
 #[tokio::test]
 async fn systemd_oneshot_unit_counts_as_running_while_its_child_lives() {
     let server = "[Service]\nType=oneshot\nRemainAfterExit=yes\nExecStart=/bin/sh -c 'sleep infinity &'\n";
@@ -208,7 +209,8 @@ async fn systemd_oneshot_unit_counts_as_running_while_its_child_lives() {
         return;
     };
     wait_for_bus(&host).await;
-    // Make the helper unit fail, so that it stays loaded. systemd unloads a stopped `PartOf` unit unless it has failed.
+    // Make the helper unit fail, because systemd keeps a failed unit loaded. It would unload a unit that had merely
+    // stopped.
     assert!(!host.try_systemctl(&["start", "helper"]).await);
     act(&host, "start", "db").await.expect("started");
     act(&host, "running", "db").await.expect("its server runs");
@@ -263,8 +265,8 @@ async fn dead_init_script_daemon_is_detected_and_restarted() {
     act(&host, "running", "pomd").await.expect("its script says so");
 }
 
-/// Many init scripts have no `status` command, and the processes that they start may leave the systemd unit's control
-/// group.
+/// The agent may be unable to tell whether such a service is running. Many init scripts have no `status` command, and
+/// their daemons may leave the systemd unit's control group.
 #[tokio::test]
 async fn active_unit_is_started_anyway_if_init_script_cannot_report_status() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -323,7 +325,8 @@ async fn masked_service_has_unknown_state_if_init_script_prints_nothing() {
 async fn failed_service_start_reports_reason_without_waiting() {
     let units = [
         TARGET,
-        // With `Type=exec` the start job ends once the program runs, however long a busy machine takes to load it.
+        // Use `Type=exec`, so that systemd's start job waits until the program has been executed, even on a busy
+        // machine.
         ("dies.service", "[Service]\nType=exec\nExecStart=/bin/false\n"),
         (
             "limited.service",
@@ -370,7 +373,7 @@ async fn failed_service_start_reports_reason_without_waiting() {
 }
 
 #[tokio::test]
-async fn service_stop_reports_forced_kill_and_warns_of_socket_activation() {
+async fn service_stop_summary_mentions_sigkill_and_socket_activation() {
     let units = [
         TARGET,
         (
@@ -415,8 +418,8 @@ async fn unresolved_systemd_unit_alias_is_not_reported_as_stopped() {
 /// The environment variable that is set when the test binary runs inside the virtual host.
 const INSIDE: &str = "BATON_TEST_INSIDE";
 
-/// `process.stop` must predict a restart from the unit's `Restart=` setting. The test's units have a one-hour restart
-/// delay, so the action cannot simply see the restart happen.
+/// `process.stop` must predict from the unit's `Restart=` setting that systemd would restart the process. The test's
+/// units delay restarts by one hour, so the action cannot find out by waiting.
 #[tokio::test]
 async fn process_stop_fails_if_systemd_would_restart_process() {
     if std::env::var_os(INSIDE).is_some() {
@@ -454,7 +457,7 @@ async fn stop_unit_processes() {
     let end = async |seconds: &str, task: Option<TaskId>| {
         let which = json!({ "program": "sleep", "arguments_contain": seconds, "grace": "200ms", "settle": "2s" });
         let stop = action::bind(&Action::parse("process.stop", &which).expect("an action")).expect("valid parameters");
-        let context = context_on(HostEnvironment::default(), task);
+        let context = context_on(HostServiceEnvironment::default(), task);
         // Wait for the `sleep` process to appear, because the unit's shell may not have called exec yet.
         let runs = async {
             while !matches!(stop.observe(&context).await, Ok(DryRunObservation::Differs { .. })) {

@@ -92,7 +92,8 @@ fn secrets_equal(presented: &str, own: &str) -> bool {
 /// Returns whether the path has exactly the form of a login URL, `/once/TOKEN`. Only such paths are served without the
 /// secret key.
 ///
-/// A longer path must not match. The router would read `once` as the key and serve a normal console page.
+/// A longer path such as `/once/run/pom-17` must not match. The router would take `once` for the secret key, and serve
+/// a normal console page without authentication.
 pub fn is_login_path(path: &str) -> bool {
     path.strip_prefix("/once/").is_some_and(|token| !token.is_empty() && !token.contains('/'))
 }

@@ -111,8 +111,8 @@ impl WebConsole {
             .route("/{key}/", get(read_pages::groups))
             .route("/{key}/group/{group}", get(read_pages::group))
             .route("/{key}/group/{group}/plan/{runbook}", get(start_run::plan))
-            // Accept GET as well as POST. A reopened browser requests its last URL with GET, even if a form was posted
-            // to that URL.
+            // Accept GET as well as POST. When a browser restores a tab, it requests the last URL with GET, even if the
+            // page was the result of a form POST.
             .route("/{key}/start", post(start_run::start).get(home))
             .route("/{key}/run/{run}", get(read_pages::run))
             .route("/{key}/run/{run}/say", post(submit_run_command).get(read_pages::back_to_run))
@@ -384,8 +384,8 @@ async fn submit_run_command(
             view.words.iter().find(|offered| RunControlCommand::from_offered(offered, &run).as_ref() == Some(&command));
         // If the run no longer accepts this command, redirect to the run page, which shows the commands available now.
         let Some(offered) = offered else { return Redirect::to(&console.render_context.url(&back)).into_response() };
-        // Show the confirmation page unless the operator has already confirmed the command for the run's current state.
-        // Another operator may have changed the run since the page was last shown.
+        // Show the confirmation page unless the form carries a confirmation that matches the run's current state. An
+        // earlier confirmation may be out of date, because another operator may have changed the run.
         if field(&fields, "sure") != page::confirm::confirmation_token(&view, offered) {
             let context = console.new_page_context();
             let content = page::confirm::render(&view, offered, &command, field(&fields, "reason"), &context);

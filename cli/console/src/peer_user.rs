@@ -61,7 +61,7 @@ mod tests {
             )
         };
         let head = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode\n";
-        // `/proc/net/tcp` also lists the listener's end of each connection.
+        // Include a line for the console's own listening socket, as the real `/proc/net/tcp` does.
         let listener =
             format!("   0: {} 00000000:0000 0A 00000000:00000000 00:00000000 00000000  1000 0 1\n", end(41_873));
         let table = [head, &listener, &line(50_001, 1000), &line(50_002, 1001), &line(50_003, 0)].concat();

@@ -39,8 +39,8 @@ pub fn build_plan_request(group: &GroupName, runbook: &RunbookName, fields: &Has
     }
 }
 
-/// Finds the plan page that corresponds to a `baton plan` or `baton adopt` command line. Returns the page's path and
-/// the runbook's name. The page itself asks the operator for any missing values.
+/// Finds the console's plan page that is equivalent to a `baton plan` or `baton adopt` command line. Returns the page's
+/// URL path and the runbook's name. If the command line lacks values, the page asks the operator for them.
 pub fn plan_page_for_command(command: &str) -> Option<(String, &str)> {
     if let Some(adopted) = command.strip_prefix("baton adopt ") {
         return Some((format!("group/{}/plan/{ADOPT}", adopted.split(' ').next()?), ADOPT));
@@ -60,8 +60,8 @@ pub struct DisplayedPlan {
 }
 
 impl DisplayedPlan {
-    /// Returns the displayed plan with the operator's reason added. `fresh` is the result of planning again with that
-    /// reason. Fails if `fresh` differs from the displayed plan in anything but the reason.
+    /// Adds the operator's `reason` for starting the run to the displayed plan. `fresh` is a new plan that was
+    /// requested with that reason. Fails if the two plans differ in anything else.
     pub fn with_reason(mut self, reason: &str, fresh: PlanView) -> Result<Self, Fault> {
         let as_before = ExecutionPlan { reason: self.view.plan.reason.clone(), ..fresh.plan.clone() };
         if as_before != self.view.plan {
@@ -100,9 +100,9 @@ impl DisplayedPlanCache {
         self.0.truncate(CACHE_CAPACITY);
     }
 
-    /// Replaces the cached plan with a version that includes the operator's reason. A retried start can then resend the
-    /// identical request without planning again. A new plan could differ, because the first attempt may have started
-    /// the run.
+    /// Replaces a cached plan with the version that includes the operator's reason for the run. If the operator retries
+    /// the start, the console can then resend the identical request. It must not plan again: the first attempt may have
+    /// started the run, so a new plan could differ.
     pub fn update(&mut self, id: &str, renewed: DisplayedPlan) {
         if let Some((_, _, shown)) = self.0.iter_mut().find(|(known, _, _)| known == id) {
             *shown = renewed;
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn cli_plan_command_maps_to_console_page() {
+    fn suggested_cli_plan_command_links_to_matching_console_page() {
         let page = |command| plan_page_for_command(command).map(|(path, _)| path);
         let plain = Some("group/pom/plan/failover".to_owned());
         assert_eq!(page("baton plan pom failover"), plain);

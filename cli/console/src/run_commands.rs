@@ -21,9 +21,9 @@ pub struct RunControlCommand {
 }
 
 impl RunControlCommand {
-    /// Converts a command that the coordinators offer for the run into a button's command. Returns `None` if the
-    /// command overrides a safety check and the check's name cannot be parsed. The operator must then use the CLI for
-    /// that override.
+    /// Builds the button's command from a command that the coordinators list as available for the run. Returns `None`
+    /// for an override of a safety check whose name cannot be parsed. The operator must then use the CLI for that
+    /// override.
     pub fn from_offered(offered: &AvailableRunCommandView, run: &RunId) -> Option<Self> {
         let is_override = offered.verb == "override";
         Some(Self {
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn run_command_round_trips_through_button_value() {
+    fn run_control_command_round_trips_through_html_button_value() {
         let run: RunId = "pom-17".parse().unwrap();
         let step = Some(StepId("5[a&b=c]".into()));
         let skip = AvailableRunCommandView { step, host: Some("db1".parse().unwrap()), ..offered("skip", "") };

@@ -19,8 +19,8 @@ const QUEUE_CAPACITY: usize = 16;
 /// Streams changed page fragments to the browser until the page is closed. `render` returns the current page or an
 /// error message.
 ///
-/// Rendering is slow when a coordinator is down. The delay before the next poll is then shortened, so that the browser
-/// gets an event before it marks the page as stale.
+/// The browser marks the page as stale if it gets no event for a while. `render` is slow when a coordinator is down, so
+/// the delay before the next call is then shortened.
 pub fn live_updates<L, F>(render: L, interval: Duration, zone: TimeZone) -> ReceiverStream<Result<Event, Infallible>>
 where
     L: Fn() -> F + Send + Sync + 'static,

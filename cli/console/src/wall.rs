@@ -43,7 +43,7 @@ const SCREENS_MAX: usize = 64;
 type SystemStatusResult = Result<Arc<SystemStatusView>, Fault>;
 
 /// The latest status request, and its response once it arrives.
-struct SharedStatusRequest {
+struct CoalescedStatusRequest {
     sent_at: Instant,
     response: watch::Receiver<Option<SystemStatusResult>>,
 }
@@ -53,7 +53,7 @@ pub struct WallDisplayServer {
     context: PageRenderContext,
     /// The host name accepted in the `Host` header, in addition to IP addresses.
     name: String,
-    last_request: Mutex<Option<SharedStatusRequest>>,
+    last_request: Mutex<Option<CoalescedStatusRequest>>,
     screens: Arc<Semaphore>,
 }
 
@@ -83,7 +83,8 @@ impl WallDisplayServer {
         let closed = |_| {
             Fault::new(
                 "BTN-0803",
-                "cannot load the wall display: the status request was not sent to any coordinator.",
+                "cannot load the wall display (the status page): the status request was not sent to any \
+                 coordinator.",
                 "",
             )
         };
@@ -95,8 +96,9 @@ impl WallDisplayServer {
     /// Returns the in-flight or recently completed status request, or starts a new one.
     fn shared_status(&self) -> watch::Receiver<Option<SystemStatusResult>> {
         let mut last_request = self.last_request.lock().unwrap_or_else(PoisonError::into_inner);
-        // A status request is still in flight as long as its task holds the channel's sender.
-        let is_reusable = |last_request: &&SharedStatusRequest| {
+        // Reuse the last status request if it is still in flight, or if its response is recent. `has_changed()` returns
+        // `Ok` while the request is in flight, because the request's task still holds the sender.
+        let is_reusable = |last_request: &&CoalescedStatusRequest| {
             last_request.response.has_changed().is_ok()
                 || (last_request.sent_at.elapsed() < STATUS_CACHE_TTL && last_request.response.borrow().is_some())
         };
@@ -109,7 +111,7 @@ impl WallDisplayServer {
             let result = backend.status().await.map(Arc::new);
             sender.send_replace(Some(result));
         });
-        *last_request = Some(SharedStatusRequest { sent_at: Instant::now(), response: receiver.clone() });
+        *last_request = Some(CoalescedStatusRequest { sent_at: Instant::now(), response: receiver.clone() });
         receiver
     }
 }

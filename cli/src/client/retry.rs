@@ -66,8 +66,8 @@ mod tests {
         );
         assert_eq!(classify_status(&not_leader(None)), CoordinatorRetryDecision::Redirect(None));
         assert_eq!(classify_status(&not_leader(Some("nonsense"))), CoordinatorRetryDecision::Redirect(None));
-        // An unknown member or coordinator gives the exit status "refused". An unknown group gives "not found". Scripts
-        // rely on this difference.
+        // The CLI exits with "refused" for an unknown group member or coordinator, but with "not found" for an unknown
+        // group. Scripts rely on this difference.
         let refused = ["BTN-0102", "BTN-0124", "BTN-0132", "BTN-0150"].map(|code| (code, CliExitStatus::Refused));
         let exits = [
             ("BTN-0109", CliExitStatus::NotFound),

@@ -13,7 +13,7 @@ use crate::{
 /// Whether and how the operator accepted data loss.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DataLossConsent {
-    /// No consent is needed: the plan cannot lose data, and the operator did not give a group name to accept a loss.
+    /// The plan cannot lose data, and the operator did not accept data loss for this run anyway.
     NotNeeded,
     /// Passed with `--accept-data-loss=GROUP`, as in a script.
     Given(String),
@@ -62,8 +62,8 @@ pub fn obtain_consent(view: &PlanView, option: Option<&str>, yes: bool) -> Resul
             check_group_name(group, terminal::prompt(question)?, DataLossConsent::Typed)
                 .or_else(|message| refused(code::WRONG_NAME, message))
         }
-        // Validate the group name even if the plan has no data-loss estimate. A runbook step may still depend on
-        // whether the operator accepted data loss.
+        // Check the given group name even if the plan has no data-loss estimate. The acceptance still matters, because
+        // a runbook step may depend on it.
         Some(name) => check_group_name(group, name.to_owned(), DataLossConsent::Given)
             .or_else(|message| refused(code::WRONG_NAME, message)),
     }

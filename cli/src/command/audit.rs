@@ -32,9 +32,9 @@ pub struct AuditArgs {
 
 #[derive(Debug, Subcommand)]
 enum AuditCommand {
-    /// Print the head of the audit trail, which identifies its latest line
+    /// Print the head of the audit trail: a value that identifies its latest line
     ///
-    /// Store the head where no coordinator can change it, and pass it to `verify --head` later.
+    /// Store this value where no coordinator can change it, and pass it to `verify --head` later.
     Head,
     /// Print the audit trail as JSON lines, oldest first
     Export {

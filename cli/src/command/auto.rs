@@ -45,8 +45,8 @@ struct AutoFailoverResumeArgs {
 
 impl AutoFailoverArgs {
     pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
-        // Print the resulting state of automatic failover, not what changed. `resume` and `rearm` also succeed if the
-        // group is already in that state.
+        // The message describes the resulting state, such as "automatic failover is armed", because the command may
+        // have changed nothing. `resume` and `rearm` succeed even if the group is already in that state.
         let (guard, group, reason, state) = match &self.word {
             AutoFailoverCommand::Pause(args) => ("pause", &args.group, &args.reason, "automatic failover is paused"),
             AutoFailoverCommand::Resume(args) => {

@@ -24,7 +24,7 @@ use serde_json::json;
 use self::{
     invite::CaInviteArgs,
     replace::RotateCaArgs,
-    revocations::{RevocationIdArgs, alternative_names},
+    revocations::{AfterRevocationArgs, alternative_names},
     sign::{CaServeArgs, CaSignArgs},
 };
 use super::CliSession;
@@ -133,7 +133,7 @@ struct IssueCertificateArgs {
     #[arg(long, value_name = "FILE")]
     request: Option<PathBuf>,
     #[command(flatten)]
-    revocation: RevocationIdArgs,
+    revocation: AfterRevocationArgs,
 }
 
 /// An operator's role.

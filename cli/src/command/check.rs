@@ -33,8 +33,8 @@ pub struct CheckConfigArgs {
 impl CheckConfigArgs {
     pub fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         let mut loaded = files::load_files(&self.files)?;
-        // Report fencing problems only as warnings. Whether a problem is an error depends on whether the group's
-        // current configuration already has it, and an offline check cannot know that.
+        // Report fencing problems only as warnings. Such a problem is an error only if it is new, and an offline check
+        // cannot compare the files with the group's current configuration.
         let mut warnings = check_fencing(&loaded.files);
         warnings.extend(check_stop_verification(&loaded.files));
         warnings.extend(check_warnings(&loaded.files));
@@ -62,14 +62,16 @@ impl CheckConfigArgs {
     }
 }
 
-/// Loads files for a command that needs them to be valid. `consequence` ends the error message.
+/// Loads the files and fails if they are invalid. `consequence` is appended to the error message, and says what did not
+/// happen, such as "nothing was expanded".
 pub fn load_valid_files(
     session: &CliSession,
     paths: &[PathBuf],
     consequence: &str,
 ) -> Result<files::LoadedConfigFiles, CliError> {
     let mut loaded = files::load_files(paths)?;
-    // The coordinators plan every runbook too, but they could name only a line of the expanded text.
+    // Validate generated (expanded) files here, so that errors point to the lines that the user wrote. The coordinators
+    // validate them too, but see only the generated text.
     if loaded.diagnostics.is_empty() && loaded.files.iter().any(|(path, _)| loaded.is_expanded(path)) {
         let fatal = validate::validate_files(&loaded.files).into_iter().filter(|finding| finding.is_fatal);
         let errors = fatal.map(|finding| finding.diagnostic).filter(|error| loaded.is_expanded(&error.file));

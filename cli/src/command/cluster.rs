@@ -79,8 +79,8 @@ enum ClusterCommand {
     },
     /// Recover from permanent loss of quorum with one surviving coordinator
     ForceQuorum(force::ForceQuorumArgs),
-    /// Resume operation after the coordinators were restored from a backup, reverted to an older state or bootstrapped
-    /// again
+    /// Resume operation after the coordinators lost recent state: they were restored from a backup, reverted to an
+    /// older state, or bootstrapped again
     Recover(recover::ClusterRecoverArgs),
     /// Confirm the primary of a group after disaster recovery
     ConfirmPrimary(primary::ConfirmPrimaryArgs),
@@ -198,8 +198,8 @@ impl MembershipChangeArgs {
     }
 }
 
-/// Returns a warning if none of the CLI's `configured` coordinators is a voter. Once those coordinators are shut down,
-/// the CLI could no longer reach the cluster.
+/// Returns a warning if none of the coordinators in the CLI's configuration (`configured`) is a voter. Once those
+/// coordinators are shut down, the CLI could no longer reach the cluster.
 fn stale_addresses_warning(view: &ClusterView, configured: Option<Vec<String>>) -> Option<String> {
     let voters: Vec<_> = view.members.iter().filter(|member| !member.spare).collect();
     let is_known = |configured: &[String]| voters.iter().any(|member| configured.contains(&member.name));

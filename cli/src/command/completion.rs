@@ -45,7 +45,8 @@ _baton_or_files() {{
     )
 }
 
-/// Returns the subcommands that take a path argument, as they are typed, such as ` ca show`.
+/// Returns the subcommands that take a path argument. Each is given in full and with a leading space, such as ` ca
+/// show`.
 fn commands_with_paths(command: &Command, prefix: &str) -> Vec<String> {
     let mut found = Vec::new();
     for subcommand in command.get_subcommands() {

@@ -17,9 +17,10 @@ use crate::{
     output::text,
 };
 
-/// Print a group file and its runbooks with products, hooks and blocks expanded
+/// Print the plain files that a group file and its runbooks expand to
 ///
-/// The result is what "baton apply" sends to the coordinators. Works offline, without a cluster.
+/// References to products, hooks and blocks are replaced with their content. The result is what "baton apply" sends to
+/// the coordinators. Works offline, without a cluster.
 #[derive(Debug, Args)]
 pub struct ExpandArgs {
     /// A group file, or a single runbook
@@ -33,7 +34,8 @@ impl ExpandArgs {
     pub fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
         let files = check::load_valid_files(session, std::slice::from_ref(&self.file), "nothing was expanded")?.files;
         if let Some(directory) = &self.to {
-            // Keep each runbook's path relative to the group file, which comes first.
+            // Write each runbook to the same path relative to the group file as before. The group file is the first
+            // entry in `files`.
             let home = files[0].0.rsplit_once('/').map_or(String::new(), |(home, _)| format!("{home}/"));
             let names = files.iter().map(|(path, _)| {
                 let in_normalized_home = || path.strip_prefix(&normalize_path(&home))?.strip_prefix('/');

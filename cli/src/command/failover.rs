@@ -18,7 +18,7 @@ pub struct FailoverArgs {
     group: GroupName,
     #[command(flatten)]
     start: StartRunArgs,
-    /// Not supported here. Declared so that Baton can explain why it rejects --at; otherwise clap would suggest
+    /// Not supported by this command. The option exists only so that Baton can explain why, instead of suggesting
     /// --accept-data-loss
     #[arg(long, value_name = "TIME", hide = true)]
     at: Option<String>,

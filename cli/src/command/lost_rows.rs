@@ -94,8 +94,8 @@ impl LostRowsArgs {
         Ok(CliExitStatus::Done)
     }
 
-    /// Finds the task that produced the newest list of lost rows in the requested run. A failover run may have no such
-    /// list. In that case, searches the runs between that failover and the next one.
+    /// Finds the task that produced the newest list of lost rows in the requested run. If that run is a failover and
+    /// has no list, searches the group's later runs, up to the next failover.
     async fn find(&self, client: &mut CoordinatorClient) -> Result<LostRowsSourceTask, CliError> {
         let view: RunView = client.get("run", &self.run.to_string()).await?;
         if let Some(source) = find_in_run(&view) {

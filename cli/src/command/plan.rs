@@ -3,7 +3,7 @@
 use baton_model::ids::{GroupName, RunbookName};
 use clap::Args;
 
-use super::{CliSession, plan_arguments::RunPlanningArgs};
+use super::{CliSession, plan_arguments::RunbookPlanArgs};
 use crate::{exit::CliExitStatus, failure::CliError, output::plan};
 
 /// Show what a runbook would do, without changing anything
@@ -14,7 +14,7 @@ pub struct PlanCommandArgs {
     group: GroupName,
     runbook: RunbookName,
     #[command(flatten)]
-    arguments: RunPlanningArgs,
+    arguments: RunbookPlanArgs,
 }
 
 impl PlanCommandArgs {

@@ -13,7 +13,7 @@ use crate::{
 };
 
 #[derive(Debug, Clone, Args)]
-pub struct RunPlanningArgs {
+pub struct RunbookPlanArgs {
     /// The member to promote; required if there is more than one candidate
     #[arg(long, value_name = "MEMBER")]
     to: Option<MemberName>,
@@ -23,13 +23,14 @@ pub struct RunPlanningArgs {
     /// The reason, for the audit trail
     #[arg(short, long, default_value = "", hide_default_value = true)]
     reason: String,
-    /// Override a safety check for this run, and give a reason; can be repeated. The built-in checks are `window`,
-    /// `detached`, `lease`, `moved` and `standby`; a runbook can define more
+    /// Override a safety check for this run, and give a reason; can be repeated. The built-in checks are `window`
+    /// (maintenance window), `detached` (a member must rejoin), `lease`, `moved` (primary changed outside Baton) and
+    /// `standby` (standby not ready); a runbook can define more
     #[arg(long = "override", value_name = "GUARD=REASON")]
     overrides: Vec<KeyValueArg>,
 }
 
-impl RunPlanningArgs {
+impl RunbookPlanArgs {
     /// Builds the plan request. Inputs are sent as strings, because the runbook defines their types.
     pub fn request(&self, group: &GroupName, runbook: &str) -> Result<PlanRequest, CliError> {
         Ok(PlanRequest {

@@ -20,12 +20,12 @@ pub struct RevokeCertificatesArgs {
     /// The reason, for the audit trail
     #[arg(short, long, value_parser = parse_reason)]
     reason: String,
-    /// Repeat an earlier revocation, given by its ID, that was lost when a backup was restored. Certificates issued
-    /// after that revocation stay valid
+    /// The ID of an earlier revocation to apply again, because restoring a backup erased it. Certificates issued after
+    /// that revocation stay valid
     #[arg(long, value_name = "ID")]
     id: Option<RevocationId>,
-    /// Revoke even if the identity's certificate was issued after an earlier revocation that the cluster has no record
-    /// of. This can happen after a backup is restored
+    /// Revoke even if the identity's certificate refers to an earlier revocation that the cluster does not know. This
+    /// can happen after a backup is restored
     #[arg(long, conflicts_with = "id")]
     anyway: bool,
 }

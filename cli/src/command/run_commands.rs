@@ -14,7 +14,7 @@ use super::{CliSession, watch};
 use crate::{
     exit::CliExitStatus,
     failure::CliError,
-    output::tree::{self, RunTreeFrame},
+    output::tree::{self, RunTreeRenderInput},
 };
 
 /// Arguments shared by all run commands.
@@ -35,7 +35,7 @@ pub struct RunControlArgs {
 pub struct StepControlArgs {
     #[command(flatten)]
     on: RunControlArgs,
-    /// The step ID, such as 4 or 5[edb]; optional if only one step applies
+    /// The step ID, such as 4 or 5[edb]; can be omitted if the command could apply to only one step
     step: Option<String>,
 }
 
@@ -182,7 +182,7 @@ impl RunControlArgs {
         if self.watch {
             return watch::follow(session, &mut client, &self.run).await;
         }
-        let frame = RunTreeFrame { view: &view, now: view.now, height: None, notice: None };
+        let frame = RunTreeRenderInput { view: &view, now: view.now, height: None, notice: None };
         session.print_result(&view, || tree::render(&frame, &session.style))?;
         if !view.summary.over {
             session.print_message(format!("Watch it with \"baton watch {}\".", self.run))?;

@@ -15,7 +15,7 @@ use serde_json::json;
 use super::{
     CliSession,
     acceptance::{self, DataLossConsent},
-    plan_arguments::RunPlanningArgs,
+    plan_arguments::RunbookPlanArgs,
     schedule::ScheduledStartTime,
     watch,
 };
@@ -31,8 +31,9 @@ use crate::{
 #[derive(Debug, Clone, Args)]
 pub struct StartRunArgs {
     #[command(flatten)]
-    arguments: RunPlanningArgs,
-    /// With --yes, start even if the plan predicts that the run will get stuck after the primary role has moved
+    arguments: RunbookPlanArgs,
+    /// Start even if the plan predicts that the run will get stuck after the primary role has moved. Needed only with
+    /// --yes
     #[arg(long)]
     anyway: bool,
     /// Do not ask for confirmation
@@ -124,9 +125,9 @@ impl StartRunArgs {
         } else if !self.anyway {
             check_run_can_complete(&view)?;
         }
-        // When the scheduled time comes, the run may be predicted to halt after the primary role has moved. It then
-        // starts only if the operator accepted that: either the displayed plan already showed such a halt, or
-        // `--anyway` was given.
+        // The run is planned again at the scheduled time, and may then be predicted to halt after the primary role has
+        // moved. Allow it to start in that case only if the operator has accepted the risk. That is so if `--anyway`
+        // was given, or if the displayed plan already showed such a halt.
         let may_halt = self.anyway || !view.fails_after_move.is_empty();
         let request = ActRequest {
             request_id: client.request_id(),
@@ -201,8 +202,9 @@ fn check_runbook_kind(command: RunStartSubcommand, view: &PlanView) -> Result<()
     }
 }
 
-/// Rejects a run that is predicted to halt after the primary role has moved. This check applies with `--yes`, because
-/// no operator then reviews the plan. Forced failovers are exempt, since a partial failover is better than none.
+/// Rejects a run that is predicted to halt after the primary role has moved. Called only if `--yes` was given, because
+/// no operator reviews the plan in that case. Forced failovers are exempt, since a partial failover is better than
+/// none.
 fn check_run_can_complete(view: &PlanView) -> Result<(), CliError> {
     let (group, runbook) = (&view.plan.group, &view.plan.runbook);
     let Some(first) = view.fails_after_move.first().filter(|_| view.plan.kind != RunbookKind::Forced) else {

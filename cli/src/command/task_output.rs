@@ -43,8 +43,9 @@ impl TaskOutputArgs {
         match &self.file {
             Some(name) if !has(name) => Err(self.no_such_file(task, name)),
             None if !has(OUTPUT_FILE) && task.output.omitted_bytes == 0 => {
-                // The coordinators hold this task's complete output, so print it directly. If they hold only the end of
-                // it, as they may for an old run, the next branch fetches the full file from the host.
+                // The coordinators have stored this task's complete output, so print it without contacting the host.
+                // For an old run they may have only the end of the output; the next match arm then fetches the file
+                // from the host.
                 StdOutputStream::Stdout.write(task.output.head.as_bytes())?;
                 StdOutputStream::Stdout.write(task.output.tail.as_bytes())?;
                 Ok(CliExitStatus::Done)

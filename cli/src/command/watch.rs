@@ -21,7 +21,7 @@ use crate::{
     failure::{CliError, code},
     output::{
         changes,
-        tree::{self, RunTreeFrame},
+        tree::{self, RunTreeRenderInput},
     },
     terminal::StdOutputStream,
     values::OutputFormat,
@@ -178,7 +178,8 @@ impl<'a> RunWatchDisplay<'a> {
             let elapsed = crate::output::time::format_duration(TimeSpan(since.elapsed().as_millis() as u64));
             format!("{message} for {elapsed}")
         });
-        let frame = RunTreeFrame { view, now: view.now.plus(TimeSpan(passed)), height, notice: notice.as_deref() };
+        let frame =
+            RunTreeRenderInput { view, now: view.now.plus(TimeSpan(passed)), height, notice: notice.as_deref() };
         let text = tree::render(&frame, &style);
         // Move to the first line of the previous frame and clear from there, in a single write to avoid flicker.
         let up = if self.lines_drawn > 0 { format!("\x1b[{}A", self.lines_drawn) } else { String::new() };

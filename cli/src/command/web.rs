@@ -136,7 +136,8 @@ impl WebConsoleArgs {
             user: identity.name().to_string(),
             role: match identity {
                 Identity::Operator { role, .. } => *role,
-                // Show a non-operator identity as a viewer. The coordinators reject all of its requests anyway.
+                // If the client certificate is not an operator's, render the console with the read-only viewer role.
+                // The coordinators reject all requests from such a certificate anyway.
                 Identity::Coordinator { .. } | Identity::Agent { .. } | Identity::Invited { .. } => {
                     OperatorRole::Viewer
                 }

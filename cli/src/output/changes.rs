@@ -3,7 +3,7 @@
 //!
 //! The module performs no I/O, so that the log of a whole failover can be tested.
 
-use baton_model::view::{LeaseHolderView, RunView, StepDisplayState, StepView, TaskDisplayState, TaskView};
+use baton_model::view::{HostAwaitingFencingView, RunView, StepDisplayState, StepView, TaskDisplayState, TaskView};
 
 use super::{style::OutputStyle, text, time, tree};
 
@@ -31,7 +31,7 @@ pub fn between(before: Option<&RunView>, after: &RunView, style: &OutputStyle) -
         }
         // Compare lease holders by host and reason only. The remaining lease time changes constantly, and would make
         // every holder look new.
-        let known = |holder: &LeaseHolderView| {
+        let known = |holder: &HostAwaitingFencingView| {
             let mut holders = old.into_iter().flat_map(|old| &old.holders);
             holders.any(|old| (&old.host, &old.why) == (&holder.host, &holder.why))
         };
@@ -43,8 +43,8 @@ pub fn between(before: Option<&RunView>, after: &RunView, style: &OutputStyle) -
         let new = after.new.as_ref().map_or("the target", |new| new.as_str());
         log(format!("{id}: {new} is primary now"));
     }
-    // A step that asks the operator a question logs that question itself. Do not repeat it in the log line for the
-    // run's status.
+    // If the run is waiting for an operator to answer a prompt, the step already logs that prompt. Do not repeat it in
+    // the log line for the run's status.
     let is_prompting = after.summary.waiting && after.summary.phase == "running";
     let changed = |view: &RunView| {
         view.summary.phase != after.summary.phase || (view.summary.why != after.summary.why && !is_prompting)

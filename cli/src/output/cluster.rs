@@ -60,8 +60,8 @@ pub fn members(view: &ClusterView, style: &OutputStyle) -> String {
 
 /// Formats the list of certificate revocations.
 ///
-/// If a revocation has an ID, the identity's certificates are valid only if they contain that ID. If it has no ID, they
-/// are valid only if they were issued after the revocation.
+/// Each revocation applies to one identity, such as `agent/db1`. If the revocation has an ID, only certificates that
+/// contain that ID remain valid. Otherwise only certificates issued after the revocation remain valid.
 fn format_revocations(view: &ClusterView, style: &OutputStyle) -> String {
     let format_line = |(subject, since): (&String, &Moment)| {
         let time = time::format_datetime(*since, &style.zone);

@@ -71,7 +71,8 @@ fn side_row(
 }
 
 /// Formats one value of the data-loss estimate, such as a log position, as a table cell. `side` is the time of the
-/// member's latest report. If the value was observed at another time, the cell also shows its age.
+/// latest report from the group member that the value describes. If the value was observed at a different time, the
+/// cell also shows its age.
 fn figure_cell<T>(
     figure: &ObservedOrUnknown<T>,
     side: Option<Moment>,

@@ -279,8 +279,8 @@ impl PlanRenderer<'_> {
                 }
                 Some(DryRunObservation::Differs { change }) => {
                     let change = change.trim_end();
-                    // The dry run found that the host is not in the expected state. A precheck cannot change the host,
-                    // so for a precheck this means that it would fail now.
+                    // The dry run found that the host is not in the desired state. A step that changes the host would
+                    // fix that. A precheck cannot, so it would fail now.
                     let (glyph, paint, verb) = match (precheck, is_read_only(&task.action)) {
                         (true, _) => (StatusGlyph::Failed, TextColor::Warn, "check fails now"),
                         // A read-only step's condition is not met yet, but earlier steps may still satisfy it.
@@ -326,7 +326,7 @@ fn unmet_condition_text(step: &PlanStep) -> &'static str {
     }
 }
 
-/// Formats the plan line that says why the run leaves `member` detached, that is, unusable as a standby until it
+/// Formats the plan line that says why `member` will be detached. A detached member cannot act as a standby until it
 /// rejoins the group.
 fn format_detach(member: &str, because: Option<&PlanDisplayText>) -> String {
     let reason = match because {

@@ -15,7 +15,7 @@ use super::{
 /// Maximum number of groups that the summary line lists by name as not ready.
 const NAMED_MAX: usize = 4;
 
-/// Returns the runbooks that have been checked for readiness to run, with their results.
+/// Returns the group's runbooks that have a readiness check result, each with that result.
 fn checked_runbooks(group: &GroupView) -> impl Iterator<Item = (&RunbookView, &RunbookReadinessView)> {
     group.runbooks.iter().filter_map(|runbook| Some((runbook, runbook.ready.as_ref()?)))
 }
@@ -41,8 +41,8 @@ pub fn line(groups: &[GroupView], style: &OutputStyle) -> String {
     format!("\n{}", draw_all(&StyledLine::new(0).with(paint, message).wrap(2, style), style))
 }
 
-/// Renders a table that shows whether each of the group's runbooks is ready to run, since when, and if it is not ready,
-/// why.
+/// Renders a table of the group's runbooks. Each row shows whether the runbook is ready to run, since when, and the
+/// reason if it is not ready.
 pub fn table(group: &GroupView, style: &OutputStyle) -> String {
     let mut table = TextTable::new(&["RUNBOOK", "READY", "SINCE", "REASON, OR STEPS NOT CHECKED"]);
     let mut rows = 0;

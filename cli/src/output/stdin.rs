@@ -12,8 +12,8 @@ use super::{
 pub(super) fn lines(given: &[PlannedCommandStdin], indent: usize, style: &OutputStyle) -> Vec<StyledLine> {
     let mut lines = Vec::new();
     for PlannedCommandStdin { hosts, text } in given {
-        // Name the hosts only if the stdin text differs between them. Otherwise the step's own line, which lists its
-        // hosts, is enough.
+        // Name the hosts only if they receive different stdin texts. Otherwise the host list in the step's own line is
+        // enough.
         let host_suffix = match given.len() {
             1 => String::new(),
             _ => format!(" on {}", hosts.iter().map(HostName::as_str).collect::<Vec<_>>().join(", ")),

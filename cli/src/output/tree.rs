@@ -21,7 +21,7 @@ const TASKS_MAX: usize = 12;
 
 /// The input for rendering one frame of the run tree.
 #[derive(Debug, Clone, Copy)]
-pub struct RunTreeFrame<'a> {
+pub struct RunTreeRenderInput<'a> {
     pub view: &'a RunView,
     /// The coordinator's current time, as estimated by the CLI.
     pub now: Moment,
@@ -32,7 +32,7 @@ pub struct RunTreeFrame<'a> {
 }
 
 /// Renders the frame as newline-terminated lines.
-pub fn render(frame: &RunTreeFrame<'_>, style: &OutputStyle) -> String {
+pub fn render(frame: &RunTreeRenderInput<'_>, style: &OutputStyle) -> String {
     let view = frame.view;
     let mut head = heading(view, frame.now, style);
     head.push(StyledLine::new(0));
@@ -99,8 +99,8 @@ struct RenderedStepLines {
     state: StepDisplayState,
 }
 
-/// The section of the run's step tree that is being rendered: prechecks, steps or undo steps. A heading is printed
-/// whenever the section changes, unless the run has only ordinary steps.
+/// A section of the run's step tree: prechecks, ordinary steps or undo steps. Each section gets a heading, unless the
+/// run has only ordinary steps.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum StepTreeSection {
     First,
@@ -176,7 +176,12 @@ pub(super) fn step_line(step: &StepView, now: Moment, id_width: usize, note: &st
     }
 }
 
-fn step_lines(step: &StepView, frame: &RunTreeFrame<'_>, id_width: usize, style: &OutputStyle) -> Vec<StyledLine> {
+fn step_lines(
+    step: &StepView,
+    frame: &RunTreeRenderInput<'_>,
+    id_width: usize,
+    style: &OutputStyle,
+) -> Vec<StyledLine> {
     let succeeded = |task: &TaskView| matches!(task.state, TaskDisplayState::Unchanged | TaskDisplayState::Changed);
     let is_expanded = match step.state {
         StepDisplayState::Pending | StepDisplayState::Skipped => false,
@@ -276,7 +281,7 @@ pub(super) fn fault_lines(task: &TaskView, indent: usize, style: &OutputStyle) -
     wrapped.map(|line| StyledLine::new(indent).with(TextColor::Bad, line)).collect()
 }
 
-fn task_lines(step: &StepView, frame: &RunTreeFrame<'_>, indent: usize, style: &OutputStyle) -> Vec<StyledLine> {
+fn task_lines(step: &StepView, frame: &RunTreeRenderInput<'_>, indent: usize, style: &OutputStyle) -> Vec<StyledLine> {
     // If the task list must be truncated, show failed and running tasks first and finished tasks last. The sort is
     // stable, so tasks in the same state stay in host order.
     let mut tasks: Vec<&TaskView> = step.tasks.iter().collect();

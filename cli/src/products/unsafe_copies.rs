@@ -3,8 +3,8 @@
 use baton_model::{diagnostic::ConfigDiagnostic, digest::Digest};
 
 const UNSAFE_COPY: &str = "BTN-0023";
-/// One line per released runbook that moves the primary role or overwrites a database: its SHA-256 digest, and its path
-/// in `deploy/runbooks`.
+/// The runbooks from earlier releases that lack later safety fixes. All of them move the primary role or overwrite a
+/// database. Each line holds one version's SHA-256 digest and its path under `deploy/runbooks`.
 const UNSAFE_RUNBOOKS: &str = include_str!("unsafe_runbooks.txt");
 
 pub fn unsafe_copy_warnings(files: &[(String, String)]) -> Vec<ConfigDiagnostic> {
@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn released_runbook_is_recognized_with_windows_line_endings() {
+    fn copy_of_unsafe_released_runbook_is_detected_despite_crlf() {
         let list = format!("{} postgresql/force.yaml\n", Digest::of_bytes(b"runbook: force\n").0);
         let warning = check_file("ours.yaml", "\u{feff}runbook: force\r\n", &list).unwrap();
         assert!(warning.message.contains("postgresql/force.yaml") && warning.remedy.contains("use: postgresql@1"));

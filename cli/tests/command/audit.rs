@@ -7,7 +7,8 @@ use crate::{
     coordinator::{CliTestEnv, MockCoordinator, MockCoordinatorState},
 };
 
-/// Builds an audit trail with `lines` lines. Returns the text of each line, and the hash chain's head after each line.
+/// Builds an audit trail with `lines` lines. Returns two lists: the text of each line, and the head of the hash chain
+/// up to and including that line.
 fn audit_trail(lines: u64) -> (Vec<String>, Vec<String>) {
     let mut before = Digest::of_bytes(b"");
     let line = |number| {

@@ -43,8 +43,8 @@ pub struct MockCoordinatorState {
     pub redirect_to: Option<Option<String>>,
     /// If set, every request fails with this error.
     pub rejection: Option<Fault>,
-    /// How many of the next start requests the mock records and then fails with `Unavailable`, which leaves their
-    /// outcome unknown.
+    /// The number of upcoming start requests to fail with `Unavailable` after recording them. The CLI cannot tell
+    /// whether such a request took effect.
     pub starts_unanswered: usize,
     pub plan: Option<PlanView>,
     /// The data-loss estimate returned when a run starts.
@@ -69,8 +69,8 @@ pub struct MockCoordinatorState {
     pub restarts: bool,
     /// The warnings returned when a group is applied.
     pub warnings: Vec<String>,
-    /// The scripted response to operator commands such as `auto` or `lost`. If it is `None`, the mock responds with the
-    /// first of `runs`.
+    /// The scripted response to commands such as `baton auto` or `baton lost`. If it is `None`, the mock responds with
+    /// the first entry of its `runs` field.
     pub act_response: Option<serde_json::Value>,
     /// Pending certificate requests, and the responses delivered for them.
     pub requests: Vec<CertificateRequest>,
@@ -311,7 +311,8 @@ impl Operator for MockOperatorApi {
                 "quarter" => return Ok(Document { json: json(&crate::clusters::quarter_view()) }),
                 _ => {}
             }
-            // The run ID may be followed by a task whose full output is requested.
+            // `name` is a run ID, optionally followed by a space and the task whose full output is requested. Use only
+            // the run ID.
             let run = name.split(' ').next().unwrap_or_default();
             let view = script.runs.iter().find(|view| view.summary.id.to_string() == run).ok_or_else(no_run)?;
             Ok(Document { json: json(view) })

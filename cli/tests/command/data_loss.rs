@@ -51,8 +51,8 @@ fn before(seconds: u64) -> Moment {
     Moment(documents::START.0 - TimeSpan::from_secs(seconds).0)
 }
 
-/// Returns a data-loss estimate for five databases whose target replicas are in different states: suspended, ready for
-/// failover, position unknown, reverting, and caught up but not ready.
+/// Returns a data-loss estimate for five databases. Each database's replica on the failover target is in a different
+/// state: suspended; ready for failover; log position unknown; reverting; caught up but not ready for failover.
 fn mixed() -> DataLossEstimate {
     let ready = |mut row: Value| {
         row["is_failover_ready"] = json!(true);

@@ -14,8 +14,9 @@ use baton_model::{
     },
     time::{Moment, TimeSpan},
     view::{
-        AvailableRunCommandView, ChangeHistoryEntry, LeaseHolderView, PlanView, RunSummary, RunView, StepDisplayState,
-        StepView, StepWaitConditionView, TaskDisplayState, TaskDryRunResult, TaskProgressView, TaskView,
+        AvailableRunCommandView, ChangeHistoryEntry, HostAwaitingFencingView, PlanView, RunSummary, RunView,
+        StepDisplayState, StepView, StepWaitConditionView, TaskDisplayState, TaskDryRunResult, TaskProgressView,
+        TaskView,
     },
 };
 use serde_json::{Value, json};
@@ -216,7 +217,8 @@ pub fn waiting_for_window() -> RunView {
 
 /// Returns a run that cannot move the primary role yet, because two hosts of the old primary are not confirmed stopped.
 pub fn transfer_blocked() -> RunView {
-    let holder = |host: &str, why: &str, until| LeaseHolderView { host: host.parse().unwrap(), why: why.into(), until };
+    let holder =
+        |host: &str, why: &str, until| HostAwaitingFencingView { host: host.parse().unwrap(), why: why.into(), until };
     let mut moves = step("3", "The role moves", StepDisplayState::Running, vec![]);
     moves.holders = vec![
         holder("db1", "its agent does not see pom (failed: connection refused) stopped", None),
@@ -347,8 +349,8 @@ fn planned(id: &str, name: &str, work: StepOperation) -> PlanStep {
     }
 }
 
-/// Returns a plan with a maintenance window on one step, steps that run on the coordinators, and a step that marks a
-/// member as needing to rejoin.
+/// Returns a plan that has a step with a maintenance window, steps that run on the coordinators instead of on hosts,
+/// and a step that detaches a member (it must then rejoin the group).
 pub fn plan_with_window() -> PlanView {
     let mut view = plan(RunbookKind::Planned);
     let endpoints = vec!["10.0.0.1:5041".to_owned(), "10.0.0.2:5041".to_owned()];

@@ -25,8 +25,8 @@ fn read(path: &str) -> String {
     fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// Returns the word that a test's source must contain for the test to count as covering `option`. This is `--flag` for
-/// a flag. For a command or configuration key, it is the last part of the name.
+/// Returns the word that a test must contain in its source code to count as covering `option`. For a flag, the word is
+/// the flag itself, such as `--yes`. For a command or configuration key, it is the last part of the name.
 fn search_term(option: &str) -> &str {
     let (before, last) = option.rsplit_once(' ').unwrap_or(("", option));
     if last.starts_with("--") {
@@ -46,7 +46,7 @@ fn contains_word(text: &str, word: &str) -> bool {
 }
 
 #[test]
-fn every_documented_option_has_a_listed_test() {
+fn every_documented_option_is_listed_in_test_coverage_table() {
     let (options, sections) = (options::all(), table::sections(include_str!("option-coverage.txt")));
     let (mut sources, mut listed) = (TestSourceCache::default(), BTreeSet::new());
     let (mut faults, mut untested, mut counts_by_mock) = (Vec::new(), Vec::new(), BTreeMap::<&str, usize>::new());
@@ -84,7 +84,7 @@ fn every_documented_option_has_a_listed_test() {
 }
 
 #[test]
-fn search_for_tested_options_matches_only_whole_words() {
+fn option_name_is_matched_in_test_source_only_as_whole_word() {
     let words =
         ["baton plan --to", "baton retry [STEP]", "baton cluster members", "agent.toml log.file", "Step.role.transfer"];
     assert_eq!(words.map(search_term), ["--to", "retry", "members", "file", "transfer"]);

@@ -10,8 +10,8 @@ use clap::Parser as _;
 
 /// The directories that contain user-facing messages.
 const SOURCES: [&str; 6] = ["shared", "coordinator", "agent", "cli/src", "cli/console/src", "deploy"];
-/// Strings that start with `baton` but are not complete command lines, so the test does not parse them. Some name a
-/// command in a sentence, some are prefixes that code matches on, and some are input to a signature.
+/// Strings that start with `baton` but are not complete command lines, so the test does not parse them. They are
+/// command names used in a sentence, prefixes that code matches on, or fixed prefixes of cryptographically signed data.
 const MENTIONED: [&str; 16] = [
     "baton ca issue",
     "baton cluster force-quorum",

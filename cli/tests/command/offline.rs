@@ -255,7 +255,7 @@ fn blank_reason_is_rejected_where_reason_is_required() {
 
 /// Without special handling, clap would treat `--at` as a typo and suggest `--accept-data-loss`.
 #[test]
-fn error_for_scheduling_failover_does_not_suggest_accepting_data_loss() {
+fn refusal_to_schedule_failover_does_not_suggest_accepting_data_loss() {
     let directory = tempfile::tempdir().unwrap();
     for args in [&["failover", "pom"][..], &["adopt", "pom", "--reason", "by hand"]] {
         let output = run(directory.path(), &[args, &["--at", "02:00"]].concat()).expect(5).stderr;

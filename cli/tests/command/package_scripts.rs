@@ -8,8 +8,8 @@ use crate::packages::{PackageBuildFixture, ROOT, rpm};
 const AGENT: &str = "baton-agent";
 const COORDINATOR: &str = "baton-coordinator";
 
-/// Ways in which dpkg calls the maintainer scripts that must not affect the services, such as an aborted upgrade or a
-/// change to another package (Debian Policy, chapter 6).
+/// The script names and arguments for which the maintainer scripts must leave the services alone. dpkg makes these
+/// calls after an aborted upgrade or a change to another package, for example (Debian Policy, chapter 6).
 const NOTHING_TO_DO: [(&str, &[&str]); 12] = [
     ("postinst", &["abort-upgrade", "0.2.0-1"]),
     ("postinst", &["abort-remove"]),
@@ -141,8 +141,8 @@ fn purging_package_suggests_deleting_only_its_own_private_keys() {
     assert!(output.contains("/etc/baton/identity"), "{output}");
 }
 
-/// During an upgrade, rpm runs the scripts of both versions and passes each the number of versions that remain
-/// installed.
+/// During an upgrade, rpm runs the scripts of both the old and the new package. Each script's argument is the number of
+/// versions of the package that will be installed after that step.
 #[test]
 fn rpm_scripts_restart_on_upgrade_and_stop_on_removal() {
     let host = PackageInstallHost::new();

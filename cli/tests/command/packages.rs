@@ -10,8 +10,8 @@ use std::{
 
 pub const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
-/// The files that both the agent package and the coordinator package install. `SERVICE` and `PART` are placeholders,
-/// such as `baton-agent` and `agent`.
+/// The files that both the agent package and the coordinator package install. `SERVICE` stands for `baton-agent` or
+/// `baton-coordinator`, and `PART` for `agent` or `coordinator`.
 const SERVICE_PACKAGE_FILES: [&str; 5] = [
     "-rw-r--r-- /etc/needrestart/conf.d/SERVICE.conf",
     "-rwxr-xr-x /usr/bin/SERVICE",
@@ -38,8 +38,8 @@ const CLI_PACKAGE_FILES: [&str; 12] = [
 pub struct PackageBuildFixture(tempfile::TempDir);
 
 impl PackageBuildFixture {
-    /// Creates stub binaries that record their arguments, and that fail if a file named `refuses` exists. The `baton`
-    /// stub calls the real CLI, because the packages include its generated output.
+    /// Creates stub binaries that record their arguments. They fail if a file named `refuses` exists. The `baton` stub
+    /// instead calls the real CLI, because the packages include files that the CLI generates.
     pub fn new() -> Self {
         let fixture = Self(tempfile::tempdir().expect("a temporary directory is created"));
         fixture.script("programs/baton", &format!("exec {} \"$@\"", env!("CARGO_BIN_EXE_baton")));

@@ -19,7 +19,7 @@ fn json(directory: &tempfile::TempDir, arguments: &[&str]) -> Value {
 }
 
 #[test]
-fn every_product_shows_an_example_that_passes_the_check() {
+fn example_of_every_product_is_shown_and_passes_check_command() {
     let directory = directory_with("");
     let listed = json(&directory, &["product", "list"]);
     assert!(run(directory.path(), &["product", "list"]).expect(0).stdout.contains("postgresql@1"));
@@ -39,7 +39,7 @@ fn every_product_shows_an_example_that_passes_the_check() {
 }
 
 #[test]
-fn two_short_files_for_the_same_group_are_rejected() {
+fn two_files_that_define_the_same_group_are_rejected() {
     let directory = directory_with(ORDERS);
     fs::write(directory.path().join("copy.yaml"), ORDERS).unwrap();
     let refused = run(directory.path(), &["check", "orders.yaml", "copy.yaml"]).expect(2);
@@ -68,7 +68,7 @@ fn exported_product_can_be_edited_and_used() {
 }
 
 #[test]
-fn expanded_files_are_plain_files_that_need_no_product() {
+fn expanding_an_already_expanded_group_file_changes_nothing() {
     let directory = directory_with(ORDERS);
     run(directory.path(), &["expand", "orders.yaml", "--to", "plain"]).expect(0);
     let texts = |file: &str| -> Vec<Value> {
@@ -85,7 +85,8 @@ fn expanded_files_are_plain_files_that_need_no_product() {
     assert_eq!((short.len(), &short), (10, &plain));
 }
 
-/// A change to this output gives every site that uses the product a new revision at its next `baton apply`.
+/// Update this snapshot with care. If the expanded text changes, every group that uses the PostgreSQL product gets a
+/// new revision at its next `baton apply`.
 #[test]
 fn expanded_postgresql_group_matches_snapshot() {
     insta::assert_snapshot!(
@@ -95,7 +96,7 @@ fn expanded_postgresql_group_matches_snapshot() {
 }
 
 #[test]
-fn short_group_file_saved_as_utf16_expands_like_utf8() {
+fn utf16_group_file_expands_the_same_as_utf8() {
     let utf16: Vec<u8> =
         format!("\u{feff}{}", ORDERS.replace('\n', "\r\n")).encode_utf16().flat_map(u16::to_le_bytes).collect();
     let expand = |directory| json(&directory, &["expand", "orders.yaml"]);
@@ -103,7 +104,7 @@ fn short_group_file_saved_as_utf16_expands_like_utf8() {
 }
 
 #[test]
-fn apply_reports_unplannable_hook_at_its_line_without_contacting_coordinators() {
+fn apply_command_reports_line_of_invalid_hook_without_contacting_coordinators() {
     let hook = "hooks:\n  fence: [{ on: database, service.stop: { name: \"${new.databse.name}\" } }]\n";
     let directory = directory_with(format!("{ORDERS}{hook}"));
     let refused = run(directory.path(), &["apply", "orders.yaml"]).expect(2);

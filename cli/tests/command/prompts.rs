@@ -102,8 +102,8 @@ fn group_name_prompt_appears_even_without_data_loss_estimate() {
     assert!(code == 5 && output.contains("BTN-0171"), "{code}\n{output}");
     let (code, output) = run_on_terminal(&env, &leader, &FAILOVER, &["pom"]);
     assert_eq!(code, 0, "{output}");
-    // Without `--accept-data-loss`, answering "yes" starts the run. The run's consequence is shown once, above the
-    // prompt.
+    // Without `--accept-data-loss`, answering "yes" starts the run. The summary of the run's effect is shown only once,
+    // above the prompt.
     let (code, output) = run_on_terminal(&env, &leader, &["failover", "pom"], &["yes"]);
     assert_eq!((code, output.matches("db2 becomes primary of pom").count()), (0, 1), "{output}");
     let script = leader.state.lock().unwrap();

@@ -27,7 +27,7 @@ fn style() -> OutputStyle {
 }
 
 fn tree_of(view: &RunView) -> String {
-    tree::render(&tree::RunTreeFrame { view, now: view.now, height: None, notice: None }, &style())
+    tree::render(&tree::RunTreeRenderInput { view, now: view.now, height: None, notice: None }, &style())
 }
 
 #[test]
@@ -46,8 +46,12 @@ fn run_trees_match_snapshots() {
 #[test]
 fn run_tree_renders_in_ascii_and_color() {
     let view = documents::unknown();
-    let frame =
-        tree::RunTreeFrame { view: &view, now: view.now, height: None, notice: Some("Asking 127.0.0.1:7402 for 0.5s") };
+    let frame = tree::RunTreeRenderInput {
+        view: &view,
+        now: view.now,
+        height: None,
+        notice: Some("Asking 127.0.0.1:7402 for 0.5s"),
+    };
     let ascii = OutputStyle { unicode: false, width: 72, ..style() };
     let output = tree::render(&frame, &ascii);
     assert!(output.is_ascii(), "{output}");
@@ -62,7 +66,7 @@ fn run_tree_fits_screen_and_keeps_active_steps() {
         for width in [40, 60, 100] {
             for height in [16, 20, 24, 60] {
                 let output_style = OutputStyle { width, ..style() };
-                let frame = tree::RunTreeFrame { view: &view, now: view.now, height: Some(height), notice: None };
+                let frame = tree::RunTreeRenderInput { view: &view, now: view.now, height: Some(height), notice: None };
                 let output = tree::render(&frame, &output_style);
                 let lines: Vec<&str> = output.lines().collect();
                 let widest = lines.iter().map(|line| line.chars().count()).max().unwrap();
@@ -72,7 +76,7 @@ fn run_tree_fits_screen_and_keeps_active_steps() {
         }
     }
     let view = documents::running();
-    let frame = tree::RunTreeFrame { view: &view, now: view.now, height: Some(12), notice: None };
+    let frame = tree::RunTreeRenderInput { view: &view, now: view.now, height: Some(12), notice: None };
     insta::assert_snapshot!("tree_small", tree::render(&frame, &style()));
 }
 
@@ -80,12 +84,13 @@ fn run_tree_fits_screen_and_keeps_active_steps() {
 fn elapsed_time_advances_between_run_updates() {
     let view = documents::running();
     let later = view.now.plus(baton_model::time::TimeSpan::from_secs(60));
-    let output = tree::render(&tree::RunTreeFrame { view: &view, now: later, height: None, notice: None }, &style());
+    let output =
+        tree::render(&tree::RunTreeRenderInput { view: &view, now: later, height: None, notice: None }, &style());
     assert!(output.contains("2:23"), "{output}");
 }
 
 #[test]
-fn blocked_promotion_shows_which_old_primary_hosts_it_awaits() {
+fn blocked_promotion_lists_hosts_not_yet_confirmed_as_stopped() {
     let view = documents::transfer_blocked();
     let expected = "\nstep 3 waits until the old primary is confirmed stopped; the run halts in 13:47
   db1: its agent does not see pom (failed: connection refused) stopped
@@ -104,7 +109,7 @@ fn blocked_promotion_shows_which_old_primary_hosts_it_awaits() {
     let output = tree_of(&view);
     assert!(output.ends_with(expected), "{output}");
     // The live view omits a wait that has only just begun, because moving the primary role normally takes little time.
-    let frame = tree::RunTreeFrame { view: &view, now: documents::at(12), height: None, notice: None };
+    let frame = tree::RunTreeRenderInput { view: &view, now: documents::at(12), height: None, notice: None };
     assert!(!tree::render(&frame, &style()).contains("is confirmed stopped"));
     let logged = changes::between(None, &view, &style()).join("\n");
     assert!(logged.contains("pom-17 3 waits for db3: out of reach, and may serve"), "{logged}");
@@ -120,9 +125,9 @@ fn disconnected_agent_is_shown_with_host_and_deadline() {
 the outcome becomes unknown in 1:00
   baton abort pom-17";
     assert!(output.contains(expected), "{output}");
-    // The live view omits a brief agent disconnect. The line-by-line output does report it if the agent was running a
-    // task.
-    let frame = tree::RunTreeFrame { view: &view, now: documents::at(21), height: None, notice: None };
+    // The live view does not show that an agent has just disconnected. The log-style output, used when stdout is not a
+    // terminal, does report it if the agent was running a task.
+    let frame = tree::RunTreeRenderInput { view: &view, now: documents::at(21), height: None, notice: None };
     assert!(!tree::render(&frame, &style()).contains("waits for db2"));
     let mut before = view.clone();
     before.steps[2].waits.clear();
@@ -158,7 +163,8 @@ fn show_command_lists_run_inputs_overrides_and_history() {
     let output = run::show(&view, &style());
     for expected in [
         "\ninput     copy = false\noverride  window, reason: the manager said so\n",
-        // The history must name the run as the actor that halted it, not the agent that sent the last report.
+        // The last history entry was caused by a report from the agent on db2. It must still be attributed to the run
+        // (`pom-17`), not to that agent.
         "2026-11-21 03:01:12  pom-17  halted: step 2 failed on db2\n",
     ] {
         assert!(output.contains(expected), "no {expected:?} in\n{output}");
@@ -187,10 +193,10 @@ fn run_details_and_run_list_match_snapshots() {
     insta::assert_snapshot!("runs", run::list(&runs, &style()));
 }
 
-/// In a run's history, the event that ends or halts the run names the run as its actor, not the agent that happened to
-/// report last.
+/// The history entry that ends or halts a run is attributed to the run itself. It must not be attributed to whichever
+/// agent sent the last task report.
 #[test]
-fn show_command_attributes_end_of_run_to_run_not_agent() {
+fn run_history_does_not_name_agent_as_author_of_run_result() {
     for event in ["the run is over: succeeded", "succeeded", "halted: step 2 failed on db2"] {
         let mut ended = documents::rolled_back();
         let author = ChangeAuthor {
@@ -225,7 +231,7 @@ fn plan_without_promotion_says_that_primary_stays_unchanged() {
 }
 
 #[test]
-fn plan_shows_failing_check_as_unmet_condition_instead_of_change() {
+fn plan_describes_failing_check_as_condition_not_met_yet() {
     let mut view = documents::plan(RunbookKind::Planned);
     let StepOperation::Act { tasks } = &mut view.plan.stages[2].steps[1].work else {
         panic!("the step runs an action")

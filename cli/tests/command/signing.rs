@@ -119,7 +119,7 @@ fn ca_refuses_revoked_identity_even_if_one_coordinator_missed_revocation() {
 }
 
 #[test]
-fn ca_sign_succeeds_when_only_one_coordinator_rejects_the_ca() {
+fn ca_sign_command_tolerates_rejection_by_one_of_two_coordinators() {
     let env = CliTestEnv::new();
     let pending = certificate_request(&env, "db1");
     let rejecting_coordinator = MockCoordinatorState {
@@ -194,8 +194,8 @@ fn ca_rotation_waits_until_hosts_report_trusting_new_ca() {
     assert_eq!(own.authorities(), &authorities[..1], "only the new CA is trusted");
 }
 
-/// A newly invited coordinator must get its certificate without waiting for the CA rotation. Otherwise a lost
-/// coordinator would stall the rotation and could never be replaced.
+/// A coordinator that joins with a token must get its certificate without waiting for the CA rotation. It may be
+/// replacing a lost coordinator, and the rotation cannot continue until that coordinator is replaced.
 #[test]
 fn new_and_expiring_certificates_are_signed_immediately_during_ca_rotation() {
     let env = CliTestEnv::new();

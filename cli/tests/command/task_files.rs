@@ -40,7 +40,7 @@ fn rejoin_run_with_lost_rows(number: u64, content: &str) -> (RunView, ((String, 
 }
 
 #[test]
-fn lost_rows_command_searches_runs_between_this_failover_and_the_next() {
+fn lost_rows_command_searches_only_runs_before_the_next_failover() {
     let env = CliTestEnv::new();
     let (first, first_file) = rejoin_run_with_lost_rows(19, CSV);
     let (second, second_file) = rejoin_run_with_lost_rows(22, "table,key\n");

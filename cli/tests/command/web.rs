@@ -54,8 +54,8 @@ fn web_console_serves_coordinator_data_at_printed_url() {
     assert!(get(&host, base).contains("Proactive Outreach Manager"));
     let run = get(&host, &format!("{base}run/pom-17"));
     assert!(run.contains("SYNCHRONIZING") && run.contains("This console is read-only"), "{run}");
-    // The overview page queries the status and run pom-17, which the most severe alert refers to. The run page then
-    // queries pom-17 again.
+    // Expect three queries. The overview page fetches the status, and then the run `pom-17` because the most severe
+    // alert refers to it. The run page fetches `pom-17` again.
     assert_eq!(leader.state.lock().unwrap().queries, ["status ", "run pom-17", "run pom-17"]);
 }
 

@@ -80,7 +80,7 @@ pub struct LogPosition {
     pub term: u64,
 }
 
-/// The index and author of the Raft log entry being applied. Every command handler receives this context.
+/// Context for applying one Raft log entry, including the entry's index and author. Every command handler receives it.
 struct LogApplyContext<'a> {
     index: u64,
     author: &'a ChangeAuthor,
@@ -293,8 +293,8 @@ fn close_run(state: &mut ReplicatedState, id: &RunId) {
     ended_runs::prune(state, &id.group);
 }
 
-/// Clears the unresolved status of an aborted run, which may have left changes on hosts. This happens if run `id` has
-/// now succeeded with the same runbook, target and inputs.
+/// Marks an earlier aborted run as resolved, if run `id` has now succeeded with the same runbook, target and inputs.
+/// Until then the aborted run counts as unresolved, because it may have left changes on hosts.
 fn settle_aborted_run(state: &mut ReplicatedState, id: &RunId) {
     let Some(run) = state.runs.get(id).filter(|run| run.phase == RunPhase::Succeeded) else { return };
     let is_the_same = |aborted: &&Run| {

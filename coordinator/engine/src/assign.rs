@@ -9,13 +9,13 @@ use baton_model::{
     time::TimeSpan,
 };
 
-use crate::state::{Group, ReplicatedState, RunPhase, run::StepVerdict};
+use crate::state::{Group, ReplicatedState, RunPhase, run::StepStatus};
 
 /// Whether the primary is being demoted: a role transfer is waiting for its lease to end.
 pub fn is_demoting(state: &ReplicatedState, name: &GroupName) -> bool {
     state.open_run(name).is_some_and(|run| {
         let awaits =
-            |step| run.steps.get(step).is_some_and(|step| matches!(step.verdict, StepVerdict::AwaitsLease { .. }));
+            |step| run.steps.get(step).is_some_and(|step| matches!(step.verdict, StepStatus::AwaitsLease { .. }));
         matches!(run.phase, RunPhase::Running | RunPhase::Halted { .. }) && run.current_steps().iter().any(awaits)
     })
 }
@@ -40,8 +40,8 @@ pub fn host_role_with(group: &Group, is_releasing: bool, member: Option<&MemberN
 pub fn lease_holders(group: &Group) -> impl Iterator<Item = &HostName> {
     let rules = group.definition.lease.iter().chain(&group.lease_before);
     let named: BTreeSet<&HostName> = rules.flat_map(|rule| rule.holders.get(&group.primary)).flatten().collect();
-    // Leave out hosts that were removed from the group. They no longer report on the group's lease, so the run does not
-    // wait for them.
+    // Leave out hosts that were removed from the group. They no longer report whether they hold its lease, so a change
+    // of primary does not wait for them.
     named.into_iter().filter(|host| group.definition.hosts.contains(*host))
 }
 

@@ -27,8 +27,8 @@ pub enum StateCodecError {
     Version { found: u32 },
     #[error("unknown field {place}")]
     Unknown { place: String },
-    /// The data was written at a newer feature level (cluster compatibility version) than this binary supports. Even if
-    /// this coordinator knew every field, it would compute different results from the other coordinators.
+    /// The data was written by a cluster that uses newer features than this binary supports. Even if this coordinator
+    /// could read every field, it would compute a different state than the other coordinators.
     #[error("feature level {found} is not supported (this binary supports up to level {})", FeatureLevel::SUPPORTED)]
     Level { found: FeatureLevel },
 }

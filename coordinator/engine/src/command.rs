@@ -57,7 +57,7 @@ pub struct GroupDefinition {
     pub hosts: BTreeSet<HostName>,
     pub source: DefinitionSource,
     pub runbooks: BTreeMap<RunbookName, DefinitionSource>,
-    /// Set if the group may fail over automatically. The engine checks every automatic run against it.
+    /// Set if automatic failover is enabled. The engine rejects an automatic failover that violates these settings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub automatic: Option<AutomaticFailoverRule>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -79,8 +79,8 @@ pub struct GroupLeaseSettings {
     pub holders: BTreeMap<MemberName, BTreeSet<HostName>>,
 }
 
-/// The hosts for which a new group definition does not tighten the lease requirements. When the lease expires, these
-/// hosts must still stop the same components in the same way, and no time limit has grown.
+/// The hosts whose lease requirements are no stricter in a new group definition than in the current one. On lease
+/// expiry, such a host stops the same components in the same way, and none of its time limits is longer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct HostsWithUnchangedLeaseRequirements {
     /// Raft log index of the group definition that the new definition was compared with. If the group has been
@@ -233,7 +233,7 @@ pub enum LogCommand {
     EndLease {
         run: RunId,
         step: StepId,
-        /// Raft log index at which the run started waiting for the old primary's leases to end.
+        /// Raft log index of the entry that started the wait for the old primary's leases to end.
         index: u64,
         host: HostName,
         how: String,
@@ -334,8 +334,8 @@ pub enum LogCommand {
     SkipUnreachable {
         task: TaskId,
         evidence: String,
-        /// True if the task cannot still be running, even if it was sent. This holds once the host's lease has expired
-        /// and the task's timeout has passed after that.
+        /// True if the task can no longer be running, even if it was sent. That is certain once the host's lease has
+        /// expired and the task's full timeout has elapsed since the expiry.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         at_rest: bool,
     },
@@ -351,8 +351,8 @@ pub enum LogCommand {
         run: RunId,
         step: StepId,
     },
-    /// Lets the steps of `stage` start, because their maintenance windows are open. Both the log entry's timestamp and
-    /// a majority of the coordinators' clocks must fall within those windows.
+    /// Starts the steps of a stage (steps that start together) now that their maintenance windows are open. Both the
+    /// log entry's timestamp and a majority of the coordinators' clocks must fall within those windows.
     OpenWindow {
         run: RunId,
         stage: usize,
@@ -426,7 +426,7 @@ pub enum LogCommand {
     /// Disaster recovery: restarts the cluster from this state. Counters jump past any value that hosts may have seen,
     /// and an operator must confirm each group's primary.
     BeginAnew {
-        /// Higher than every earlier generation.
+        /// The new cluster generation. It must be higher than that of every earlier disaster recovery.
         generation: u64,
         /// The maximum number of runs that may have started after the recovered state was saved.
         leap: u64,
@@ -457,8 +457,10 @@ pub enum LogCommand {
     ChangeMembers {
         what: String,
     },
-    /// Revokes the certificates of an identity, such as `agent/db1`. If `id` is set, only certificates that contain
-    /// that ID stay valid. Otherwise, only those issued after this log entry's timestamp stay valid.
+    /// Revokes the certificates of an identity, such as `agent/db1`.
+    ///
+    /// If `id` is set, a certificate is valid from now on only if it contains this revocation ID. Otherwise, it is
+    /// valid only if it was issued after this log entry's timestamp.
     Revoke {
         identity: String,
         /// The revocation's ID. Available since feature level 7.
@@ -486,7 +488,8 @@ pub enum ProposalResult {
 }
 
 impl LogCommand {
-    /// The group that the command addresses. `None` if it addresses the cluster, or may address several groups.
+    /// Returns the group that the command applies to. `None` if it applies to the whole cluster, or may apply to
+    /// several groups.
     pub fn group(&self) -> Option<&GroupName> {
         match self {
             LogCommand::DefineGroup { group, .. }

@@ -45,7 +45,9 @@ pub enum ConnectionOutcome {
     CannotTell { why: String },
 }
 
-/// Checks that at least `from` coordinators failed to connect to every endpoint, and that no coordinator connected.
+/// Checks that the endpoints are unreachable: no coordinator connected to any of them, and enough coordinators failed
+/// to connect to all of them. `from` is the required number of coordinators.
+///
 /// Both the `Ok` and the `Err` text explain the decision and list the coordinators' results.
 pub fn verify_unreachable(
     endpoints: &[String],

@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use crate::state::{
     ReplicatedState, Run, RunPhase, TaskState, TaskStatus,
-    run::{StepVerdict, is_undo},
+    run::{StepStatus, is_undo},
 };
 use crate::{
     assign,
@@ -21,8 +21,8 @@ use crate::{
 /// How long the coordinator waits for a report after the task's own timeout, which the agent enforces.
 const GRACE: TimeSpan = TimeSpan::from_secs(30);
 
-/// Replaces `GRACE` for tasks in a step with `unreachable: skip`. The wait is longer because such a task is known to
-/// have stopped only after its host's lease has expired, plus a margin for clock drift.
+/// Used instead of `GRACE` in steps that skip unreachable hosts (`unreachable: skip`). It is longer because a task on
+/// such a host has certainly stopped only after the host's lease has expired. It also allows for clock drift.
 const UNREACHABLE_GRACE: TimeSpan = TimeSpan::from_secs(40);
 
 /// How long the coordinator waits for a host to acknowledge a new fencing token. After this time, the task's outcome is
@@ -42,7 +42,7 @@ pub fn expiry_deadline(task: &TaskState, level: FeatureLevel) -> Option<Moment> 
 /// How long to wait for a task's report beyond its own timeout.
 pub fn grace(task: &TaskState, level: FeatureLevel) -> TimeSpan {
     if task.dispatched && level.has(GatedClusterFeature::ClockDriftAllowance) {
-        // The host measures the timeout, and its clock may run slow.
+        // Add 10% of the timeout, because the host measures the timeout and its clock may run slow.
         TimeSpan(task.timeout.0 / 10 + UNREACHABLE_GRACE.0)
     } else {
         GRACE
@@ -55,8 +55,8 @@ pub const DEFAULT_LEASE_WAIT: TimeSpan = TimeSpan::from_secs(900);
 /// The work that the leader must do now, and when to check again.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct LeaderPendingWork {
-    /// The tasks to send to agents. They are sorted by the Raft log index in their fencing token, because an agent must
-    /// never see that index decrease.
+    /// The tasks to send to agents, in ascending order of fencing token (a Raft log index). An agent must never receive
+    /// a lower token after a higher one.
     pub orders: Vec<PendingTaskOrder>,
     pub fences: Vec<PendingFenceRequest>,
     /// Tasks whose host has neither reported nor acknowledged a new fencing token in time. The leader proposes
@@ -64,7 +64,7 @@ pub struct LeaderPendingWork {
     pub expired: Vec<TaskId>,
     /// Stages (sets of steps that start together) whose maintenance windows are now open. The leader proposes
     /// `OpenWindow` once a majority of the coordinators' clocks agree.
-    pub openings: Vec<PendingMaintenanceWindowOpening>,
+    pub openings: Vec<StageAwaitingMaintenanceWindow>,
     /// Automatic failovers whose triggering failure must be checked again. The leader proposes `ConfirmCause` or
     /// `CallOffRun` for each.
     pub rechecks: Vec<RunId>,
@@ -117,7 +117,7 @@ pub struct PendingFenceRequest {
 
 /// A run whose current stage is waiting for maintenance windows that are now open.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct PendingMaintenanceWindowOpening {
+pub struct StageAwaitingMaintenanceWindow {
     pub run: RunId,
     pub stage: usize,
 }
@@ -157,14 +157,15 @@ pub fn pending_work(state: &ReplicatedState, now: Moment) -> LeaderPendingWork {
     pending_work_except(state, now, |_| None)
 }
 
-/// Like [`pending_work`], but omits tasks that the caller has already sent to agents. Otherwise, in a step with a
-/// thousand hosts, each host's report would copy a thousand pending tasks.
+/// Like [`pending_work`], but omits tasks that were already sent to agents. Without this, a step with a thousand hosts
+/// would copy a thousand pending tasks for each report.
 ///
-/// `sent_index` returns the Raft log index in the fencing token that a task was sent with. If the task now has a higher
-/// index, it is sent again. Without that, the host would treat it as stale when another task on that host is cancelled.
+/// `sent_index` returns the fencing token (a Raft log index) that a task was last sent with. Cancelling one task on a
+/// host raises the token of the host's other tasks. Those tasks are then sent again, or the host would treat them as
+/// stale.
 ///
-/// `sent_index` returns zero for a task that the host received in an earlier session. The host may be waiting for that
-/// task to be resent.
+/// `sent_index` returns zero if the task was sent before the host reconnected. This forces a resend, which the host may
+/// be waiting for.
 pub fn pending_work_except(
     state: &ReplicatedState,
     now: Moment,
@@ -191,7 +192,7 @@ fn collect_run_work(
     let awaited = run.awaited_windows(&run.plan);
     if run.phase == RunPhase::Running && !awaited.is_empty() {
         if awaited.iter().all(|(_, window)| window.is_open(now)) {
-            work.openings.push(PendingMaintenanceWindowOpening { run: run.id.clone(), stage: run.stage });
+            work.openings.push(StageAwaitingMaintenanceWindow { run: run.id.clone(), stage: run.stage });
         }
         let next = awaited.iter().filter_map(|(_, window)| window.next_opening(now)).map(|opening| opening.opens);
         if let Some(next) = next.min() {
@@ -251,7 +252,8 @@ fn collect_run_work(
                     });
                 }
                 TaskStatus::Fencing { index, .. } => {
-                    // Send each host only one fence request, with the highest index that any of its tasks needs.
+                    // Send each host a single request to acknowledge a new fencing token. Use the highest token that
+                    // any of its tasks needs.
                     let at = *fence_positions.entry(&task.host).or_insert_with(|| {
                         work.fences.push(PendingFenceRequest {
                             run: run.id.clone(),
@@ -274,7 +276,7 @@ fn leases(state: &ReplicatedState, run: &Run, now: Moment) -> Vec<PendingLeaseEx
     let steps = run.plan.stages.get(run.stage).map_or(&[][..], |stage| &stage.steps).iter();
     steps
         .filter_map(|step| {
-            let StepVerdict::AwaitsLease { index, since, ended } = &run.steps.get(&step.id)?.verdict else {
+            let StepStatus::AwaitsLease { index, since, ended } = &run.steps.get(&step.id)?.verdict else {
                 return None;
             };
             let timeout = if step.timeout.0 == 0 { DEFAULT_LEASE_WAIT } else { step.timeout };
@@ -297,17 +299,16 @@ fn probes(run: &Run) -> impl Iterator<Item = PendingConnectionCheck> + '_ {
     let steps = run.plan.stages.get(run.stage).map_or(&[][..], |stage| &stage.steps).iter();
     steps.filter_map(|step| {
         let StepOperation::ProveUnreachable { endpoints, .. } = &step.work else { return None };
-        let StepVerdict::Probing { index } = run.steps.get(&step.id)?.verdict else { return None };
+        let StepStatus::Probing { index } = run.steps.get(&step.id)?.verdict else { return None };
         let (run, step_id) = (run.id.clone(), step.id.clone());
         Some(PendingConnectionCheck { run, step: step_id, index, endpoints: endpoints.clone(), timeout: step.timeout })
     })
 }
 
-/// Returns the Raft log index for the run's fencing token on one host. The host treats tasks sent with a lower index as
-/// stale.
+/// Returns the run's fencing token (a Raft log index) for one host. The host treats tasks with a lower token as stale.
 ///
-/// Returns `None` if the run is halted and still waiting for a task on that host. A higher index would make that task
-/// stale, and a halted run does not resend tasks.
+/// Returns `None` if the run is halted but still expects a report from that host. A higher token would make the running
+/// task stale, and a halted run does not resend tasks with a new token.
 pub fn fence_on_host(run: &Run, host: &HostName) -> Option<u64> {
     let tasks = run.steps.values().flat_map(|step| &step.tasks).filter(|task| task.host == *host);
     let lowest = tasks

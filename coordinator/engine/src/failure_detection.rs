@@ -39,7 +39,7 @@ pub struct FailureDetectionInput<'a> {
 
 /// Selects which observations count as evidence that a component has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum AcceptedFailureEvidence {
+enum RequiredFailureEvidence {
     /// An agent's failure report, or an unreachable host.
     Any,
     /// Only an agent's failure report.
@@ -50,12 +50,12 @@ enum AcceptedFailureEvidence {
 fn observed_failure(
     report: &CoordinatorHealthReport,
     input: &FailureDetectionInput<'_>,
-    evidence: AcceptedFailureEvidence,
+    evidence: RequiredFailureEvidence,
     component: &ComponentName,
     host: &HostName,
 ) -> Option<String> {
     if !report.connected.contains(host) {
-        return (report.is_warmed_up && evidence == AcceptedFailureEvidence::Any).then(|| "unreachable".to_owned());
+        return (report.is_warmed_up && evidence == RequiredFailureEvidence::Any).then(|| "unreachable".to_owned());
     }
     let mut seen = report.observations.get(host)?.iter();
     let seen = seen.find(|seen| seen.group == *input.group && seen.component == *component)?;
@@ -66,7 +66,7 @@ fn observed_failure(
 fn majority_failure(
     input: &FailureDetectionInput<'_>,
     reports: &[CoordinatorHealthReport],
-    evidence: AcceptedFailureEvidence,
+    evidence: RequiredFailureEvidence,
     component: &ComponentName,
     host: &HostName,
 ) -> Option<String> {
@@ -92,7 +92,7 @@ fn majority_failure(
 
 /// Returns a description of the failure if a majority of coordinators currently sees the group's failover condition.
 pub fn detect_failure(input: &FailureDetectionInput<'_>, reports: &[CoordinatorHealthReport]) -> Option<String> {
-    detect_with_evidence(input, reports, AcceptedFailureEvidence::Any)
+    detect_with_evidence(input, reports, RequiredFailureEvidence::Any)
 }
 
 /// Returns whether at least one coordinator sees a failure. Agents report to each coordinator separately, so a majority
@@ -113,22 +113,22 @@ pub fn required_duration(
     holds_for: TimeSpan,
     reconnect_time: TimeSpan,
 ) -> TimeSpan {
-    let is_reported = detect_with_evidence(input, reports, AcceptedFailureEvidence::Reported).is_some();
+    let is_reported = detect_with_evidence(input, reports, RequiredFailureEvidence::Reported).is_some();
     if is_reported { holds_for } else { holds_for.max(reconnect_time) }
 }
 
 fn detect_with_evidence(
     input: &FailureDetectionInput<'_>,
     reports: &[CoordinatorHealthReport],
-    evidence: AcceptedFailureEvidence,
+    evidence: RequiredFailureEvidence,
 ) -> Option<String> {
     let hosts = |component: &ComponentName| input.hosts.get(component).map_or(&[][..], Vec::as_slice);
     let found = |component: &ComponentName| -> Vec<Option<String>> {
         hosts(component).iter().map(|host| majority_failure(input, reports, evidence, component, host)).collect()
     };
     let somewhere = |component: &ComponentName| found(component).iter().any(Option::is_some);
-    // `all` is true for an empty list, so check first that the component has hosts. Otherwise it would count as failed
-    // everywhere.
+    // `Iterator::all` returns true for an empty list. Without the emptiness check, a component with no hosts would
+    // count as failed on all hosts.
     let everywhere = |component: &ComponentName| {
         let found = found(component);
         !found.is_empty() && found.iter().all(Option::is_some)

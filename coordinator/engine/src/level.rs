@@ -43,43 +43,43 @@ impl FeatureLevel {
 pub enum GatedClusterFeature {
     /// A skip that names a host skips only that host.
     SkipOneHost,
-    /// Agents acknowledge the lease requirements of each new group file. A host that has not done so can stop being
-    /// trusted to fence itself.
+    /// Agents acknowledge the lease requirements of each new group file. Until its agent has done so, a host may not
+    /// count as fenced when its lease expires.
     LeaseAcknowledgement,
     /// Overriding the `lease` safety check skips the wait only for unreachable hosts. An operator can also override the
     /// check during a run.
     LeaseOverridePerHost,
     /// Task deadlines allow for a slow clock on the host.
     ClockDriftAllowance,
-    /// In a step that is allowed to fail, a task with an unknown outcome no longer halts the run if it is read-only, or
-    /// if it is idempotent and was killed.
+    /// In a step that is allowed to fail, an unknown task outcome no longer always halts the run. The run continues if
+    /// the task is read-only, or if it is idempotent and its process was killed.
     HarmlessUnknownOutcome,
-    /// A group file can accept the risk of two primaries.
+    /// A group file can explicitly accept the risk of split brain (two primaries).
     AcceptTwoPrimaries,
     /// A group's history records operator commands that are not part of a run.
     GroupHistory,
     /// Run history entries and error messages include step names, confirmation prompts and overrides.
     DetailedHistory,
-    /// The changes left by an aborted run can be marked as resolved.
+    /// An aborted run that left changes on hosts can be marked as resolved.
     SettledRuns,
     /// Finished runs are pruned by size. Runs that operators may investigate later, such as those with data loss, are
     /// kept longer.
     EvidenceRuns,
-    /// The state keeps the host list of a group that was removed.
+    /// The state remembers the hosts of a removed group, so that they can be told of the removal.
     RemovedGroupHosts,
     /// The built-in `adopt` runbook.
     Adopt,
-    /// A skip that names no step applies to the one step that blocks the run, not to all failed tasks. Repeating a
-    /// queued retry is not an error.
+    /// If an operator's skip request names no step, it applies only to the step that blocks the run, not to all failed
+    /// tasks. Also, requesting a retry that is already queued is not an error.
     StepwiseDecisions,
     /// An operator's retry resets the step's attempt count.
     RetryResetsAttempts,
     /// Step names, confirmation prompts and reasons can include results that earlier steps stored with `register`.
     StepTextValues,
-    /// A step that produces no result keeps the previously stored value.
+    /// If a step produces no result, the result previously stored under that name is kept.
     KeepKnownValues,
-    /// An abort is more precise. Undo steps honour the step's `parallel` limit and the undo action's own timeout. The
-    /// abort restores each member's status, and reports the changes that it did not undo.
+    /// Improvements to aborting a run. Undo steps respect the step's `parallel` limit and use the undo action's own
+    /// timeout. The abort restores each member's status, and reports the changes that it did not undo.
     PreciseUndo,
     /// The actions `exec.check`, `file.digest`, `host.room` and `wait.pause`, and the file syntax released with them.
     HostCheckActions,
@@ -97,24 +97,25 @@ pub enum GatedClusterFeature {
     ScheduledRuns,
     /// The `pg.*` actions and the file syntax released with them.
     PostgresActions,
-    /// A `rearm` step, which re-enables automatic failover, has a new message for when automatic failover was already
-    /// enabled.
+    /// New history message for a `rearm` step (which re-enables automatic failover) that finds automatic failover
+    /// already enabled.
     AlreadyArmedNote,
-    /// Members and hosts can be added during a run while the primary is unconfirmed.
+    /// After a disaster recovery, members and hosts can be added to a group even while it has an unfinished run. This
+    /// is allowed until an operator confirms the group's primary.
     RedefineDuringRecovery,
     /// Stored messages use the current wording instead of that in `released_text.rs`.
     StandardWording,
-    /// A group records automatic rollbacks and steps skipped on unreachable hosts. Also enables the built-in catch-up
-    /// runbook, which runs those steps later.
+    /// The state records each group's automatic rollbacks, and the steps that were skipped because a host was
+    /// unreachable. The built-in catch-up runbook can run those steps later.
     RunFollowUp,
     /// `on_failure: rollback` and the file syntax released with it.
     AutomaticRollback,
     /// The `pg.logical.state` action for PostgreSQL logical replication.
     LogicalReplicationActions,
-    /// A run records that the operator accepted data loss even if its plan does not expect any.
+    /// An operator's acceptance of data loss is recorded on any run, even if the run's plan expects no data loss.
     AcceptedLossOnAnyRun,
-    /// The results of periodic host queries record replication progress. A result that contradicts the stored evidence
-    /// of synchronous replication invalidates that evidence.
+    /// Periodic queries on hosts also record replication progress. If a query result shows that replication is not
+    /// synchronous, earlier evidence that it was synchronous is invalidated.
     ReplicationProgress,
     /// A group is blocked if one of its hosts has seen newer state than the recovered coordinators. Also, an aborted
     /// run's message warns that a disaster recovery may have lost the record of some steps.
@@ -288,7 +289,8 @@ fn required_level(features: &[(FeatureLevel, &str)], document: &Value) -> Featur
     levels.max().unwrap_or(FeatureLevel::FIRST)
 }
 
-/// Whether the document has a value at this path. The first key has no leading dot.
+/// Returns whether the JSON document has a value at `path`, written as in `FEATURES_BY_LEVEL`. The first key has no
+/// leading dot.
 fn has_path(value: &Value, path: &str) -> bool {
     if path.is_empty() {
         return !value.is_null();
@@ -319,7 +321,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn required_feature_level_is_highest_among_fields_present() {
+    fn serialized_command_requires_feature_level_of_its_newest_field() {
         let features = &[
             (FeatureLevel(2), "command[command=frobnicate]"),
             (FeatureLevel(3), "command[command=start].plan.stages.*.steps.*.gently"),

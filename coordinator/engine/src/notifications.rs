@@ -43,8 +43,8 @@ pub struct AlertTracker {
 /// An alert that the leader observes, or observed recently.
 #[derive(Debug)]
 struct AlertObservation {
-    /// When the leader first observed the alert, plus the total time for which the alert has been absent since. So `now
-    /// - since` is the time for which it has been present.
+    /// The time at which the leader first observed the alert, moved forward by every period in which the alert was
+    /// absent. So `now - since` is the total time for which the alert has been present.
     since: Moment,
     last: Moment,
     is_present: bool,
@@ -139,7 +139,7 @@ pub fn pending_notifications(
     let pending = eligible.filter_map(|(key, recorded)| {
         let turn = next_sequence(state, name, channel, key, recorded, now)?;
         let OpenAlert { number, grade: severity, group, since, says, command, ended, .. } = recorded.clone();
-        // A resolved alert needs no suggested command.
+        // Omit the suggested fix command once the alert is resolved. Informational events keep theirs.
         let command = command.filter(|_| ended.is_none() || severity == NotificationSeverity::Info);
         let until = ended.filter(|_| severity != NotificationSeverity::Info);
         let status = match (severity, ended) {
@@ -203,7 +203,8 @@ fn next_sequence(
         return None;
     }
     let Some(LastNotification { turn, at, grade: severity, ended }) = last_sent else { return is_wanted.then_some(1) };
-    // A channel that received the alert also receives its resolution, even if its filters have changed.
+    // If a channel was notified of the alert, also notify it when the alert is resolved, even if the channel's filters
+    // no longer match.
     let is_new = match (recorded.ended.is_some(), *ended) {
         (true, false) => true,
         (true, true) => false,

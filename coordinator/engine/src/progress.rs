@@ -18,7 +18,7 @@ use baton_model::{
 };
 use serde_json::Value;
 
-use crate::state::{ReplicatedState, Run, RunPhase, StepState, TaskState, TaskStatus, run::StepVerdict};
+use crate::state::{ReplicatedState, Run, RunPhase, StepState, TaskState, TaskStatus, run::StepStatus};
 use crate::{
     assign,
     level::{FeatureLevel, GatedClusterFeature},
@@ -68,8 +68,8 @@ pub(crate) fn advance(state: &mut ReplicatedState, run: &mut Run, author: &Chang
                 steps.iter().for_each(|step| messages::render_step_texts(run, step));
             }
             let awaited = await_windows(run, steps, author, state.level);
-            // The steps of a stage start together, once none of them is waiting for a maintenance window. Steps that
-            // had already started before a retry continue.
+            // The steps of a stage start together, so wait while any of them waits for a maintenance window. Do not
+            // wait if some steps have already started, as they may have before a retry.
             let fresh = steps.iter().all(|step| run.steps.get(&step.id).is_none_or(|state| state.began.is_none()));
             if awaited && fresh {
                 return;
@@ -109,10 +109,10 @@ pub(crate) fn advance(state: &mut ReplicatedState, run: &mut Run, author: &Chang
     }
 }
 
-/// Returns whether the step still has unfinished tasks after the task at `position` succeeded.
+/// A fast check, called after the task at `position` has succeeded. Returns `true` if the step certainly has other
+/// unfinished tasks. The run then cannot advance, so the caller can skip [`advance`], which scans the whole stage.
 ///
-/// If it does, the run cannot advance, so the caller can skip [`advance`] and avoid scanning the whole stage for each
-/// report. `false` only means that the caller must call [`advance`].
+/// `false` does not prove that the step is finished. It means only that the caller must call [`advance`].
 pub(crate) fn has_outstanding_tasks(run: &Run, step: &StepId, position: usize) -> bool {
     let stage = run.plan.stages.get(run.stage);
     let planned = stage.and_then(|stage| stage.steps.iter().find(|planned| planned.id == *step));
@@ -122,7 +122,7 @@ pub(crate) fn has_outstanding_tasks(run: &Run, step: &StepId, position: usize) -
     if run.phase != RunPhase::Running
         || !run.stage_begun
         || planned.parallel.is_some()
-        || state.verdict != StepVerdict::Open
+        || state.verdict != StepStatus::Open
     {
         return false;
     }
@@ -189,7 +189,7 @@ fn halt_reason(run: &Run, steps: &[PlanStep], level: FeatureLevel) -> Option<Str
 /// Returns why the step failed, unless it has not failed or is allowed to fail.
 fn failure<'s>(step: &PlanStep, state: &'s StepState) -> Option<&'s str> {
     match &state.verdict {
-        StepVerdict::Failed { why: reason } if must_succeed(step) => Some(reason),
+        StepStatus::Failed { why: reason } if must_succeed(step) => Some(reason),
         _ => None,
     }
 }
@@ -229,23 +229,23 @@ fn describe_task_failure(step: &StepId, name: &str, task: &TaskState) -> String 
 fn start_step(state: &mut ReplicatedState, run: &mut Run, step: &PlanStep, author: &ChangeAuthor, index: u64) {
     let now = author.when;
     // After a retry, other steps of the stage may already be running or skipped. Do not restart them.
-    if run.steps.get(&step.id).is_none_or(|current| current.began.is_some() || current.verdict != StepVerdict::Open) {
+    if run.steps.get(&step.id).is_none_or(|current| current.began.is_some() || current.verdict != StepStatus::Open) {
         return;
     }
     let verdict = match skip_reason_of(run, step, state.level) {
-        Err(reason) => StepVerdict::Failed { why: reason },
-        Ok(Some(skip_reason)) => StepVerdict::Skipped { why: skip_reason },
+        Err(reason) => StepStatus::Failed { why: reason },
+        Ok(Some(skip_reason)) => StepStatus::Skipped { why: skip_reason },
         Ok(None) => match &step.work {
             StepOperation::Act { tasks } if tasks.is_empty() => {
-                StepVerdict::Done { note: text!(state.level, step_without_hosts, "no hosts to run on"), by: None }
+                StepStatus::Done { note: text!(state.level, step_without_hosts, "no hosts to run on"), by: None }
             }
             StepOperation::Act { .. } => match scope::resolve(run, step, state.level) {
-                Ok(()) => StepVerdict::Open,
-                Err(reason) => StepVerdict::Failed { why: reason },
+                Ok(()) => StepStatus::Open,
+                Err(reason) => StepStatus::Failed { why: reason },
             },
             // The role transfer is already done, because an operator confirmed the new primary after disaster recovery.
             StepOperation::Transfer { .. } if run.transferred => {
-                StepVerdict::Done { note: "the role had moved already".to_owned(), by: None }
+                StepStatus::Done { note: "the role had moved already".to_owned(), by: None }
             }
             StepOperation::Transfer { detach_old, because } => {
                 let group = state.groups.get(&run.plan.group);
@@ -270,7 +270,7 @@ fn start_step(state: &mut ReplicatedState, run: &mut Run, step: &PlanStep, autho
                 }
                 let waits = has_lease_holders && (overridden.is_none() || waits_for_connected);
                 match waits {
-                    true => StepVerdict::AwaitsLease { index, since: now, ended: BTreeMap::new() },
+                    true => StepStatus::AwaitsLease { index, since: now, ended: BTreeMap::new() },
                     false => role::transfer(state, run, step, *detach_old, because.as_ref(), author),
                 }
             }
@@ -280,11 +280,11 @@ fn start_step(state: &mut ReplicatedState, run: &mut Run, step: &PlanStep, autho
             StepOperation::ProveUnreachable { guard, .. } => {
                 let overridden = guard.as_ref().and_then(|guard| Some((guard, run.overridden(guard)?)));
                 match overridden {
-                    Some((guard, reason)) => StepVerdict::Skipped { why: format!("{guard} is overridden: {reason}") },
-                    None => StepVerdict::Probing { index },
+                    Some((guard, reason)) => StepStatus::Skipped { why: format!("{guard} is overridden: {reason}") },
+                    None => StepStatus::Probing { index },
                 }
             }
-            StepOperation::Confirm { .. } | StepOperation::Approval { .. } => StepVerdict::Waiting,
+            StepOperation::Confirm { .. } | StepOperation::Approval { .. } => StepStatus::Waiting,
         },
     };
     run.mark = index;
@@ -292,12 +292,12 @@ fn start_step(state: &mut ReplicatedState, run: &mut Run, step: &PlanStep, autho
     current.began = Some(now);
     if !matches!(
         verdict,
-        StepVerdict::Open | StepVerdict::Waiting | StepVerdict::Probing { .. } | StepVerdict::AwaitsLease { .. }
+        StepStatus::Open | StepStatus::Waiting | StepStatus::Probing { .. } | StepStatus::AwaitsLease { .. }
     ) {
         current.ended = Some(now);
         for task in &mut current.tasks {
             if task.status == TaskStatus::Pending
-                && let StepVerdict::Skipped { why: reason } = &verdict
+                && let StepStatus::Skipped { why: reason } = &verdict
             {
                 task.set(TaskStatus::Skipped { why: reason.clone() });
             }
@@ -323,8 +323,8 @@ fn await_windows(run: &mut Run, steps: &[PlanStep], author: &ChangeAuthor, level
         any_waits |= waits;
         let Some(state) = run.steps.get_mut(&step.id) else { continue };
         match (waits, &state.verdict) {
-            (true, StepVerdict::Open) => {
-                state.verdict = StepVerdict::AwaitsWindow;
+            (true, StepStatus::Open) => {
+                state.verdict = StepStatus::AwaitsWindow;
                 if let Some(window) = step.window.as_ref().filter(|window| !window.is_open(author.when)) {
                     run.record_event(
                         author,
@@ -336,7 +336,7 @@ fn await_windows(run: &mut Run, steps: &[PlanStep], author: &ChangeAuthor, level
                     );
                 }
             }
-            (false, StepVerdict::AwaitsWindow) => state.verdict = StepVerdict::Open,
+            (false, StepStatus::AwaitsWindow) => state.verdict = StepStatus::Open,
             _ => {}
         }
     }
@@ -350,7 +350,7 @@ fn must_wait(run: &Run, step: &PlanStep, level: FeatureLevel) -> bool {
     step.window.is_some()
         && state.began.is_none()
         && state.window_opened.is_none()
-        && matches!(state.verdict, StepVerdict::Open | StepVerdict::AwaitsWindow)
+        && matches!(state.verdict, StepStatus::Open | StepStatus::AwaitsWindow)
         && run.overridden("window").is_none()
         // Do not wait for the maintenance window if the step's condition is false, because the step will be skipped. If
         // the condition cannot be evaluated, the error is reported when the step starts.
@@ -376,8 +376,10 @@ fn skip_reason_of(run: &Run, step: &PlanStep, level: FeatureLevel) -> Result<Opt
     }
 }
 
-/// Finishes the run and records that in its history. The history attributes the event to the log entry's author, which
-/// is often just the agent that reported last. The text must therefore not read as if the author had ended the run.
+/// Finishes the run and adds a "run finished" event to its history.
+///
+/// The event is shown under the name of the log entry's author, which is often just the last agent to report. Its
+/// wording must therefore not suggest that the author ended the run.
 fn finish_run(run: &mut Run, author: &ChangeAuthor, phase: RunPhase, level: FeatureLevel) {
     let outcome = phase.as_str();
     run.record_event(

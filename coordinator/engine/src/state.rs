@@ -64,7 +64,7 @@ pub const GROUP_HISTORY_MAX: usize = 50;
 pub const STEP_RESULT_BYTES_MAX: usize = 256 * 1024;
 /// Maximum number of facts (step results kept for later runs) stored per group.
 pub const FACTS_MAX: usize = 32;
-/// Maximum length of the reason why a member is detached.
+/// Maximum length of the stored reason for marking a member as unusable as a standby (detached).
 pub const DETACH_REASON_BYTES_MAX: usize = 1024;
 /// Maximum number of identities with revoked certificates.
 pub const REVOKED_MAX: usize = 4096;
@@ -76,8 +76,8 @@ pub struct ReplicatedState {
     /// Index of the last entry applied.
     pub index: u64,
     pub generation: u64,
-    /// Raft log index of the last disaster recovery, or zero if there was none. A host has not learned of the recovery
-    /// if the last role assignment that it received is older than this index. Since feature level 5.
+    /// Raft log index of the last disaster recovery, or zero if there was none. A host is unaware of the recovery if
+    /// its latest role assignment has a lower index. Since feature level 5.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub begun: u64,
     /// The last disaster recovery (restore or force-quorum). Since feature level 5.
@@ -105,7 +105,7 @@ pub struct ReplicatedState {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub notices: Option<NotificationState>,
     pub requests: VecDeque<(String, ProposalResult)>,
-    pub audit: AuditHead,
+    pub audit: AuditTrailHead,
     /// For each identity (`agent/db1`), the time before which its certificates are revoked.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub revoked: BTreeMap<String, Moment>,
@@ -133,16 +133,16 @@ pub struct RecoveryRecord {
 /// The head of the hash chain over all Raft log entries. Each entry's hash covers the previous hash, so tampering is
 /// detectable.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct AuditHead {
+pub struct AuditTrailHead {
     pub entries: u64,
     pub digest: Digest,
-    /// The head of the audit trail's own hash chain. The trail's lines are kept after the Raft log is compacted. Since
-    /// feature level 5.
+    /// The head of a second hash chain, which covers the lines of the audit trail. Unlike Raft log entries, those lines
+    /// survive log compaction. Since feature level 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trail: Option<AuditChainHead>,
 }
 
-impl Default for AuditHead {
+impl Default for AuditTrailHead {
     fn default() -> Self {
         Self { entries: 0, digest: Digest::of_bytes(b""), trail: None }
     }
@@ -195,7 +195,8 @@ pub struct Group {
     /// file and epoch. An unreachable host counts as fenced after its lease expires only if it is listed here.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub holding: BTreeSet<HostName>,
-    /// Hosts that hold a lease but do not count as fenced when it expires, each with the reason if known.
+    /// Hosts that are not trusted to fence themselves when their lease expires. Each maps to the reason, if it is
+    /// known.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub doubted: BTreeMap<HostName, String>,
     /// Raft log index of the entry that applied the current group definition, or zero if it was not recorded.
@@ -212,7 +213,8 @@ pub struct Group {
     /// host has seen. Since feature level 7.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disputed: Option<String>,
-    /// The last automatic rollback, until a run succeeds or an operator acknowledges it. Since feature level 7.
+    /// The last automatic rollback. Cleared when a run succeeds or an operator acknowledges the rollback. Since feature
+    /// level 7.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollback: Option<RollbackRecord>,
     /// Steps that were skipped on unreachable hosts, by host. Since feature level 7.
@@ -227,10 +229,11 @@ impl Group {
         self.ended.iter().rev().find(|run| run.is_successful_transfer()).map_or(self.primary_since, |run| run.ended)
     }
 
-    /// Returns whether this group's hosts must get no role assignments at all, not even for their other groups.
+    /// Returns whether this group prevents the coordinators from sending role assignments to its hosts. This includes
+    /// assignments for other groups on the same hosts.
     ///
-    /// This is the case after a disaster recovery, until an operator confirms this group's primary. A group that was
-    /// created after the recovery does not block assignments.
+    /// A group does so after a disaster recovery, until an operator confirms its primary. A group that was created
+    /// after the recovery does not.
     pub fn blocks_assignments(&self, recovery: Option<RecoveryRecord>) -> bool {
         self.disputed.is_some()
             || self.unsettled.is_some_and(|since| recovery.is_none_or(|recovery| since <= recovery.at))
@@ -264,7 +267,8 @@ pub struct RemovedGroup {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case", tag = "standing")]
 pub enum MemberUnavailability {
-    /// A former primary that did not take part in the role transfer. It must rejoin before the role moves again.
+    /// A former primary that was replaced without its participation, as in a failover. It must rejoin as a standby
+    /// before the primary role can move again.
     Detached {
         by: RunId,
         since: Moment,
@@ -283,7 +287,7 @@ impl ReplicatedState {
         self.last_recovery.is_some_and(|recovery| recovery.provisional)
     }
 
-    /// Returns the group's open run, if any.
+    /// Returns the group's unfinished run, if any.
     pub fn open_run(&self, group: &GroupName) -> Option<&Run> {
         self.groups.get(group)?.open_run.as_ref().and_then(|run| self.runs.get(run))
     }
@@ -319,9 +323,9 @@ impl ReplicatedState {
     pub fn unresolved_aborted_run(&self, group: &GroupName) -> Option<&Run> {
         let (epoch, since) = self.groups.get(group).map(|group| (group.epoch, group.primary_since))?;
         let is_open = |run: &&Run| matches!(run.phase, RunPhase::Aborted { .. }) && !run.settled;
-        // Ignore runs from before the group was removed and recreated. Normally the run's epoch shows this. After a
-        // disaster recovery it does not, because recovery raises the epoch without changing the primary. Then compare
-        // timestamps instead.
+        // The group may have been removed and recreated, and runs from before that must be ignored. Normally such runs
+        // are recognized by their older epoch. But a disaster recovery also raises the epoch, so after a recovery
+        // compare timestamps instead.
         let epoch_jumped = |run: &&Run| self.begun > 0 && run.ended.is_some_and(|ended| ended >= since);
         let is_current_epoch =
             |run: &&Run| run.plan.epoch.0 + u64::from(run.transferred) == epoch.0 || epoch_jumped(run);

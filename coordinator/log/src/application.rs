@@ -38,8 +38,8 @@ pub trait RaftApplication: Send + Sync + 'static {
         Box::new(|| snapshot)
     }
 
-    /// Whether this state was restored from a backup, but the restored cluster has not taken over from the old cluster
-    /// yet. While this is true, the old cluster's coordinators are not asked to stop.
+    /// Returns whether this state was restored from a backup and the restored cluster has not yet taken over from the
+    /// old one. Until it does, it does not tell the old cluster's coordinators to stop.
     fn is_provisional(&self) -> bool {
         false
     }

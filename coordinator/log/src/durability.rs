@@ -15,7 +15,7 @@ use crate::raft::{
     CommittedLeaderId, EntryPayload, LogId, ProposalBytes, RaftLogEntry, RaftNode, RaftRuntime, RaftTypes,
     SnapshotMeta, Vote,
 };
-use crate::store::{DiskOrClusterId, LogStore, RecoveredClusterSeed, temporary_path, write_recovery_log};
+use crate::store::{DiskOrClusterId, LogStore, RecoveredClusterInitialState, temporary_path, write_recovery_log};
 
 type TestRaftTypes = RaftTypes<RaftRuntime>;
 
@@ -130,8 +130,8 @@ async fn power_loss_during_log_creation_is_not_reported_as_corruption() {
     panic!("store creation never succeeded");
 }
 
-/// Disaster recovery writes a recovery seed (the initial state) to a new log. If the power fails before the write
-/// completes, the partial seed is never used and recovery writes it again.
+/// Disaster recovery writes its initial state to a new log. If the power fails during that write, the partly written
+/// state is never used, and recovery writes it again.
 #[tokio::test]
 async fn log_written_by_disaster_recovery_survives_power_loss() {
     let state = state_at(7);
@@ -141,7 +141,8 @@ async fn log_written_by_disaster_recovery_survives_power_loss() {
         disk.cut_at_sync(sync);
         let node = RaftNode { name: "c3".to_owned(), address: "10.0.0.3:7400".to_owned() };
         let (cluster, replaced_ids) = ("shop".to_owned(), vec!["0f".repeat(16)]);
-        let seed = RecoveredClusterSeed { cluster, node_id: 3, node, index, state: state.to_vec(), replaced_ids };
+        let seed =
+            RecoveredClusterInitialState { cluster, node_id: 3, node, index, state: state.to_vec(), replaced_ids };
         let written = write_recovery_log(StorageOptions::backend(disk.open()), seed, None).await;
         disk.cut_power(|| false);
         if written.is_err() {

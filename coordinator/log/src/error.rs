@@ -102,8 +102,8 @@ impl ProposeError {
     fn forward<R: AsyncRuntime>(forward: ForwardToLeader<RaftTypes<R>>) -> Self {
         match forward.reason {
             ForwardReason::LeaseExpired => Self::NoQuorum,
-            // During a leadership transfer, openraft names the node that is taking over as the leader. The caller can
-            // retry there, because that node becomes leader either immediately or not at all.
+            // During a leadership transfer, openraft already reports the successor as the leader. The caller can retry
+            // on the successor without waiting: the transfer either completes immediately or fails.
             ForwardReason::NotLeader | ForwardReason::LeadershipTransfer => Self::NotLeader { leader: leader(forward) },
         }
     }

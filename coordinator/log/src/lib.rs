@@ -62,5 +62,5 @@ pub use crate::receiver::{AuthorizePeerFn, RaftPeerService, RaftServer};
 pub use crate::routes::PeerConnector;
 pub use crate::status::{MembershipVersion, RaftMember, RaftRole, RaftStatus};
 pub use crate::store::{
-    FsyncLatencyStats, LoggedProposal, OfflineRaftLog, RecoveredClusterSeed, read_archive, write_recovery_log,
+    FsyncLatencyStats, LoggedProposal, OfflineRaftLog, RecoveredClusterInitialState, read_archive, write_recovery_log,
 };

@@ -19,7 +19,7 @@ use crate::error::{ProposeError, RaftLogError, RaftNodeFailure};
 use crate::leadership::{self, LeadershipState};
 use crate::machine::StateMachine;
 use crate::options::{RaftOptions, StorageOptions};
-use crate::peer_guard::{PeerQuarantineReason, RaftPeerFilter};
+use crate::peer_guard::{PeerQuarantineReason, RaftPeerValidator};
 use crate::peers::RaftClientFactory;
 use crate::quorum_freshness::{self, QuorumConfirmationTracker};
 use crate::raft::{ProposalBytes, RaftNode, RaftRuntime, RaftTypes};
@@ -50,7 +50,7 @@ pub(crate) struct RaftLogInner<A: RaftApplication, R: AsyncRuntime> {
     pub(crate) raft: Raft<RaftTypes<R>, StateMachine<A>>,
     machine: StateMachine<A>,
     store: LogStore,
-    guard: RaftPeerFilter,
+    guard: RaftPeerValidator,
     peers: RaftClientFactory<R::Instant>,
     leadership: watch::Receiver<LeadershipState>,
     majority: Arc<QuorumConfirmationTracker<R::Instant>>,
@@ -90,7 +90,7 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftLog<A, R> {
         options.node_id = store.claim(&options.cluster, options.node_id, DiskOrClusterId::new::<R>())?;
         let machine = StateMachine::new(application, store.clone());
         let state = machine.clone();
-        let guard = RaftPeerFilter::new(store.clone(), options.node_id, move || state.with(A::is_provisional));
+        let guard = RaftPeerValidator::new(store.clone(), options.node_id, move || state.with(A::is_provisional));
         let applied_term = machine.applied_term();
         let majority = Arc::new(QuorumConfirmationTracker::new(machine.applied()));
         let peers = RaftClientFactory::new(Arc::new(peers), &options, guard.clone(), majority.clone());
@@ -197,7 +197,8 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftLog<A, R> {
     /// node's leadership, so a deposed leader cannot serve the read.
     pub async fn read_index(&self) -> Result<(), ProposeError> {
         let deadline = self.inner.options.read_deadline();
-        // A maximum age of zero forces the leader to get a new quorum confirmation after this read request arrives.
+        // Do not reuse an earlier confirmation of leadership (maximum age zero). A quorum must confirm this leader
+        // after the read request has arrived.
         let confirmed = LinearizerOption::new(Some(Duration::ZERO), true).with_wait_timeout(deadline);
         let confirm = || async {
             let read = self.inner.raft.ensure_linearizable(confirmed).await;
@@ -242,20 +243,19 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftLog<A, R> {
         self.inner.guard.disk()
     }
 
-    /// Returns the random ids (lineages) that identify this cluster and the earlier clusters that it replaced through
-    /// disaster recovery. The next recovery passes them in [`crate::RecoveredClusterSeed::replaced_ids`].
+    /// Returns the random ids of this cluster and of the earlier clusters that it replaced through disaster recovery.
+    /// The next recovery must pass them in [`crate::RecoveredClusterInitialState::replaced_ids`].
     pub fn ids(&self) -> Vec<String> {
         self.inner.store.ids().iter().map(ToString::to_string).collect()
     }
 
-    /// Returns the lineage: the random id of this cluster's history. `None` if the cluster was created before lineages
-    /// existed, or this node has not joined a cluster.
+    /// Returns the lineage, a random id that distinguishes this cluster from others with the same name. Returns `None`
+    /// if the cluster predates these ids, or if this node has not joined a cluster.
     pub fn lineage(&self) -> Option<String> {
         self.inner.store.lineage().map(|lineage| lineage.to_string())
     }
 
-    /// Returns whether a coordinator of the old cluster has contacted this node within `window`. The old cluster is the
-    /// one that disaster recovery replaced.
+    /// Returns whether a coordinator from before a disaster recovery has contacted this node within the last `window`.
     pub fn former_member_called_within(&self, window: Duration) -> bool {
         self.inner.guard.former_member_called_within(window)
     }

@@ -1,11 +1,11 @@
-//! Raft node ids. An id belongs to one log file and is never used again, as openraft requires.
+//! Raft node ids. An id belongs to one log file and is never reused, as openraft requires.
 //!
-//! A coordinator that loses its disk therefore comes back with a new id. It cannot be mistaken for its former self,
-//! which may have acknowledged entries or been the only voter.
+//! A coordinator that loses its disk therefore comes back with a new id. Peers then do not assume that it still has the
+//! entries it acknowledged, or that it is still a voter (possibly the only one).
 //!
-//! The id also contains the member's number from the configuration. This makes members sort in the configured order. It
-//! also lets a node distinguish an RPC meant for its previous disk from an RPC meant for another member. Older logs
-//! (created before feature level 7) use just the member number as their id.
+//! Each id embeds the coordinator's member number from the configuration file, so ids sort in the configured order. The
+//! number also shows whether an RPC for a different id was meant for this coordinator's previous disk or for another
+//! member. Logs created before feature level 7 use the bare member number as their id.
 
 use openraft::AsyncRuntime as _;
 use rand::Rng as _;

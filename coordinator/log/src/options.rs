@@ -30,13 +30,15 @@ pub struct RaftOptions {
     pub election_max_ms: u64,
     /// The number of log entries between two snapshots. Default 10,000.
     pub snapshot_every: u64,
-    /// Entries retained after a snapshot, so that a briefly disconnected follower needs no snapshot. Default 5,000.
+    /// Number of log entries kept after a snapshot, so that a briefly disconnected follower can catch up from the log.
+    /// Default 5,000.
     pub keep_entries: u64,
     /// Largest payload of one entry. Default 4 MiB; bounded because every node holds it in memory several times.
     pub payload_bytes_max: usize,
     /// Largest snapshot that is accepted from a leader. Default 1 GiB.
     pub snapshot_bytes_max: u64,
-    /// Deadline of an append that carries entries. Default 2 s: a slow fsync must not look like a dead peer.
+    /// Timeout for an AppendEntries RPC that carries entries. Default 2 s, so that a slow fsync is not mistaken for a
+    /// dead peer.
     pub append_deadline_ms: u64,
     /// Timeout for sending a snapshot, in addition to the transfer time on a slow link. Default 60 s.
     pub snapshot_deadline_ms: u64,
@@ -81,9 +83,9 @@ impl RaftOptions {
             replication_lag_threshold: self.snapshot_every + self.keep_entries,
             install_snapshot_timeout: self.snapshot_deadline_ms,
             enable_pre_vote: Some(true),
-            // A leader that has lost quorum pauses its heartbeats for this long, so that the followers it can still
-            // reach are free to elect another node. The pause is long enough for the old leader's lease to expire, an
-            // election timeout to pass, and the election to finish.
+            // A leader that has lost quorum pauses its heartbeats for this long, so that the followers it still reaches
+            // can vote for another node. The pause must cover the leader lease, one election timeout and the election
+            // itself.
             quorum_loss_probe_interval: Some(self.election_max_ms.saturating_mul(3)),
             // A restarted leader must win a new election instead of resuming its term. Otherwise the old and the new
             // process would share a term, and agents would still accept tasks that the old process had sent.

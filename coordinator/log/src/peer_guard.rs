@@ -30,7 +30,7 @@ pub enum PeerQuarantineReason {
     /// The node was removed from the cluster and still has its old disk.
     #[error("it was removed from the cluster")]
     Removed,
-    /// The node's log belongs to a different cluster with the same name.
+    /// The node's log belongs to a different cluster, although both clusters have the same name.
     #[error("its Raft log belongs to a different cluster")]
     ForeignLineage,
     /// A disaster recovery excluded this node.
@@ -76,17 +76,18 @@ struct RaftPeerObservations {
 
 /// Tracks quarantined peers and filters Raft RPCs. Clones share state.
 #[derive(Clone)]
-pub(crate) struct RaftPeerFilter {
+pub(crate) struct RaftPeerValidator {
     store: LogStore,
     node_id: u64,
-    /// See [`crate::RaftApplication::is_provisional`].
+    /// Returns whether this cluster was restored from a backup and has not yet taken over from the old one. See
+    /// [`crate::RaftApplication::is_provisional`].
     is_provisional: Arc<dyn Fn() -> bool + Send + Sync>,
     /// The quarantine reason of each quarantined node, by node id. This node is included if its peers reject it.
     quarantined: Arc<watch::Sender<BTreeMap<u64, PeerQuarantineReason>>>,
     observations: Arc<Mutex<RaftPeerObservations>>,
 }
 
-impl RaftPeerFilter {
+impl RaftPeerValidator {
     pub(crate) fn new(
         store: LogStore,
         node_id: u64,
@@ -130,13 +131,14 @@ impl RaftPeerFilter {
         to_wire(self.store.disk_id())
     }
 
-    /// Accepts or rejects an incoming RPC. The RPC is already known to be addressed to this coordinator, but possibly
-    /// to an earlier node id of it. Any resulting state change is on disk before this function returns.
+    /// Accepts or rejects an incoming RPC. The caller has already checked that the RPC is meant for this coordinator.
+    /// It may still use the node id that this coordinator had before it lost its disk. Any resulting state change is on
+    /// disk before this function returns.
     pub(crate) async fn admit(&self, route: &RaftRoute, caller: RaftCallerRole) -> Result<(), Status> {
         let (theirs, own) = (DiskOrClusterId::from_wire(&route.lineage), self.store.lineage());
-        // Reject a caller from a different cluster, which shows in a different cluster history id (lineage). Skip this
-        // check if this node's log has no data to lose, or was created before these ids existed. Such a log adopts the
-        // history id of the first leader that contacts it.
+        // Reject a sender whose cluster id (lineage) differs from this node's, because it belongs to another cluster.
+        // Skip the check if this node's log has no data to lose, or predates these ids. Such a log adopts the id of the
+        // first leader that contacts it.
         let is_foreign = theirs != own
             && !self.store.is_at_most_bootstrapped()
             && own.is_some_and(|own| theirs.is_some() || own.is_recovery_lineage());
@@ -144,8 +146,8 @@ impl RaftPeerFilter {
             return Err(self.refuse_foreign(route, theirs));
         }
         if route.to != self.node_id {
-            // The RPC is addressed to this coordinator's former node id. That means a lost disk only if the log is
-            // empty. Otherwise this node has already rejoined, and the sender has not learned the new id yet.
+            // The RPC uses a node id that this coordinator had before it lost its disk. Quarantine this node only if
+            // its log is still empty. Otherwise it has already rejoined, and the sender has not learned the new id yet.
             if self.store.is_empty() {
                 self.quarantine(self.node_id, PeerQuarantineReason::DiskReplaced);
             }
@@ -178,7 +180,8 @@ impl RaftPeerFilter {
         if is_former_member {
             self.lock().former_member_called = Some(Instant::now());
             // This cluster was restored from a backup but has not taken over yet, and the old cluster may still be
-            // healthy. To avoid stopping the old cluster, reply as if this node had only lost its disk.
+            // healthy. Telling the sender that it was replaced would stop it. So reply as if this node had only lost
+            // its disk.
             if (self.is_provisional)() {
                 return refusal(RpcPartyAtFault::Called, PeerQuarantineReason::DiskReplaced);
             }
@@ -209,8 +212,8 @@ impl RaftPeerFilter {
     pub(crate) fn on_rejection(&self, id: u64, status: &Status) {
         let Some(reason) = status.metadata().get(KEY) else { return };
         match REASONS.iter().find(|(key, ..)| reason.as_bytes() == key.as_bytes()) {
-            // Quarantine the peer if it names itself as the cause. Do the same if the two nodes have different cluster
-            // history ids (lineages), although either of them could be in the wrong cluster.
+            // Quarantine the peer if its rejection says that the fault is on its side. Also quarantine it if the two
+            // nodes belong to different clusters, even though it is not known which of them is misplaced.
             Some((_, RpcPartyAtFault::Called, cause) | (_, _, cause @ PeerQuarantineReason::ForeignLineage)) => {
                 self.quarantine(id, *cause)
             }
@@ -264,7 +267,7 @@ impl RaftPeerFilter {
         });
     }
 
-    /// Whether the quarantine is permanent, so that no later RPC can lift it.
+    /// Returns whether the quarantine of node `id` is permanent, so that no later RPC can lift it.
     fn is_final(&self, id: u64, reason: PeerQuarantineReason) -> bool {
         id == self.node_id && matches!(reason, PeerQuarantineReason::LeftBehind | PeerQuarantineReason::RolledBack)
     }

@@ -27,7 +27,7 @@ use tonic::{Code, Request, Response, Status};
 
 use crate::encoding::{decode, encode};
 use crate::options::RaftOptions;
-use crate::peer_guard::RaftPeerFilter;
+use crate::peer_guard::RaftPeerValidator;
 use crate::quorum_freshness::{NEVER_MS, QuorumConfirmationTracker};
 use crate::raft::{LogId, RaftNode, RaftTypes, Snapshot, Vote};
 use crate::routes::{PeerAddressSelector, PeerConnector};
@@ -35,8 +35,8 @@ use crate::routes::{PeerAddressSelector, PeerConnector};
 /// Wire format version. Peers with a different version are refused.
 pub(crate) const FORMAT: u32 = 1;
 
-/// The maximum size of a message between coordinators. Append requests are the largest messages. They have their own
-/// size limit, but a single large entry can exceed it.
+/// The maximum size of a message between coordinators. It is far above the limit for a batch of appended entries,
+/// because a single large entry may exceed that limit.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// Chunk size for sending a snapshot.
@@ -52,7 +52,7 @@ pub(crate) struct RaftClientFactory<I> {
     cluster: String,
     node_id: u64,
     append_deadline: Duration,
-    guard: RaftPeerFilter,
+    guard: RaftPeerValidator,
     /// Tracks when a quorum last confirmed this node's state. The age of that confirmation is sent to followers with
     /// every append.
     quorum: Arc<QuorumConfirmationTracker<I>>,
@@ -62,7 +62,7 @@ impl<I: Instant> RaftClientFactory<I> {
     pub(crate) fn new(
         connector: Arc<dyn PeerConnector>,
         options: &RaftOptions,
-        guard: RaftPeerFilter,
+        guard: RaftPeerValidator,
         quorum: Arc<QuorumConfirmationTracker<I>>,
     ) -> Self {
         Self {
@@ -90,8 +90,8 @@ impl<R: AsyncRuntime> RaftNetworkFactory<RaftTypes<R>> for RaftClientFactory<R::
         RaftClient { node: node.clone(), peers: self.clone(), target, answered_ms: 0, runtime: PhantomData }
     }
 
-    /// Snapshots use a separate connection. On a slow link heartbeats would queue behind them, and a peer closes a
-    /// connection with too many cancelled calls.
+    /// Snapshots use a separate connection. On a slow shared connection, heartbeats would queue behind the snapshot and
+    /// time out. The peer would then close the connection because of too many cancelled calls.
     async fn new_snapshot_client(&mut self, target: u64, node: &RaftNode) -> RaftClient<R> {
         let mut separate = Self { routes: self.routes.with_separate_connections(), ..self.clone() };
         RaftNetworkFactory::<RaftTypes<R>>::new_client(&mut separate, target, node).await
@@ -102,7 +102,7 @@ impl<R: AsyncRuntime> RaftNetworkFactory<RaftTypes<R>> for RaftClientFactory<R::
 pub(crate) struct RaftClient<R: AsyncRuntime> {
     peers: RaftClientFactory<R::Instant>,
     target: u64,
-    /// The peer's name and address in the membership when openraft created this client.
+    /// The peer's name and address, as the Raft membership listed them when openraft created this client.
     node: RaftNode,
     /// The timestamp from the peer's last reply. The next request sends it back, which gives the peer an upper limit
     /// for how long that request was in transit.
@@ -145,8 +145,8 @@ impl<R: AsyncRuntime> RaftClient<R> {
         let (address, client) = self.client().map_err(|e| unreachable(&e))?;
         let payload = encode(request).into();
         let answered_ms = self.answered_ms;
-        // The first request to a peer does not say how long ago a quorum last confirmed this node's state. The peer
-        // would have to add the request's transit time, which it cannot estimate until it has replied once.
+        // Omit the age of the last quorum confirmation until the peer has replied once. The peer must add the request's
+        // transit time to that age, and it can estimate the transit time only from its previous reply.
         let majority_ago_ms = if answered_ms == 0 { NEVER_MS } else { self.peers.quorum.ago_ms() };
         let route = Some(self.route().map_err(|e| unreachable(&e))?);
         let message = RaftRequest { route, payload, majority_ago_ms, answered_ms, disks: Bytes::new() };

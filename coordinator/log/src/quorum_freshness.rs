@@ -22,7 +22,8 @@ pub(crate) const NEVER_MS: u64 = u64::MAX;
 #[derive(Debug, Clone, Copy)]
 struct QuorumConfirmation<I> {
     committed: u64,
-    /// When this node received the confirmation. `ago` is its age at that time.
+    /// When this node received the confirmation. The `ago` field says how old the confirmation already was at that
+    /// time.
     received: I,
     ago: Duration,
 }
@@ -68,9 +69,11 @@ impl<I: Instant> QuorumConfirmationTracker<I> {
         }
     }
 
-    /// Records the quorum confirmation that a leader sent with an append request, adding the request's transit time to
-    /// its age. `answered_ms` is the time of this node's last reply. The leader sent the request after that reply, so
-    /// the transit time is at most the time since then.
+    /// Records the quorum confirmation that the leader sent with an append request. Its age is `ago_ms` plus the
+    /// request's transit time.
+    ///
+    /// `answered_ms` is the time of this node's last reply, echoed by the leader. The request was sent after that
+    /// reply, so its transit time is at most the time since `answered_ms`.
     pub(crate) fn record_from_leader(&self, committed: u64, ago_ms: u64, answered_ms: u64) {
         let transit_ms = match answered_ms {
             // Zero means that the leader is an older version, which does not echo the reply timestamp.
@@ -103,8 +106,8 @@ impl<I: Instant> QuorumConfirmationTracker<I> {
         let applied = *self.applied.borrow();
         if let Some(confirmation) = confirmations.pending.filter(|confirmation| confirmation.committed <= applied) {
             confirmations.pending = None;
-            // Keep the more recent confirmation. The one from a new leader may be older than the one from the previous
-            // leader.
+            // Keep the more recent quorum confirmation. After a leader change, a confirmation that arrives later can be
+            // older than the stored one.
             if confirmations.applied.is_none_or(|current| confirmation.age() < current.age()) {
                 confirmations.applied = Some(confirmation);
             }

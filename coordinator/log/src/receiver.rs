@@ -23,7 +23,7 @@ use crate::encoding::encode;
 use crate::machine::StateMachine;
 use crate::node_id::member_number;
 use crate::options::RaftOptions;
-use crate::peer_guard::{RaftCallerRole, RaftPeerFilter};
+use crate::peer_guard::{RaftCallerRole, RaftPeerValidator};
 use crate::peers::{FORMAT, MESSAGE_BYTES_MAX};
 use crate::quorum_freshness::QuorumConfirmationTracker;
 use crate::raft::{RaftTypes, Snapshot};
@@ -45,7 +45,7 @@ pub struct RaftPeerService<A: RaftApplication, R: AsyncRuntime> {
     snapshot_bytes_max: u64,
     quorum: Arc<QuorumConfirmationTracker<R::Instant>>,
     store: LogStore,
-    guard: RaftPeerFilter,
+    guard: RaftPeerValidator,
 }
 
 impl<A: RaftApplication, R: AsyncRuntime> RaftPeerService<A, R> {
@@ -55,7 +55,7 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftPeerService<A, R> {
         options: &RaftOptions,
         quorum: Arc<QuorumConfirmationTracker<R::Instant>>,
         store: LogStore,
-        guard: RaftPeerFilter,
+        guard: RaftPeerValidator,
     ) -> RaftServer<A, R> {
         RaftPeerServer::new(Self {
             raft,
@@ -82,9 +82,9 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftPeerService<A, R> {
         decode(&message.payload)
     }
 
-    /// Validates a vote request. A node with an empty log may vote only while the cluster is being bootstrapped. Later,
-    /// an empty log may mean that the node lost acknowledged entries, and it could help elect a candidate that lacks
-    /// them.
+    /// Validates a vote request. A node with an empty log may vote only while the cluster is being bootstrapped. After
+    /// that, an empty log may mean that the node has lost acknowledged entries. Its vote could then elect a candidate
+    /// that also lacks them.
     async fn accept_vote(&self, request: Request<RaftRequest>) -> Result<VoteRequest<RaftTypes<R>>, Status> {
         let vote_request: VoteRequest<RaftTypes<R>> = self.accept(request, RaftCallerRole::Other).await?;
         // A candidate that was removed from the cluster would not get the vote anyway. Reject its request explicitly,
@@ -92,7 +92,7 @@ impl<A: RaftApplication, R: AsyncRuntime> RaftPeerService<A, R> {
         let members = self.raft.metrics().borrow_watched().membership_config.clone();
         let missed_the_change = vote_request.last_log_id.is_some() && vote_request.last_log_id < *members.log_id();
         if missed_the_change && members.get_node(&vote_request.vote.leader_id.voted_for).is_none() {
-            return Err(RaftPeerFilter::refuse_removed());
+            return Err(RaftPeerValidator::refuse_removed());
         }
         if self.store.is_empty() && vote_request.last_log_id.is_some_and(|last| last.index() > 0) {
             return Err(Status::failed_precondition("a node with an empty log cannot vote in an existing cluster"));

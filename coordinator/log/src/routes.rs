@@ -16,8 +16,8 @@ pub trait PeerConnector: Send + Sync + 'static {
     /// Creates a gRPC channel to node `id`. Fails if the address is invalid.
     fn channel(&self, id: u64, node: &RaftNode) -> Result<Channel, String>;
 
-    /// Returns the addresses at which the peer may be reachable, most likely first. The list is never empty. `node`
-    /// holds the name and address that the Raft membership listed when the peer was first called.
+    /// Returns the addresses at which the peer may be reachable, most likely first. The list is never empty. `node` is
+    /// the peer's entry in the Raft membership as of the first call to that peer.
     fn candidate_addresses(&self, _id: u64, node: &RaftNode) -> Vec<RaftNode> {
         vec![node.clone()]
     }

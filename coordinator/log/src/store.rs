@@ -24,7 +24,9 @@ use openraft::{AsyncRuntime, LogIdOptionExt};
 use redb::{Database, ReadableDatabase, ReadableTable};
 use tokio::sync::{mpsc, oneshot};
 
-pub use self::archive::{LoggedProposal, OfflineRaftLog, RecoveredClusterSeed, read_archive, write_recovery_log};
+pub use self::archive::{
+    LoggedProposal, OfflineRaftLog, RecoveredClusterInitialState, read_archive, write_recovery_log,
+};
 use self::committer::{LogStoreChange, LogWriteJob, LogWriter, WriteCallback};
 #[cfg(test)]
 pub(crate) use self::creation::temporary_path;
@@ -90,7 +92,7 @@ struct LogCache {
     purged: Option<LogId>,
     last: Option<LogId>,
     committed: Option<LogId>,
-    /// Whether the `committed` log id has changed since it was last passed to the writer.
+    /// Whether `committed` has changed since it was last queued for writing to disk.
     committed_is_dirty: bool,
     snapshot: Option<StoredSnapshotMetadata>,
     next_generation: u64,
@@ -133,8 +135,8 @@ impl LogStore {
         Ok(Self { shared, queue })
     }
 
-    /// Records which node owns this log, and returns that node's id. A new log takes `proposed` as its node id and
-    /// `disk` as its disk id.
+    /// Records which node owns this log, and returns that node's id. If the log is new, it stores `proposed` as the
+    /// node id and `disk` as the disk id.
     ///
     /// Fails if the log belongs to another member or cluster, because a node must not inherit another node's votes and
     /// acknowledgements.
@@ -149,9 +151,9 @@ impl LogStore {
             let number = member_number(proposed);
             let is_own = |(name, id): &(String, u64)| name == cluster && member_number(*id) == number;
             node_id = match read_metadata::<(String, u64)>(&metadata, OWNER)? {
-                // Keep the stored node id, with one exception. Older versions used the configured member number as the
-                // id, so this member's previous disk may have had the same id. If such a log is still unused, it gets a
-                // newly generated id below.
+                // Keep the stored node id, unless it is an old-style id and the log is still unused. Old-style ids are
+                // just the configured member number, so this member's previous disk may have had the same id. In that
+                // case a new id is assigned below.
                 Some(owner) if is_own(&owner) && (is_generated(owner.1) || !is_unused) => owner.1,
                 Some((name, id)) if !is_unused => {
                     return Err(RaftLogError::Storage(format!(
@@ -251,10 +253,11 @@ impl<R: AsyncRuntime> RaftLogStorage<RaftTypes<R>> for LogStore {
         Ok(())
     }
 
-    /// Records the committed log id in memory only. It goes to disk with the next write, which avoids an extra fsync.
+    /// Records the id of the last committed entry in memory only. It goes to disk with the next write, which avoids an
+    /// extra fsync.
     ///
-    /// After a crash, the stored value may therefore be slightly behind, and so is the state machine. The leader brings
-    /// the state machine up to date before any linearizable read.
+    /// After a crash, the stored id may be slightly out of date, so fewer entries are replayed at startup. This is
+    /// safe, because the state machine catches up before any linearizable read.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         let mut cache = self.cache();
         cache.committed = committed;
@@ -315,9 +318,11 @@ impl<R: AsyncRuntime> RaftLogStorage<RaftTypes<R>> for LogStore {
     }
 }
 
-/// Verifies the checksum of every database page. redb does this by itself only after a crash, but a flipped bit in a
-/// log entry would silently make this node diverge. A failure here is not caused by a power loss, because redb already
-/// recovered from that when it opened the file.
+/// Verifies the checksum of every database page, because a flipped bit in a log entry would silently make this node
+/// diverge. redb verifies checksums by itself only after a crash.
+///
+/// A failure here means real corruption. redb has already repaired any damage from a power loss when it opened the
+/// file.
 fn check_integrity(database: &mut Database) -> Result<(), RaftLogError> {
     match database.check_integrity() {
         Ok(true) => {}

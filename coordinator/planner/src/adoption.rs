@@ -21,8 +21,8 @@ const REJOIN_STEP: &str = "  - name: Record that ${new.name} has rejoined
 const DETACH_OLD_PRIMARY: &str = "\n      detach_old: true
       because: ${old.name} was unreachable when ${new.name} was found to be primary";
 
-/// Builds the `adopt` runbook, which records a change of primary made outside Baton. `is_detached` says whether Baton
-/// still records the new primary as detached (removed from replication).
+/// Builds the `adopt` runbook, which records a change of primary made outside Baton. `is_detached` is true if Baton's
+/// record still shows the new primary as removed from replication.
 pub fn runbook(drift: &PrimaryRoleDrift, is_detached: bool) -> Runbook {
     let rejoined = if is_detached { REJOIN_STEP } else { "" };
     let transfer = match drift.recorded_report {

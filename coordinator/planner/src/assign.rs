@@ -18,8 +18,8 @@ use crate::{
     scope,
 };
 
-/// Returns the role assignment for each host in the group. The `part` callback maps a member to the role of its hosts.
-/// The `index` field of each assignment is left at zero, and is filled in when the assignment is sent.
+/// Returns the role assignment for each host in the group. The `part` callback returns the role that a given member's
+/// hosts have. Each assignment's `index` is left at zero, and is filled in when the assignment is sent.
 pub fn assignments(
     group: &Group,
     state: &GroupPlanningState,
@@ -80,7 +80,8 @@ fn monitored_component(
     }
 }
 
-/// Returns the components whose `alert_when` is false. A condition that cannot be evaluated keeps the alert enabled.
+/// Returns the components that must not raise alerts, because their `alert_when` condition is false. If the condition
+/// cannot be evaluated, alerts stay enabled.
 pub fn components_without_alert<'g>(group: &'g Group, state: &GroupPlanningState) -> BTreeSet<&'g ComponentName> {
     let conditions =
         group.components.iter().filter_map(|(name, component)| Some((name, component.alert_when.as_deref()?)));
@@ -155,8 +156,8 @@ pub fn unstoppable_components(group: &Group, state: &GroupPlanningState) -> BTre
     found
 }
 
-/// Returns whether the probe can prove that the component is stopped. Only a command probe with a `stopped` setting
-/// can.
+/// Returns whether the probe can prove that the component is stopped. This requires a command probe that has a
+/// `stopped` setting.
 fn probe_proves_stopped(probe: &Result<ComponentProbe, Fault>) -> bool {
     matches!(probe, Ok(ComponentProbe::Command(command)) if command.stopped.is_some())
 }
@@ -165,12 +166,11 @@ fn probe_proves_stopped(probe: &Result<ComponentProbe, Fault>) -> bool {
 const ADD_CONDITION_REMEDY: &str =
     "add unless or creates to the exec.run, with a condition that is true once the component's processes have exited";
 
-/// Finds primary-only components that Baton could consider stopped while they are still running. Only groups that use a
-/// lease for fencing are checked.
+/// Finds primary-only components that Baton could wrongly consider stopped. Only groups that use a lease for fencing
+/// are checked.
 ///
-/// A component is reported if both of these are true: its stop action has no condition and may return early, and its
-/// probe only checks a port. `before` is the group's stored definition. Components that are unchanged from it are not
-/// reported.
+/// A component is reported if its stop action may return before the component has stopped, and its probe only checks a
+/// port. Components that are the same in `before`, the group's stored definition, are not reported.
 pub fn unverifiable_stops(group: &Group, before: Option<&Group>) -> Vec<(String, &'static str)> {
     if group.lease.is_none() {
         return Vec::new();
@@ -205,8 +205,8 @@ fn has_unverifiable_stop(component: &MonitoredComponent) -> bool {
     action == "exec.run" && is_repeatable && probes_port && !is_given("unless") && !is_given("creates")
 }
 
-/// Returns whether the stop action is an `exec.run` that has no `unless` or `creates` condition and is not safe to
-/// repeat.
+/// Returns whether the stop action's result cannot be checked. That is the case for an `exec.run` that has no `unless`
+/// or `creates` condition and is not safe to repeat.
 fn is_unchecked_stop(stop: &StopAction) -> bool {
     let action = Action::parse(&stop.action, &stop.params);
     matches!(action, Ok(Action::ExecRun(run)) if run.unless.is_none() && run.creates.is_none() && !run.repeatable)
@@ -234,7 +234,8 @@ pub fn hosts_of_components(group: &Group, member: &MemberName) -> BTreeMap<Compo
         .iter()
         .map(|(name, component)| {
             let of_member = group.hosts_of(member, &component.on);
-            // If the member has no hosts with the component's role, use the group's shared hosts for that role.
+            // The component runs on hosts that have a certain host role. If the member has no such hosts, use the
+            // group's shared hosts with that role.
             let hosts = match of_member {
                 [] => group.roles.get(&component.on).map_or(Vec::new(), |hosts| hosts.0.clone()),
                 own => own.to_vec(),

@@ -15,7 +15,7 @@ use baton_model::{
         BlockingPrecheck, DataOverwriteDeclaration, PlanStage, PlanStep, RunbookKind, StepCondition,
         StepMaintenanceWindow, StepOperation,
     },
-    runbook::{ActionDefinition, Runbook, RunbookStepGroup, StepDefinition, StepOperationDefinition},
+    runbook::{ActionDefinition, Runbook, SingleOrParallelSteps, StepDefinition, StepOperationDefinition},
     time::{Moment, TimeSpan},
 };
 use serde_json::Value;
@@ -54,11 +54,11 @@ pub(crate) struct RunbookStepResolver<'a> {
     scope: ExpressionScope,
     /// The time of the plan request. The upcoming openings of a step's maintenance window are computed from this time.
     now: Moment,
-    /// Maps each `register` variable (a step's saved result) to the hosts that its step runs on. The host list is empty
-    /// if several steps save to the same variable.
+    /// For each variable in which a step saves its result (`register`), the hosts that the step runs on. The list is
+    /// empty if several steps save to the same variable.
     registered: BTreeMap<String, Vec<HostName>>,
-    /// Names of the variables that have no value yet. Either a step sets them during the run with `register`, or they
-    /// are left unknown during validation.
+    /// Names of the variables that have no value yet. These are step results, which exist only during the run, and
+    /// values that validation treats as unknown.
     deferred: BTreeSet<String>,
     /// Maps each host to a class key. Hosts with the same structure share a key, so validation needs to check only one
     /// host per class. `None` outside validation.
@@ -79,7 +79,7 @@ pub(crate) fn bind_stages(mut binding: RunbookStepResolver<'_>) -> Result<Vec<Pl
 }
 
 /// Returns the runbook's prechecks and then its steps, as `(step id, is precheck, step group)`.
-pub(crate) fn blocks(runbook: &Runbook) -> impl Iterator<Item = (String, bool, &RunbookStepGroup)> {
+pub(crate) fn blocks(runbook: &Runbook) -> impl Iterator<Item = (String, bool, &SingleOrParallelSteps)> {
     let prechecks =
         runbook.prechecks.iter().enumerate().map(|(number, block)| (format!("p{}", number + 1), true, block));
     prechecks.chain(runbook.steps.iter().enumerate().map(|(number, block)| ((number + 1).to_string(), false, block)))
@@ -143,20 +143,20 @@ impl<'a> RunbookStepResolver<'a> {
 
     fn bind_block(
         &mut self,
-        block: &RunbookStepGroup,
+        block: &SingleOrParallelSteps,
         id: &str,
         precheck: bool,
         stages: &mut Vec<PlanStage>,
     ) -> Result<(), StepResolutionError> {
         match block {
             // Each iteration of a `for` loop becomes its own stage, so the iterations run one after another.
-            RunbookStepGroup::One(step) => {
+            SingleOrParallelSteps::One(step) => {
                 for iteration in self.iterations(step, id)? {
                     let steps = vec![self.bind_step(step, iteration)?];
                     stages.push(PlanStage { precheck, steps });
                 }
             }
-            RunbookStepGroup::Together(together) => {
+            SingleOrParallelSteps::Together(together) => {
                 let mut steps = Vec::new();
                 for (number, step) in together.iter().enumerate() {
                     for iteration in self.iterations(step, &format!("{id}.{}", number + 1))? {
@@ -170,9 +170,9 @@ impl<'a> RunbookStepResolver<'a> {
         Ok(())
     }
 
-    /// Declares the `register` variables of the block's steps, that is, the names under which they save their results.
-    /// This is done even for a loop with no iterations, so that later expressions read those variables as null.
-    pub(crate) fn end_block(&mut self, block: &RunbookStepGroup) {
+    /// Declares the variables in which these steps save their results (`register`). This is done even for a loop with
+    /// no iterations, so that later expressions read the variables as null.
+    pub(crate) fn end_block(&mut self, block: &SingleOrParallelSteps) {
         for name in block.steps().iter().filter_map(|step| step.register.as_ref()) {
             self.registered.entry(name.clone()).or_default();
             self.deferred.insert(name.clone());
@@ -269,8 +269,8 @@ impl<'a> RunbookStepResolver<'a> {
             StepOperationDefinition::Action(action) => {
                 TIMEOUTS.get(action.name.as_str()).copied().unwrap_or(TimeSpan::from_secs(60))
             }
-            // For `coordinators.unreachable`, the default timeout applies to each connection attempt, not to the whole
-            // step.
+            // This step checks that the coordinators cannot connect to some endpoints. Its default timeout applies to
+            // each connection attempt, not to the whole step.
             StepOperationDefinition::Unreachable { .. } => TimeSpan::from_secs(5),
             _ => TimeSpan::from_secs(0),
         });
@@ -366,8 +366,8 @@ impl<'a> RunbookStepResolver<'a> {
         self.deferred.insert(name.to_owned());
     }
 
-    /// Builds a precheck that can prevent the run from starting, if the step has a `refuse` key. The precheck is
-    /// evaluated before the run exists, so it cannot use the results of earlier steps.
+    /// Returns the step as a blocking precheck if it has a `refuse` key. If such a precheck fails, the run does not
+    /// start. It is evaluated before the run exists, so it cannot use the results of earlier steps.
     fn refusal(&self, step: &StepDefinition) -> Result<Option<BlockingPrecheck>, StepResolutionError> {
         let Some(text) = &step.refuse else { return Ok(None) };
         let params = match &step.work {

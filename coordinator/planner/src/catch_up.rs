@@ -41,7 +41,8 @@ pub fn plan(
     let stages: Vec<PlanStage> = tasks.zip(1..).map(stage).collect();
     if stages.is_empty() {
         let hosts_text = only.map_or_else(|| format!("any host of {}", group.name), |host| format!("host {host:?}"));
-        let remedy = format!("Run \"baton status {}\" to list the hosts that need to catch up.", group.name);
+        let remedy =
+            format!("Run \"baton status {}\" to list the hosts that have skipped steps to catch up on.", group.name);
         return Err(Fault::new(
             "BTN-0263",
             format!("there is nothing to catch up: no run has skipped steps on {hosts_text}."),

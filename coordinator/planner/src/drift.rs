@@ -51,15 +51,16 @@ impl HostRoleHistory {
         self.streak.is_none()
     }
 
-    /// Returns the report times if the host answered yes in its last two reports, and both came after `last_change`.
-    fn claim(&self, last_change: Moment) -> Option<ConfirmedRoleReportTimes> {
+    /// Returns the times of the host's reports if the last two both confirmed the role, and both came after
+    /// `last_change`.
+    fn claim(&self, last_change: Moment) -> Option<TimesOfRepeatedRoleReports> {
         let ConsecutiveRoleReports { value, since, previous: before, last } = self.streak?;
         let before = before.filter(|before| value && *before > last_change)?;
-        Some(ConfirmedRoleReportTimes { since, previous: before, last })
+        Some(TimesOfRepeatedRoleReports { since, previous: before, last })
     }
 }
 
-struct ConfirmedRoleReportTimes {
+struct TimesOfRepeatedRoleReports {
     since: Moment,
     previous: Moment,
     last: Moment,
@@ -100,9 +101,9 @@ impl PrimaryRoleDrift {
     pub fn is_ambiguous(&self) -> bool {
         match self.recorded_report {
             RecordedPrimaryStatus::SplitBrain | RecordedPrimaryStatus::UnreachableAfterSplitBrain => true,
-            // The recorded primary is unreachable, so the result is ambiguous only if the other member is recorded as
-            // detached (removed from replication). An earlier split brain cannot be ruled out then, because a newly
-            // elected Raft leader has no earlier reports from the recorded primary.
+            // The recorded primary is unreachable. It is unclear who has the newer data only if the other member had
+            // been removed from replication. In that case there may have been a split brain, which a newly elected Raft
+            // leader would not have seen.
             RecordedPrimaryStatus::Unreachable => self.was_detached,
             RecordedPrimaryStatus::NotPrimary => false,
         }
@@ -186,7 +187,7 @@ pub fn rejoined_members<'m>(
 /// primary. Returns `None` if there are too few reports.
 fn classify_recorded_primary(
     own_reports: &[&HostRoleHistory],
-    claim: &ConfirmedRoleReportTimes,
+    claim: &TimesOfRepeatedRoleReports,
     is_reachable: bool,
     last_change: Moment,
 ) -> Option<RecordedPrimaryStatus> {

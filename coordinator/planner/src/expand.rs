@@ -1,8 +1,9 @@
-//! Expands a short group file into the plain group and runbook files that coordinators store.
+//! Expands a group file written in shorthand into the plain group and runbook files that coordinators store.
 //!
-//! Products (`use`), hooks, blocks, named values (`let`) and wildcard defaults exist only here. The CLI expands before
-//! it checks or applies files. Coordinators never expand, so coordinators of different versions cannot disagree. A file
-//! that uses none of these keys is not expanded, and keeps its digest.
+//! The shorthand consists of products (reusable templates, selected with `use`), hooks, blocks (reusable step lists),
+//! named values (`let`) and wildcard defaults. The CLI expands it before checking or applying files. Coordinators never
+//! do, so different coordinator versions cannot disagree about the result. A file without shorthand is left unchanged
+//! and keeps its digest.
 
 use baton_model::{
     diagnostic::ConfigDiagnostic,
@@ -23,7 +24,7 @@ mod substitute;
 mod tree;
 mod variables;
 
-pub use output::Expansion;
+pub use output::ExpandedFiles;
 pub use product::{BuiltInProduct, describe_product};
 pub use variables::unused_variable_warnings;
 
@@ -33,27 +34,27 @@ use steps::FileScope;
 
 /// Where an expansion finds the products and runbooks that a group file refers to.
 #[derive(Clone, Copy)]
-pub struct ExpansionInputs<'a> {
+pub struct ExpansionFileSources<'a> {
     /// Returns the text of the file at a path, or the reason why it cannot be read.
     pub read_file: &'a dyn Fn(&str) -> Result<String, String>,
     pub built_in: &'a [BuiltInProduct],
 }
 
-/// Expands a group file and all of its runbooks. Returns `None` if the group file needs no expansion, or is not valid
-/// YAML, which the ordinary checks report.
+/// Expands a group file and all of its runbooks. Returns `None` if the group file needs no expansion. Also returns
+/// `None` if it is not valid YAML, because validation reports that later.
 pub fn expand_group(
     path: &str,
     text: &str,
-    inputs: ExpansionInputs<'_>,
-) -> Result<Option<Expansion>, Vec<ConfigDiagnostic>> {
+    inputs: ExpansionFileSources<'_>,
+) -> Result<Option<ExpandedFiles>, Vec<ConfigDiagnostic>> {
     expand_if(group::needs_expansion, path, text, |sources, root| group::expand(sources, &root, text, inputs))
 }
 
 /// Expands a runbook whose group file needs no expansion. Returns `None` if the runbook needs none either.
-pub fn expand_runbook(path: &str, text: &str) -> Result<Option<Expansion>, Vec<ConfigDiagnostic>> {
+pub fn expand_runbook(path: &str, text: &str) -> Result<Option<ExpandedFiles>, Vec<ConfigDiagnostic>> {
     expand_if(runbook::needs_expansion, path, text, |sources, root| {
         let expanded = runbook::expand(&root, &FileScope::default(), &HookSteps::default())?;
-        let mut expansion = Expansion::new(root.at);
+        let mut expansion = ExpandedFiles::new(root.at);
         expansion.add_file(path, "", &expanded, sources)?;
         Ok(expansion)
     })
@@ -63,8 +64,8 @@ fn expand_if(
     needs_expansion: fn(&YamlNode) -> bool,
     path: &str,
     text: &str,
-    expand: impl FnOnce(&mut SourceFiles, YamlNode) -> source::ExpandResult<Expansion>,
-) -> Result<Option<Expansion>, Vec<ConfigDiagnostic>> {
+    expand: impl FnOnce(&mut SourceFiles, YamlNode) -> source::ExpandResult<ExpandedFiles>,
+) -> Result<Option<ExpandedFiles>, Vec<ConfigDiagnostic>> {
     if !yaml::parse(path, text).is_ok_and(|root| needs_expansion(&root)) {
         return Ok(None);
     }

@@ -132,7 +132,7 @@ pub(crate) fn check_overrides(runbook: &Runbook, request: &PlanRequest) -> Resul
         return Err(Fault::new(
             "BTN-0138",
             format!("{message}."),
-            "Override a safety check with --override GUARD=REASON.",
+            "Override a safety check with --override GUARD=REASON, where GUARD is the name of the check.",
         ));
     }
     Ok(())

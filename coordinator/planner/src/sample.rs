@@ -45,7 +45,7 @@ pub struct ReplicationStatusQuery {
     pub source: ReplicationStatusSource,
     pub max_lag: Option<TimeSpan>,
     pub member: MemberName,
-    /// Whether `member` is the group's recorded primary.
+    /// Whether Baton records this member as the group's primary.
     pub of_primary: bool,
 }
 
@@ -233,8 +233,8 @@ pub fn data_loss_hosts_for_plan(group: &Group, plan: &ExecutionPlan) -> Failover
     failover_hosts
         .sampled_hosts
         .retain(|name, hosts| !is_postgresql(name) || hosts.iter().any(|host| forced_hosts.contains(host)));
-    // The hosts that run the data-losing action count as the failover target only if Baton polls the status of at least
-    // one of them. Otherwise the action may be managing a database on another machine.
+    // Use the hosts that run the forced promotion as the failover target, but only if Baton polls the status of at
+    // least one of them. Otherwise the action may be controlling a database on another machine.
     let mut sampled_hosts = group.samples.values().flat_map(|sample| group.hosts_with_role(&sample.on));
     match sampled_hosts.any(|host| forced_hosts.contains(host)) {
         true => FailoverHosts { target: forced_hosts, ..failover_hosts },

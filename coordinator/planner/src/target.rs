@@ -54,7 +54,7 @@ pub(crate) fn choose_target(
         (None, _) => Err(Fault::new(
             "BTN-0134",
             format!("no member of {} can become primary: {}.", group.name, candidates.describe()),
-            candidates.remedy("Bring a member back with its rejoin runbook, or choose one with --to", None),
+            candidates.remedy("Run the rejoin runbook to bring a member back, or choose a member with --to", None),
         )),
         (Some(_), Some(_)) => Err(Fault::new(
             "BTN-0135",

@@ -29,7 +29,7 @@ mod scenario;
 pub use direction::has_target;
 use direction::{directions, host_classes};
 pub use file::ConfigSourceFile;
-use scenario::{StoredFactsAssumption, ValidationScenario, ValidationScenarioError};
+use scenario::{AssumedStoredResults, ValidationScenario, ValidationScenarioError};
 
 /// Maximum number of tasks evaluated when a group is validated. Evaluating this many takes a few hundred milliseconds.
 const TASK_BUDGET: usize = 10_000;
@@ -139,11 +139,11 @@ impl RunbookValidator<'_> {
         let reads_facts = self.file.text.contains("facts");
         let fact_variants = match facts {
             Some(facts) if reads_facts && !facts.is_empty() => {
-                vec![StoredFactsAssumption::Known(&none), StoredFactsAssumption::Known(facts)]
+                vec![AssumedStoredResults::Known(&none), AssumedStoredResults::Known(facts)]
             }
-            Some(_) => vec![StoredFactsAssumption::Known(&none)],
-            None if reads_facts => vec![StoredFactsAssumption::AssumedEmpty, StoredFactsAssumption::Unknown],
-            None => vec![StoredFactsAssumption::AssumedEmpty],
+            Some(_) => vec![AssumedStoredResults::Known(&none)],
+            None if reads_facts => vec![AssumedStoredResults::AssumedEmpty, AssumedStoredResults::Unknown],
+            None => vec![AssumedStoredResults::AssumedEmpty],
         };
         let mut sites: BTreeMap<SourcePosition, ValidationErrorAtPosition> = BTreeMap::new();
         let (mut tried, mut is_plannable) = (0, false);
@@ -160,10 +160,10 @@ impl RunbookValidator<'_> {
                 tried += 1;
                 skipped += usize::from(*budget == 0);
                 let is_valid = match facts {
-                    // This scenario assumes that earlier runs have saved no values (facts), so its errors may not occur
-                    // at run time. Even so, it counts as valid only if it has no errors at all. The rest of the runbook
-                    // is checked by a separate scenario that treats the facts as unknown.
-                    StoredFactsAssumption::AssumedEmpty if reads_facts => faults.is_empty(),
+                    // This scenario assumes that earlier runs have saved no values (facts). It counts as valid only if
+                    // it has no errors at all, not even ones that may disappear once those values exist. A separate
+                    // scenario treats the values as unknown, and checks the rest of the runbook.
+                    AssumedStoredResults::AssumedEmpty if reads_facts => faults.is_empty(),
                     _ => !faults.iter().any(|fault| fault.is_certain),
                 };
                 is_plannable = is_plannable || is_valid || self.works_with_inputs(scenario, budget);

@@ -38,8 +38,8 @@ pub fn plan(
     baton_planner::plan(definition, &runbook, &definitions::situation_of(group), &request)
 }
 
-/// Returns a warning if automatic failover is enabled but blocked. Returns `None` if the group status already shows the
-/// cause, such as an unfinished run, a pause, or a member that is detached from replication.
+/// Returns a warning if automatic failover is enabled but blocked. Returns `None` if the group's status already shows
+/// the cause: for example an unfinished run, a pause by an operator, or a member that must rejoin.
 pub fn warning(group: &state::Group, definition: &Group, now: Moment) -> Option<String> {
     let Some(AutomaticFailoverSetting::Policy(policy)) = &definition.automatic else { return None };
     let detached = |condition: &MemberUnavailability| matches!(condition, MemberUnavailability::Detached { .. });
@@ -57,7 +57,7 @@ pub fn warning(group: &state::Group, definition: &Group, now: Moment) -> Option<
 
 /// Returns the reason why the group would not fail over automatically, or `None` if nothing prevents it.
 ///
-/// `unproven` is set if the group could not fail over when the primary's host is unreachable, and says why. The
+/// `unproven` holds the reason, if any, why a failover would be impossible with the primary's host unreachable. The
 /// `refusal` callback checks whether a plan may start, as in [`find_blocker`].
 pub fn inactive_reason(
     group: &state::Group,
@@ -86,8 +86,8 @@ pub fn inactive_reason(
     }
 }
 
-/// Describes the failover that would have started if the policy were not in observe mode, which only reports. Includes
-/// anything that would have blocked that failover.
+/// Describes the failover that would have started, for a group where automatic failover only observes and reports.
+/// Includes anything that would have blocked that failover.
 pub fn describe_observed(policy: &FailoverPolicy, evidence: &str, blocker: Option<&str>) -> String {
     let suffix = blocker.map(|reason| format!("; but it was blocked: {reason}")).unwrap_or_default();
     format!("would have started {}: {evidence}{suffix}", policy.runbook)

@@ -36,7 +36,7 @@ pub(super) struct RunAdmissionEvidence<'a> {
     pub state_refusal: Option<Fault>,
     /// The error, if the primary role was moved outside Baton and the plan still assumes the recorded primary.
     pub drift_refusal: Option<Fault>,
-    /// Whether the target member is already the only primary, so that the run only completes the switchover.
+    /// Whether the target member already runs as the only primary, so that the run just has to finish the switchover.
     pub target_has_taken_over: bool,
     /// Whether an earlier run to the same target member was aborted and left changes behind.
     pub continues_aborted_run: bool,
@@ -60,7 +60,8 @@ pub struct RunAdmissionDecision {
     /// The error to report if the target member is not ready to become primary. The problem also appears in `blockers`
     /// or in `data_at_risk`.
     pub unready_target: Option<Fault>,
-    /// The reasons why an operator must accept data loss for this run, other than the plan's own data-losing actions.
+    /// The reasons why an operator must accept data loss for this run. Data-losing actions in the plan itself are not
+    /// listed here.
     pub data_at_risk: Vec<String>,
     /// The steps that are predicted to fail after the role transfer. An operator can start the run despite them with
     /// `--anyway`.
@@ -97,15 +98,15 @@ pub(super) fn decide(
         ..RunAdmissionDecision::default()
     };
     decision.blockers.extend(evidence.state_refusal.clone());
-    // If the primary role was moved outside Baton, an automatic run is always blocked, because it might stop the actual
-    // primary. An operator may still force a run.
+    // Never start an automatic failover if the primary was changed outside Baton, because it might stop the real
+    // primary. An operator may still start a forced run.
     let heeds_drift = trigger == RunTrigger::Automatic || role_drift::is_blocked_by_drift(plan);
     decision.blockers.extend(evidence.drift_refusal.clone().filter(|_| heeds_drift));
     if !evidence.observations.is_empty() {
         decision.blockers.extend(dry_run::precheck_refusal(plan, evidence.observations));
     }
-    // Only an automatic failover is refused if a host of the target member is unreachable. Otherwise it would stop the
-    // primary and then fail to replace it. An operator sees the unreachable host in the plan and can decide.
+    // An unreachable host of the target member blocks automatic failover, which would stop the primary and then fail to
+    // replace it. It does not block an operator, who sees the unreachable host in the plan and can decide.
     let unreachable = || unreachable_target(plan, evidence).filter(|_| trigger == RunTrigger::Automatic);
     let target = target_problem(plan, evidence).or_else(unreachable);
     decision.unready_target = target.as_ref().map(|target| target.refusal(plan, trigger));
@@ -188,9 +189,9 @@ fn target_problem<'a>(
     let is_harmless = match problem {
         StandbyProblem::NotSampled => true,
         StandbyProblem::Disconnected => plan.kind == RunbookKind::Forced,
-        // A lagging standby is acceptable if the run itself verifies that no data is lost. For that, the WAL that the
-        // standby has not replayed must be available: either the standby has already received it, or it can be read
-        // from the stopped primary.
+        // A lagging standby is acceptable if the run itself verifies that no data is lost. This requires that the
+        // standby can still get all WAL. Either it has already received the WAL, or the WAL can be read from the
+        // stopped primary.
         StandbyProblem::Stale | StandbyProblem::Lagging => {
             let is_hung = primary_role == Some(ReplicationRole::Unknown) && evidence.can_stop_old_primary;
             let is_available = is_hung
@@ -251,8 +252,8 @@ fn unsaved_overwrites(plan: &ExecutionPlan, evidence: &RunAdmissionEvidence<'_>)
         OverwrittenDataOwner::Member(member) if evidence.with_unreplicated_writes.contains(member) => {
             Some(format!("which may hold the only copy of writes missing on {}", plan.old))
         }
-        // The `catch-up` runbook runs a step that an earlier run skipped. Overwriting the member's data is a risk now,
-        // because the data may have changed since then. The member may even have become the primary.
+        // The `catch-up` runbook runs steps that an earlier run skipped on unreachable hosts. It is no longer safe to
+        // overwrite the member's data: the data may have changed since, and the member may even be the primary now.
         OverwrittenDataOwner::Member(_) if plan.runbook.as_str() == CATCH_UP => {
             Some("whose data may have changed since the step was skipped".to_owned())
         }

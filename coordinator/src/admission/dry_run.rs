@@ -80,8 +80,8 @@ async fn observe_steps<'a>(
         .await
 }
 
-/// Returns the reason why the dry run skips this task, if any. The dry run executes only read-only actions. A precheck
-/// that can prevent the run from starting is never skipped, because the agent prevents it from changing anything.
+/// Returns the reason why the dry run skips this task, if any. A task is skipped if it might not be read-only.
+/// Prechecks that can block the run are never skipped, because the agent does not let them change anything.
 fn reason_to_skip(step: &PlanStep, task: &PlannedTask) -> Option<String> {
     if step.refusal.is_some() { None } else { sql::dry_run_skip_reason(&task.action, &task.params) }
 }
@@ -130,8 +130,8 @@ pub fn precheck_refusal(plan: &ExecutionPlan, observations: &[TaskDryRunResult])
     })
 }
 
-/// Returns the precheck's first error if all of its failures were caused by a host's policy or by a missing secret. The
-/// advice in that error is then more useful than the advice in the runbook.
+/// Returns the precheck's first error if every failure came from an agent refusing the action, because of host policy
+/// or a missing secret. That error's advice is then more useful than the advice in the runbook.
 fn policy_fault<'a>(step: &PlanStep, observations: &'a [TaskDryRunResult]) -> Option<&'a Fault> {
     let is_failure =
         |observed: &&TaskDryRunResult| !matches!(observed.observation, Some(DryRunObservation::InPlace { .. }));

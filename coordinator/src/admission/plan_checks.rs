@@ -40,7 +40,7 @@ pub fn check_data_loss_acceptance(
     })?;
     let worse = match serde_json::from_slice::<DataLossEstimate>(shown) {
         Ok(shown) => estimate.worse_than(&shown),
-        Err(_) => vec!["the data-loss estimate that was shown cannot be read".to_owned()],
+        Err(_) => vec!["the data-loss estimate that you were shown cannot be parsed".to_owned()],
     };
     if !worse.is_empty() {
         let message = format!(
@@ -98,8 +98,8 @@ pub fn warnings(plan: &ExecutionPlan, observations: &[TaskDryRunResult]) -> Vec<
 /// Builds the error for a plan that has changed since it was shown to the operator. `shown` is `None` if the earlier
 /// plan cannot be decoded.
 pub fn out_of_date(shown: Option<&ExecutionPlan>, now: &ExecutionPlan) -> Fault {
-    let difference =
-        shown.map_or_else(|| "the plan that was shown cannot be read".to_owned(), |shown| difference(shown, now));
+    let difference = shown
+        .map_or_else(|| "the plan that you were shown cannot be parsed".to_owned(), |shown| difference(shown, now));
     let remedy = format!("Run \"baton plan {} {}\" again and start the new plan.", now.group, now.runbook);
     Fault::new("BTN-0102", format!("the plan is out of date: {difference}."), remedy)
 }
@@ -128,8 +128,8 @@ pub fn scheduled_plan_difference(shown: &ExecutionPlan, now: &ExecutionPlan) -> 
     changed.map(|(path, _)| format!("the value of {} has changed", path.join(".")))
 }
 
-/// Returns the values from the group that steps read only at run time. These values are stored in the plan's expression
-/// scope and not in its steps, so comparing the steps of two plans would miss changes to them.
+/// Returns the group's values that steps read at run time and not at planning time. They are stored in the plan's
+/// variables, not in its steps. Comparing only the steps of two plans would therefore miss a change to them.
 fn deferred_values(plan: &ExecutionPlan) -> BTreeMap<Vec<String>, Value> {
     let mut read = BTreeMap::new();
     let mut note = |host: Option<&HostName>, expression: &Expression| {
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn scheduled_plan_differs_if_variable_read_during_the_run_changes() {
+    fn scheduled_plan_counts_as_changed_if_variable_it_uses_changes() {
         let (_, mut shown) =
             planned(UNFENCED, "steps:\n  - { on: new.database, service.start: { name: db } }\n  - role.transfer: {}\n");
         let StepOperation::Act { tasks } = &mut shown.stages[0].steps[0].work else {

@@ -18,7 +18,7 @@ use baton_model::{
         UnreachableHostPolicy,
     },
     readiness::{RunbookReadiness, has_own_alert},
-    runbook::{ADOPT, Runbook, RunbookInput, RunbookStepGroup},
+    runbook::{ADOPT, Runbook, RunbookInput, SingleOrParallelSteps},
     time::Moment,
     view::ConfigDriftView,
 };
@@ -43,8 +43,8 @@ pub type HostCheckResults = BTreeMap<HostCheckKey, Result<DryRunObservation, Fau
 #[derive(Debug, Clone, PartialEq)]
 pub struct HostTaskDryRun {
     step: String,
-    /// Whether the task is a precheck. A precheck must pass for the runbook to be ready. Any other task only has to be
-    /// able to run.
+    /// Whether the task is a precheck. A precheck must succeed for the runbook to be ready. For any other task, the
+    /// host only has to be able to attempt it.
     is_precheck: bool,
     pub task: PlannedTask,
     unreachable: UnreachableHostPolicy,
@@ -52,8 +52,8 @@ pub struct HostTaskDryRun {
     remedy: Option<String>,
 }
 
-/// The errors and host checks for one runbook's readiness check. They are collected from one plan for each member that
-/// could become primary now.
+/// The work for one runbook's readiness check: the planning errors found so far, and the checks to run on the hosts.
+/// The runbook is planned once for each member that could become primary now, and the results are combined.
 #[derive(Debug, Default, PartialEq)]
 pub struct RunbookReadinessPlan {
     /// Planning errors, and reasons why a plan would not start.
@@ -104,7 +104,8 @@ pub fn plan(
             to: to.cloned(),
             inputs: runbook.tried_with.clone(),
             reason: String::new(),
-            // A maintenance window only determines when the run may start, not whether it is ready.
+            // Override the maintenance window, because it affects only when a run may start and not whether the runbook
+            // is ready.
             overrides: [("window".to_owned(), "nobody starts it".to_owned())].into(),
             accepted_data_loss: runbook.kind == RunbookKind::Forced,
             now,
@@ -134,21 +135,21 @@ fn targets<'a>(group: &state::Group, definition: &'a Group, runbook: &Runbook) -
     if has_target(runbook) && !others.is_empty() { others } else { vec![None] }
 }
 
-/// Returns the ids of the prechecks that are expected to pass only during an incident (`holds: later`). The ids have no
-/// `for` iteration suffix.
+/// Returns the ids of the prechecks that are expected to pass only during an incident (marked `holds: later`). For a
+/// precheck with a `for` loop, the id omits the iteration suffix.
 fn incident_only_prechecks(runbook: &Runbook) -> BTreeSet<String> {
     let blocks = runbook.prechecks.iter().zip(1..);
     let steps = blocks.flat_map(|(block, number)| match block {
-        RunbookStepGroup::One(step) => vec![(format!("p{number}"), step)],
-        RunbookStepGroup::Together(steps) => {
+        SingleOrParallelSteps::One(step) => vec![(format!("p{number}"), step)],
+        SingleOrParallelSteps::Together(steps) => {
             steps.iter().zip(1..).map(|(step, n)| (format!("p{number}.{n}"), step)).collect()
         }
     });
     steps.filter(|(_, step)| step.holds_later).map(|(id, _)| id).collect()
 }
 
-/// Returns whether planning failed only because the runbook's own rules reject this target. The runbook is then meant
-/// for another primary or another situation.
+/// Returns whether planning failed only because the runbook's own rules reject this target member. This does not make
+/// the runbook broken: it is meant for another target or another situation.
 fn is_not_applicable(fault: &Fault, to: Option<&MemberName>, group: &state::Group) -> bool {
     match fault.code.as_str() {
         error_code::REQUIREMENTS_NOT_MET => true,
@@ -196,7 +197,7 @@ impl RunbookReadinessPlan {
                 }
             }
         }
-        // Also check the steps after the prechecks, because a renamed service would halt the run halfway.
+        // Also check the later steps that start or stop services, because a renamed service would halt the run halfway.
         for step in steps(false).filter(|step| step.on_failure != StepFailurePolicy::Continue) {
             let StepOperation::Act { tasks } = &step.work else { continue };
             let managed =
@@ -211,8 +212,8 @@ impl RunbookReadinessPlan {
         let mut problems = self.faults.clone();
         problems.extend(self.checks.iter().filter_map(|check| check.problem(results.get(&check.key())?)));
         problems.extend(drift.iter().filter(|view| self.successors.contains(&view.host)).filter_map(drift_error));
-        // Some problems already raise a separate alert. List the others first, because they are not reported anywhere
-        // else.
+        // Sort problems that have their own alert last. The other problems are reported nowhere else, so they must come
+        // first.
         problems.sort_by_key(has_own_alert);
         let mut unique: Vec<Fault> = Vec::new();
         for fault in problems {
@@ -273,8 +274,8 @@ impl HostTaskDryRun {
     }
 }
 
-/// Whether the SQL text suggests that the query may write. Periodic readiness checks skip such a query. It is still
-/// allowed in a real run, which executes it only once and has the server roll back its changes.
+/// Returns whether the task's SQL text looks as if it may write. Periodic readiness checks skip such a query. A real
+/// run may still execute it, because it does so only once and then rolls the transaction back.
 fn may_write(task: &PlannedTask) -> bool {
     !task.deferred && sql::dry_run_skip_reason(&task.action, &task.params).is_some()
 }

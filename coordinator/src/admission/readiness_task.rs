@@ -51,7 +51,7 @@ const TICK_INTERVAL: Duration = Duration::from_secs(1);
 const DEBOUNCE_DELAY: TimeSpan = TimeSpan::from_secs(30);
 /// Minimum interval between checks of a group. A runbook that was not ready is rechecked after this time.
 const MIN_CHECK_INTERVAL: TimeSpan = TimeSpan::from_secs(60);
-/// The delay before a group is checked again after a run ends, if one of its runbooks was not ready.
+/// If one of a group's runbooks is not ready, the group is checked again this long after a run ends.
 const RECHECK_DELAY: TimeSpan = TimeSpan::from_secs(3);
 /// Limit on groups that are checked concurrently.
 const MAX_CONCURRENT_GROUPS: usize = 4;
@@ -83,7 +83,7 @@ struct ReadinessCheckerState {
     connected: BTreeMap<HostName, SessionId>,
 }
 
-/// A value that changes whenever a group does: `(group revision, last run number, whether a run is open)`.
+/// A value that is compared to detect changes to a group: `(revision, last run number, whether a run is unfinished)`.
 type GroupChangeMarker = (u64, u64, bool);
 
 struct RunbookReadinessSchedule {
@@ -151,8 +151,8 @@ impl RunbookReadinessSchedule {
         self.recheck = self.verdicts.values().any(is_not_ready).then(|| now.plus(RECHECK_DELAY));
     }
 
-    /// Schedules a readiness check shortly after a change to the group, but not before the minimum interval has passed.
-    /// An overdue check is moved to that time too.
+    /// Schedules a readiness check shortly after a change to the group, but no sooner than the minimum interval allows.
+    /// A check that is already overdue is postponed to the same time.
     fn schedule_soon(&mut self, now: Moment) {
         let soon = now.plus(DEBOUNCE_DELAY).max(self.last_checked.plus(MIN_CHECK_INTERVAL));
         if self.next <= now || soon < self.next {

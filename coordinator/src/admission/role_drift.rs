@@ -1,8 +1,9 @@
 //! Handles a change of primary that was made outside Baton (role drift). Decides which runs to refuse until Baton's
 //! record is corrected, and plans the `baton adopt` run that corrects it.
 //!
-//! A plan based on the outdated record would stop the wrong member. The replicated state machine does not check for
-//! this, for two reasons: the hosts' status reports exist only in the leader's memory, and an operator may know better.
+//! A plan based on the outdated record would stop the wrong member. The check is made here and not in the replicated
+//! state machine for two reasons. The hosts' status reports exist only in the leader's memory, and an operator may need
+//! to overrule them.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -36,14 +37,15 @@ pub fn drift_refusal(state: &ReplicatedState, drift: &PrimaryRoleDrift, plan: &E
 /// Returns whether the plan only completes a failover that has already happened. Such a plan records the actual primary
 /// and moves the applications to it.
 ///
-/// This is accepted only if the recorded primary is unreachable, or if an aborted run moved the primary role. In any
-/// other case an operator must decide.
+/// A plan qualifies only if the recorded primary is unreachable, or if an aborted run promoted the actual primary. In
+/// any other case an operator must decide.
 fn completes_role_move(state: &ReplicatedState, drift: &PrimaryRoleDrift, plan: &ExecutionPlan) -> bool {
     let is_lost = drift.recorded_report == RecordedPrimaryStatus::Unreachable;
     plan.new.as_ref() == Some(&drift.member) && (is_lost || is_from_aborted_run(state, &plan.group, drift))
 }
 
-/// Returns whether the unexpected primary is the target of an aborted run, and so was not promoted outside Baton.
+/// Returns whether the member that unexpectedly reports being primary was the target of an aborted run. If so, that run
+/// promoted it, not someone outside Baton.
 pub fn is_from_aborted_run(state: &ReplicatedState, group: &GroupName, drift: &PrimaryRoleDrift) -> bool {
     state.unresolved_aborted_run(group).is_some_and(|run| run.plan.new.as_ref() == Some(&drift.member))
 }
@@ -145,8 +147,8 @@ fn uncertainty_error(group: &Group, drift: &PrimaryRoleDrift) -> Option<Fault> {
     }
     let reason = format!("{member} was primary when {host} last responded, but that host is now unreachable");
     let remedy = format!(
-        "Bring that host back and retry. If it is lost, add --to {member} to record that member as primary, \
-         then fail over from {member}."
+        "Bring that host back and retry. If the host is permanently lost, add --to {member} to record \
+         {member} as primary anyway. Then fail over to another member."
     );
     (!drift.is_reachable).then(|| adoption_error(group, &reason, &remedy))
 }
@@ -155,9 +157,10 @@ fn adoption_error(group: &Group, reason: &str, remedy: &str) -> Fault {
     Fault::new("BTN-0179", format!("cannot adopt a new primary in {}: {reason}.", group.name), remedy)
 }
 
-/// Suggests a runbook to run instead of `baton adopt`, for groups whose applications must move with the primary role.
-/// `baton adopt` only corrects Baton's record and moves no applications. It is too late to move them afterwards,
-/// because a run cannot target a member that is already primary.
+/// Suggests a runbook to run instead of `baton adopt`, in case applications must move with the primary role.
+///
+/// `baton adopt` only corrects Baton's record and moves no applications. They cannot be moved afterwards either,
+/// because a run cannot target the member that is recorded as primary.
 pub fn suggest_alternative(stored: &state::Group, group: &GroupName, drift: &PrimaryRoleDrift) -> Option<String> {
     let names: Vec<&str> = stored.definition.runbooks.keys().map(|name| name.as_str()).collect();
     let candidates = match drift.recorded_report {

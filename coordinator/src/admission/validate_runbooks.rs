@@ -70,7 +70,7 @@ fn file(source: &DefinitionSource) -> ConfigSourceFile<'_> {
 
 /// Actions that require feature level 4. The feature level is the cluster-wide compatibility version.
 const LEVEL_4_ACTIONS: [&str; 4] = ["exec.check", "file.digest", "host.room", "wait.pause"];
-/// Parameters of older actions that require feature level 4.
+/// Parameters that were added to existing actions in feature level 4, by action.
 const LEVEL_4_PARAMETERS: [(&str, &[&str]); 5] = [
     ("file.line", &["encoding"]),
     ("file.replace", &["encoding"]),

@@ -1,9 +1,9 @@
-//! Builds the role confirmation that is sent to an agent with each response. It lists the groups for which the host's
-//! information about the primary is still current.
+//! Builds the role confirmation that is sent to an agent with each response. It names the groups in which the primary
+//! is still the one that the host knows of.
 //!
-//! Only the leader renews leases, but every coordinator sends this confirmation. A host that cannot reach the leader
-//! therefore still gets it. The confirmation uses only state that a quorum has confirmed, because a partitioned
-//! coordinator may know only the old primary.
+//! Every coordinator sends this confirmation, so a host gets it even if it cannot reach the leader, which alone renews
+//! leases. It is built only from state that a quorum has confirmed, because a partitioned coordinator may not know of a
+//! new primary.
 
 use std::time::Duration;
 
@@ -23,8 +23,8 @@ pub fn for_host(log: &RaftLog<StateReplica>, sessions: &AgentSessionRegistry, ho
     let groups = log.with(|replica| {
         let current = lease_reports.iter().filter(|lease_report| {
             let group = replica.state.groups.get(&lease_report.group).filter(|group| group.unsettled.is_none());
-            // The lease report must also be newer than the last disaster recovery. Before the recovery, a different
-            // member may have been primary with the same epoch number.
+            // The host's role assignment must also be newer than the last disaster recovery. Before the recovery, a
+            // different member may have been primary with the same epoch number.
             let is_current =
                 |group: &Group| group.epoch == lease_report.epoch && lease_report.index >= replica.state.begun;
             group.is_some_and(|group| is_current(group) && group.definition.hosts.contains(host))

@@ -104,7 +104,7 @@ struct AgentSession {
     sender: mpsc::Sender<Box<ToAgent>>,
     end: CancellationToken,
     tasks: HashMap<TaskId, TaskProgress>,
-    /// The agent's last lease reports, and when they arrived by this process's monotonic clock.
+    /// The agent's last lease reports. The next field holds their arrival time, on this process's monotonic clock.
     lease_reports: Vec<LeaseReport>,
     lease_reports_received: Option<Instant>,
     info: AgentInfo,

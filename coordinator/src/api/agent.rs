@@ -34,15 +34,15 @@ use crate::{
 const HEARTBEATS_MISSED_MAX: u32 = 5;
 /// Maximum number of coordinator names accepted in an agent's heartbeat. This is more than any cluster has.
 const CONNECTED_COORDINATORS_MAX: usize = 64;
-/// If the heartbeat timer fires late by more than this, the coordinator process itself was stalled. It then waits this
-/// long again, to read pending messages before it disconnects the agent.
+/// If the heartbeat timer fires more than this much late, the coordinator process itself was stalled. The coordinator
+/// then waits for this duration, so that it can read pending messages before it disconnects the agent.
 const STALL_THRESHOLD: Duration = Duration::from_millis(100);
 /// How long an agent may take for its first message.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub struct AgentApi {
     name: String,
-    /// The installation's name.
+    /// The name of this Baton cluster.
     cluster: String,
     heartbeat_ms: u64,
     context: Arc<AgentApiContext>,
@@ -316,8 +316,8 @@ fn require_own_task(host: &HostName, task: TaskId) -> Result<TaskId, Status> {
 /// nothing about the task's outcome.
 fn command_for_declined_order(task: TaskId, fault: Fault, now: Moment) -> Option<LogCommand> {
     match fault.code.as_str() {
-        // Record nothing. The agent declined because it follows a newer leader, or has already received a newer command
-        // for this task. The task will either run under that newer command or time out.
+        // Record nothing. The agent declined because it follows a newer leader, or already has a newer request for this
+        // task. The task will either run on that newer request or time out.
         error_code::STALE_LEADER | error_code::UNANNOUNCED_LEADER | error_code::STALE_ORDER => None,
         // The host has already finished this task, but the cluster was recovered from an older state in which the task
         // is still pending. Record the outcome as unknown. If the run is then aborted, its rollback undoes the task.
@@ -448,7 +448,8 @@ mod tests {
         std::thread::sleep(STALL_THRESHOLD * 2);
         let heartbeat = async { tokio::time::sleep(STALL_THRESHOLD / 4).await };
         tokio::select! {
-            // Polled first, so that the heartbeat also wins if both are ready on a busy machine.
+            // Poll the heartbeat branch first. On a busy machine both branches may be ready, and the heartbeat must
+            // win.
             biased;
             () = heartbeat => {}
             () = heartbeat_timeout(Some(at)) => panic!("timed out before the pending heartbeat was read"),

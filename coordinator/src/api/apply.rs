@@ -35,8 +35,8 @@ use crate::{
 
 /// Maximum number of group definitions proposed concurrently. Each waits for its own commit.
 const CONCURRENT_DEFINITIONS_MAX: usize = 16;
-/// The reason that is recorded for pausing automatic failover. The pause applies when a group file enables automatic
-/// failover after a disaster recovery, before the primary has been confirmed.
+/// The reason recorded when automatic failover is paused after a disaster recovery. This happens if a group file
+/// enables automatic failover before an operator has confirmed the primary.
 const UNCONFIRMED_PRIMARY_REASON: &str = "the primary has not been confirmed since disaster recovery";
 
 /// A group definition to apply, with the request id that makes it idempotent.
@@ -63,8 +63,8 @@ pub(super) fn try_definition(state: &mut ReplicatedState, proposal: &Proposal) -
     }
 }
 
-/// Returns the groups for which these updates newly enable automatic failover too early: after a disaster recovery, an
-/// operator has not yet confirmed which member is primary.
+/// Returns the groups for which these updates would turn on automatic failover while the primary is unconfirmed. A
+/// primary is unconfirmed from a disaster recovery until an operator confirms it.
 fn newly_automatic_unconfirmed_groups(state: &ReplicatedState, updates: &[GroupDefinitionUpdate]) -> Vec<GroupName> {
     let newly_enabled = |updates: &GroupDefinitionUpdate| {
         let LogCommand::DefineGroup { group, definition, .. } = &updates.command else { return None };
@@ -252,8 +252,8 @@ mod tests {
         assert_eq!(define(&mut state, "ci-124", &edited), Err("BTN-0101".to_owned()));
     }
 
-    /// The applied group file enables automatic failover, and is newer than the backup from which the cluster was
-    /// recovered.
+    /// The cluster was recovered from a backup in which automatic failover was not enabled. The operator then applies a
+    /// newer group file that enables it.
     #[test]
     fn enabling_automatic_failover_pauses_it_while_primary_is_unconfirmed() {
         let (group, observes) = stored(&UNFENCED.replace("mode: on", "mode: observe"), FAILOVER);

@@ -2,9 +2,11 @@
 //! rotation, also tracks which CAs each requester trusts.
 //!
 //! A coordinator only stores and forwards these messages. Each is signed by its author, so the recipient would detect
-//! tampering. The messages are kept in memory only, because a requester retries until it gets a response. The exception
-//! is the message that announces a CA rotation. It is also saved in the data directory, because `baton ca replace`
-//! announces its completion only once.
+//! tampering.
+//!
+//! Requests and responses are kept in memory only, because a requester retries until it gets a response. The
+//! announcement of a CA rotation is also saved in the data directory, because `baton ca replace` sends the final
+//! announcement only once.
 
 use std::{
     collections::BTreeMap,
@@ -42,7 +44,8 @@ const REQUESTER_TTL: Duration = Duration::from_secs(3 * 3_600);
 const REQUESTERS_MAX: usize = 8_192;
 /// Maximum number of pending certificate requests that the CA receives in one response.
 const FETCHED_MAX: usize = 256;
-/// Maximum size of a certificate, request or signature, so that a full fetch fits into one message.
+/// Maximum size of one certificate, certificate request or signature. With this limit, a full batch of requests for the
+/// CA fits into one message.
 const PART_BYTES_MAX: usize = 4 * 1024;
 /// Maximum number of trusted CA fingerprints stored per certificate requester.
 const AUTHORITIES_MAX: usize = 8;
@@ -124,7 +127,7 @@ impl CertificateRequestQueue {
 pub struct CertificatesApi {
     log: RaftLog<StateReplica>,
     queue: Mutex<CertificateRequestQueue>,
-    /// `None` without a data directory.
+    /// The file that stores the CA rotation announcement. `None` if the coordinator has no data directory.
     ca_rotation_file: Option<PathBuf>,
 }
 
@@ -152,7 +155,7 @@ impl CertificatesApi {
         if let Some(file) = &self.ca_rotation_file {
             blocking::run_now(|| atomic_file::write(file, &succession, &AtomicWriteOptions::default())).map_err(
                 |error| {
-                    let message = format!("the coordinator cannot store the CA rotation: {error}.");
+                    let message = format!("the coordinator cannot store the CA rotation record: {error}.");
                     error_status("BTN-0344", message, "Make its data directory writable, and repeat the command.")
                 },
             )?;
@@ -199,7 +202,7 @@ impl Certificates for CertificatesApi {
             return Err(error_status(
                 "BTN-0305",
                 message,
-                "Use a certificate with that role: \"baton ca operator NAME --role admin\".",
+                "Use a certificate with the admin role: \"baton ca operator NAME --role admin\".",
             ));
         }
         // Use the access rules in this coordinator's local state, because each coordinator keeps its own requests and

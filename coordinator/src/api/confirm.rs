@@ -2,7 +2,7 @@
 
 use baton_engine::{
     command::LogCommand,
-    state::{Run, run::StepVerdict},
+    state::{Run, run::StepStatus},
 };
 use baton_model::{
     ids::{RunId, StepId},
@@ -27,9 +27,10 @@ impl OperatorApi {
 /// Finds the step that `baton confirm` or `baton approve` refers to. If the operator names no step, picks the only step
 /// that is waiting for that command.
 ///
-/// An approval step needs a second person, so `baton confirm` never answers one. `baton approve` may also answer a
-/// confirmation step, but not if the operator could have meant an approval step of the run. If the operator names a
-/// step, the engine checks later that the step is waiting.
+/// `baton confirm` never applies to an approval step, because that needs a second person. `baton approve` may also
+/// apply to a confirmation step, unless the operator could have meant one of the run's approval steps.
+///
+/// If the operator names a step, the engine checks later that the step is waiting.
 fn resolve_step(run: &Run, named: &str, approves: bool) -> Result<StepId, Fault> {
     if !named.is_empty() {
         let step = StepId(named.to_owned());
@@ -39,7 +40,7 @@ fn resolve_step(run: &Run, named: &str, approves: bool) -> Result<StepId, Fault>
         };
     }
     let is_active = !run.phase.is_finished() && !run.phase.is_abort();
-    let waits = |step: &&PlanStep| run.steps.get(&step.id).is_some_and(|state| state.verdict == StepVerdict::Waiting);
+    let waits = |step: &&PlanStep| run.steps.get(&step.id).is_some_and(|state| state.verdict == StepStatus::Waiting);
     let waiting = run.plan.steps().filter(|_| is_active).filter(waits);
     let waiting: Vec<(&StepId, bool)> = waiting.filter_map(|step| Some((&step.id, needs_approval(step)?))).collect();
     let candidates: Vec<&StepId> =
@@ -68,7 +69,7 @@ fn resolve_step(run: &Run, named: &str, approves: bool) -> Result<StepId, Fault>
 fn is_approval_ahead(run: &Run) -> bool {
     let is_open = |step: &PlanStep| {
         let verdict = run.steps.get(&step.id).map(|state| &state.verdict);
-        matches!(verdict, None | Some(StepVerdict::Open | StepVerdict::Waiting | StepVerdict::AwaitsWindow))
+        matches!(verdict, None | Some(StepStatus::Open | StepStatus::Waiting | StepStatus::AwaitsWindow))
     };
     run.plan.steps().any(|step| needs_approval(step) == Some(true) && is_open(step))
 }

@@ -54,8 +54,8 @@ impl OperatorApi {
         }
     }
 
-    /// Returns a warning if the hosts report a different primary than the recorded one. Only forced runs and `adopt`
-    /// runs get the warning, because the mismatch does not block them.
+    /// Returns a warning if the hosts report a different primary than the recorded one. The warning is for the runs
+    /// that this mismatch does not block, such as forced runs and `baton adopt`.
     pub(super) fn role_drift_warning(&self, plan: &ExecutionPlan) -> Option<String> {
         if plan.kind == RunbookKind::Planned && plan.runbook.as_str() != ADOPT {
             return None;

@@ -41,7 +41,7 @@ pub(super) fn run_not_found(state: &ReplicatedState, id: &RunId) -> Status {
             "run {id} is unknown and may have been lost in the disaster recovery at {}. It may not have finished.",
             recovery.utc()
         );
-        return error_status("BTN-0111", message, "Check on the hosts what the run has done.");
+        return error_status("BTN-0111", message, "Check on the hosts which steps of the run took effect.");
     }
     let last = state.groups.get(&id.group).map_or(0, |group| group.last_run);
     let message = match (1..=last).contains(&id.number) {
@@ -53,8 +53,8 @@ pub(super) fn run_not_found(state: &ReplicatedState, id: &RunId) -> Status {
 
 /// If the run may have been lost in a disaster recovery, returns the time of that recovery.
 ///
-/// A recovery advances the run counter to a multiple of 1000. So if there is a multiple of 1000 between this run's
-/// number and that of the next known run, the run may have been lost.
+/// A recovery skips run numbers up to a multiple of 1000. So the run may have been lost if a multiple of 1000 lies
+/// between its number and the next known run number.
 fn lost_in_recovery(state: &ReplicatedState, id: &RunId) -> Option<Moment> {
     let (recovery, group) = (state.last_recovery?, state.groups.get(&id.group)?);
     let retained = state.runs.keys().filter(|run| run.group == id.group).map(|run| run.number);

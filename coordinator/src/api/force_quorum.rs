@@ -18,21 +18,21 @@ use baton_wire::fault::{not_leader, to_status};
 use tonic::Status;
 
 use super::{errors::error_status, operator::OperatorApi};
-use crate::{cluster::recovery::AgentConnectionSurvey, peers::reachability::ReachabilitySnapshot, views};
+use crate::{cluster::recovery::AgentConnectionReports, peers::reachability::ReachabilitySnapshot, views};
 
 /// This coordinator's evidence on whether a quorum still exists.
 #[derive(Debug, Clone)]
-struct QuorumEvidence {
+struct ForceQuorumCheckInput {
     /// This coordinator's name.
     own_name: String,
     is_voter: bool,
     /// Set if a reachable peer excludes this coordinator from Raft traffic (quarantine). Holds the reason.
     quarantined: Option<PeerQuarantineReason>,
     last_position: (u64, u64),
-    /// The other coordinators by name. Each entry says whether the coordinator is a voter and, if it is reachable,
-    /// gives its last log term and index.
+    /// The other coordinators, by name. Each value is `(is a voter, last log term and index)`. The log position is
+    /// `None` if the coordinator is unreachable.
     others: BTreeMap<String, (bool, Option<(u64, u64)>)>,
-    witnesses: AgentConnectionSurvey,
+    witnesses: AgentConnectionReports,
 }
 
 impl OperatorApi {
@@ -65,20 +65,20 @@ impl OperatorApi {
         Ok(MembershipChangeView { plan, done, waits: None, cluster })
     }
 
-    async fn gather_quorum_evidence(&self, status: &RaftStatus) -> QuorumEvidence {
+    async fn gather_quorum_evidence(&self, status: &RaftStatus) -> ForceQuorumCheckInput {
         let positions = self.log.peer_log_positions().await;
         let others = status.members.iter().filter(|(id, _)| **id != status.node_id);
         let others = others.map(|(id, member)| (member.node.name.clone(), (member.voter, positions.get(id).copied())));
         let own = status.members.get(&status.node_id);
         // The quarantine status is up to date, because the peers have just been queried.
         let quarantined = self.log.quarantined().borrow().get(&status.node_id).copied();
-        QuorumEvidence {
+        ForceQuorumCheckInput {
             own_name: own.map_or_else(String::new, |member| member.node.name.clone()),
             is_voter: own.is_some_and(|member| member.voter),
             quarantined,
             last_position: self.log.last_log_position(),
             others: others.collect(),
-            witnesses: AgentConnectionSurvey::gather(
+            witnesses: AgentConnectionReports::gather(
                 &self.log,
                 &self.sessions,
                 &self.greetings,
@@ -88,7 +88,7 @@ impl OperatorApi {
     }
 
     /// Describes the consequences of forcing the quorum, for the operator to confirm.
-    fn describe_force_quorum(&self, evidence: &QuorumEvidence) -> Vec<String> {
+    fn describe_force_quorum(&self, evidence: &ForceQuorumCheckInput) -> Vec<String> {
         let (latest, groups, runs) = self.log.with(|replica| {
             let state = &replica.state;
             let open = state.groups.values().filter(|group| group.open_run.is_some()).count();
@@ -129,7 +129,7 @@ fn find_survivor(status: &RaftStatus, name: &str) -> Result<(u64, String), Statu
 
 /// Describes how forcing the quorum excludes the other coordinators. Reachable coordinators are excluded too, because
 /// only one coordinator continues.
-fn describe_excluded(evidence: &QuorumEvidence) -> Vec<String> {
+fn describe_excluded(evidence: &ForceQuorumCheckInput) -> Vec<String> {
     let names = |matches: fn(&Option<(u64, u64)>) -> bool| -> Vec<&str> {
         evidence.others.iter().filter(|(_, (_, end))| matches(end)).map(|(name, _)| name.as_str()).collect()
     };
@@ -149,10 +149,10 @@ fn describe_excluded(evidence: &QuorumEvidence) -> Vec<String> {
 }
 
 /// Fails if a quorum may still exist, or if another coordinator has a newer log. `gone` lists the coordinators that the
-/// operator declared lost. `unheard` is the number of unreachable agents that the operator accepts.
-fn check_force_quorum(evidence: &QuorumEvidence, gone: &[String], unheard: u32) -> Result<(), Fault> {
+/// operator declared lost. `unheard` is how many unreachable agents the operator is willing to ignore.
+fn check_force_quorum(evidence: &ForceQuorumCheckInput, gone: &[String], unheard: u32) -> Result<(), Fault> {
     let refused = |code: &str, message: String, remedy: &str| Err(Fault::new(code, message, remedy));
-    let QuorumEvidence { own_name: own, is_voter: votes, quarantined, last_position: end, others, witnesses } =
+    let ForceQuorumCheckInput { own_name: own, is_voter: votes, quarantined, last_position: end, others, witnesses } =
         evidence;
     if !votes {
         return refused(
@@ -173,7 +173,11 @@ fn check_force_quorum(evidence: &QuorumEvidence, gone: &[String], unheard: u32) 
     }
     if others.is_empty() {
         let message = format!("cannot force quorum: {own} is already the only coordinator.");
-        return refused("BTN-0295", message, "Run \"baton status\" to see the groups whose primary must be confirmed.");
+        return refused(
+            "BTN-0295",
+            message,
+            "Run \"baton status\" to see the groups for which you must confirm which member is primary.",
+        );
     }
     let voters = 1 + others.values().filter(|(votes, _)| *votes).count();
     let reachable = 1 + others.values().filter(|(votes, end)| *votes && end.is_some()).count();
@@ -214,18 +218,18 @@ mod tests {
     use super::*;
 
     /// Builds the evidence for a cluster of three voters in which only the local coordinator is reachable.
-    fn lone_voter() -> QuorumEvidence {
-        QuorumEvidence {
+    fn lone_voter() -> ForceQuorumCheckInput {
+        ForceQuorumCheckInput {
             own_name: "c3".to_owned(),
             is_voter: true,
             quarantined: None,
             last_position: (4, 108),
             others: [("c1".to_owned(), (true, None)), ("c2".to_owned(), (true, None))].into(),
-            witnesses: AgentConnectionSurvey::default(),
+            witnesses: AgentConnectionReports::default(),
         }
     }
 
-    fn check_result(evidence: &QuorumEvidence, gone: &[&str], unheard: u32) -> String {
+    fn check_result(evidence: &ForceQuorumCheckInput, gone: &[&str], unheard: u32) -> String {
         let gone: Vec<String> = gone.iter().map(|name| (*name).to_owned()).collect();
         check_force_quorum(evidence, &gone, unheard)
             .map_or_else(|fault| format!("{} {}", fault.code, fault.message), |()| String::new())
@@ -237,16 +241,16 @@ mod tests {
         assert!(check_result(&lone_voter(), &["c1"], 0).starts_with(
             "BTN-0295 cannot force quorum: the unreachable coordinators are c1, c2, but --gone lists c1."
         ));
-        let without_a_vote = QuorumEvidence { is_voter: false, ..lone_voter() };
+        let without_a_vote = ForceQuorumCheckInput { is_voter: false, ..lone_voter() };
         assert!(
             check_result(&without_a_vote, &["c1", "c2"], 0)
                 .starts_with("BTN-0295 cannot force quorum on c3: it is not a voter")
         );
         // Simulate a retry after a lost response: the first attempt has already removed the other coordinators.
-        let alone = QuorumEvidence { others: BTreeMap::new(), ..lone_voter() };
+        let alone = ForceQuorumCheckInput { others: BTreeMap::new(), ..lone_voter() };
         assert!(check_result(&alone, &["c1", "c2"], 0).ends_with("is already the only coordinator."));
         // Coordinators c1 and c2 are healthy, and refuse the local coordinator because it was removed from the cluster.
-        let removed = QuorumEvidence { quarantined: Some(PeerQuarantineReason::Removed), ..lone_voter() };
+        let removed = ForceQuorumCheckInput { quarantined: Some(PeerQuarantineReason::Removed), ..lone_voter() };
         assert!(
             check_result(&removed, &["c1", "c2"], 0).ends_with("has excluded it: it was removed from the cluster.")
         );

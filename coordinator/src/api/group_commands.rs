@@ -26,8 +26,8 @@ use crate::{
     views::health,
 };
 
-/// The value that a request carries for `--anyway`. With it, an operator can declare a member lost although it is
-/// connected, or confirm one member as primary although another is serving.
+/// The value in a request that stands for the `--anyway` flag. The flag lets an operator declare a connected member
+/// lost, or confirm a member as primary while another is serving clients.
 pub(super) const ANYWAY_GUARD: &str = "anyway";
 
 impl OperatorApi {
@@ -77,11 +77,11 @@ impl OperatorApi {
                      reported as running on {member}.",
                     view.component, view.host
                 ),
-                "Confirming would stop the running component. Check the member's name. To confirm \
-                 regardless, pass --anyway.",
+                "If you confirm, Baton stops the running component. Check that you named the right member. \
+                 To confirm regardless, pass --anyway.",
             ));
         }
-        // If the member is already serving, confirming it starts nothing new.
+        // If the member already runs a primary-only service, confirming it as primary starts nothing new.
         if components.iter().any(|view| is_up(view) && view.member.as_ref() == Some(member)) {
             return Ok(());
         }
@@ -106,7 +106,7 @@ impl OperatorApi {
                 "cannot confirm the primary yet: {host} has not reported on {group} and may hold its lease for \
              another {remaining}."
             ),
-            "Retry when the lease has expired. If you are sure that no exclusive component runs on that \
+            "Retry when the lease has expired. If you are sure that no primary-only component runs on that \
              host, pass --anyway.",
         ))
     }
@@ -126,9 +126,10 @@ impl OperatorApi {
         })
     }
 
-    /// Builds the response to an operator's command for a group. If the command enables automatic failover, the
-    /// response adds two things where they apply: the reason why the group still cannot fail over, and the aborted run
-    /// that no longer blocks failover.
+    /// Builds the response to an operator's command for a group.
+    ///
+    /// If the command enables automatic failover but the group still cannot fail over, the response says why. If an
+    /// aborted run no longer blocks failover as a result of the command, the response names that run.
     pub(super) fn group_command_response(&self, request: &ActRequest) -> Value {
         let enables = request.verb == "auto" && request.guard != AutomaticFailoverAction::Pause.as_str();
         let mut response = json!({ "done": true });
@@ -163,8 +164,8 @@ fn is_up(view: &ComponentView) -> bool {
         && matches!(view.health, Some(ComponentHealth::Healthy | ComponentHealth::Intruding))
 }
 
-/// Looks at the hosts of all members except `member`, and returns the host whose lease may last longest. Also returns
-/// the remaining time of that lease.
+/// Returns the host whose lease may last longest, and the time that remains on that lease. Hosts of `member` are not
+/// considered.
 fn longest_remaining_lease(
     stored: &state::Group,
     member: &MemberName,
@@ -192,7 +193,7 @@ pub(super) fn parse_auto_command(command: &str) -> Result<AutomaticFailoverActio
         error_status(
             "BTN-0149",
             format!("unknown automatic failover command {command:?}."),
-            "Use pause, resume or rearm.",
+            "Use \"pause\", \"resume\" or \"rearm\".",
         )
     })
 }
@@ -204,8 +205,8 @@ pub(super) fn similar_name_warning(new: &GroupName, state: &ReplicatedState) -> 
     Some(format!("a group with the similar name {known} already exists: check that {new} is not a misspelling of it"))
 }
 
-/// Returns a warning if a group is created after disaster recovery, because its hosts may already know the group from
-/// before the recovery.
+/// Returns a warning if a group is created after a disaster recovery. The group may have existed before and be missing
+/// from the recovered state, so an operator must confirm its primary.
 pub(super) fn predates_recovery_warning(name: &GroupName, state: &ReplicatedState) -> Option<String> {
     state.groups.get(name)?.unsettled?;
     Some(format!(
@@ -336,7 +337,7 @@ mod tests {
     /// An unreachable host may still hold its lease, because the lost coordinators may have renewed it just before they
     /// failed.
     #[test]
-    fn unreachable_host_counts_as_serving_until_lease_expires() {
+    fn unreachable_host_is_assumed_active_until_its_lease_expires() {
         let runbook = "runbook: failover\nsteps:\n  - role.transfer: {}\n";
         let leased = UNFENCED.replace("name: db } } }", "name: db } }, exclusive: true }") + "lease: 10s\n";
         let waits = |file: &str, member: &str, remaining: Option<TimeSpan>| {

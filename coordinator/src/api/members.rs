@@ -146,7 +146,8 @@ impl OperatorApi {
     }
 }
 
-/// Hosts that are connected to a majority of coordinators, but not to the given learner.
+/// Returns the hosts that are connected to a majority of coordinators but not to `learner`, a coordinator that is not a
+/// voter yet.
 fn hosts_unreachable_from(learner: &str, survey: &ReachabilitySnapshot) -> Vec<String> {
     let own = survey.learner_hosts.get(learner);
     let mut reached: BTreeMap<&HostName, usize> = BTreeMap::new();
@@ -234,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn learner_must_reach_every_host_that_majority_reaches() {
+    fn learner_is_checked_for_connectivity_to_hosts_that_majority_reaches() {
         let others: &[(&str, &[&str])] = &[("c1", &["db1", "db2"]), ("c2", &["db1"]), ("c3", &["db1", "db2", "db3"])];
         assert_eq!(hosts_unreachable_from("c4", &survey(others, &["db1", "db2"])), [""; 0]);
         assert_eq!(hosts_unreachable_from("c4", &survey(others, &["db3"])), ["db1", "db2"]);

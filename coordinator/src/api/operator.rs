@@ -102,7 +102,8 @@ impl OperatorApi {
         self.log.read_index().await.map_err(|error| status_of_read(error, self.log.status().members.len()))
     }
 
-    /// Runs `read` on a copy of the group outside the state lock, because it may parse files and make plans.
+    /// Copies the group's state and calls `read` on the copy. The state lock is not held during the call, because
+    /// `read` may parse files and build plans.
     pub(super) fn with_group<T>(
         &self,
         name: &GroupName,
@@ -261,8 +262,8 @@ impl Operator for OperatorApi {
     }
 
     async fn act(&self, request: Request<ActRequest>) -> GrpcResult<ActReply> {
-        // First check the role that is needed to control runs, because every command requires at least that. If the
-        // caller lacks it, repeat the check for this particular command, so that the error names the right role.
+        // Every command requires at least the role for controlling runs, so check that first. If the caller lacks it,
+        // check again with this command's own required role, so that the error names the role that is really needed.
         let actor = self.caller(&request, OperatorApiCall::ControlRun.required_role());
         let actor = actor.or_else(|_| self.caller(&request, self.call_of(request.get_ref()).required_role()))?;
         // Wait for up-to-date state, because the required permission depends on the step that the command refers to.
@@ -319,7 +320,8 @@ impl Operator for OperatorApi {
                 return Err(error_status(
                     "BTN-0149",
                     format!("unknown command {other:?}."),
-                    "Verbs: retry, skip, resume, abort, confirm, approve, override, lost, primary, auto, remove, revoke, notify, book, unbook, drill.",
+                    "Valid commands: retry, skip, resume, abort, confirm, approve, override, lost, primary, \
+                     auto, remove, revoke, notify, book, unbook, drill.",
                 ));
             }
         };
@@ -383,7 +385,7 @@ impl Operator for OperatorApi {
             }
             "quarter" => self.quarterly_report(&actor, &request.name).await?,
             other => {
-                let known = "run, group, status, audit, notices, quarter";
+                let known = "Valid kinds: run, group, status, audit, notices, quarter.";
                 return Err(error_status("BTN-0149", format!("unknown document kind {other:?}."), known));
             }
         };
@@ -407,7 +409,11 @@ impl Operator for OperatorApi {
             "hosts" => self.hosts(&self.visible_groups(&actor)).await?,
             "members" => json(&self.cluster_view().await),
             other => {
-                return Err(error_status("BTN-0149", format!("unknown list kind {other:?}."), "runs, hosts, members"));
+                return Err(error_status(
+                    "BTN-0149",
+                    format!("unknown list kind {other:?}."),
+                    "Valid kinds: runs, hosts, members.",
+                ));
             }
         };
         Ok(Response::new(Document { json }))
@@ -429,9 +435,9 @@ impl Operator for OperatorApi {
 
     async fn cluster(&self, request: Request<ClusterRequest>) -> GrpcResult<Document> {
         let actor = self.caller(&request, OperatorApiCall::Cluster.required_role())?;
-        // Only a leader enforces the access file (the per-operator permissions), because only a leader is sure to have
-        // the latest version. As a result, the file cannot lock out an admin who is repairing a cluster that has no
-        // leader.
+        // Only a leader enforces the per-operator permissions in the access file, because only a leader is sure to have
+        // the latest version. An admin who repairs a cluster without a leader therefore cannot be locked out by that
+        // file.
         if self.log.leadership().borrow().ready {
             self.authorize(&actor, OperatorApiCall::Cluster, AuthorizationTarget::default())?;
         }
@@ -459,7 +465,7 @@ impl Operator for OperatorApi {
                 Ok(Response::new(Document { json: json(&self.change_members(actor, request).await?) }))
             }
             other => {
-                let known = "transfer, status, add, replace, remove, force-quorum, recover";
+                let known = "Valid commands: transfer, status, add, replace, remove, force-quorum, recover.";
                 Err(error_status("BTN-0149", format!("unknown cluster command {other:?}."), known))
             }
         }

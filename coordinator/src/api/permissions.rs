@@ -77,8 +77,8 @@ impl OperatorApi {
         refused.map_or(Ok(()), |fault| Err(to_status(&fault)))
     }
 
-    /// Marks the commands in a run's view that the access file denies to this operator, so that `baton web` can disable
-    /// their buttons.
+    /// In a run's status, marks the commands that the access file denies to this operator. `baton web` disables the
+    /// buttons for those commands.
     pub(super) fn mark_refused_commands(&self, actor: &ChangeActor, view: &mut RunView) {
         if self.access().is_none() {
             return;
@@ -131,7 +131,7 @@ impl OperatorApi {
         if accepts_loss { self.authorize(actor, OperatorApiCall::AcceptLoss, target) } else { Ok(()) }
     }
 
-    /// Returns the kind of API call that a command counts as when permissions are checked.
+    /// Maps an operator command to the API call whose permissions it requires.
     pub(super) fn call_of(&self, request: &ActRequest) -> OperatorApiCall {
         match request.verb.as_str() {
             "confirm" => OperatorApiCall::Confirm,
@@ -216,8 +216,8 @@ impl OperatorApi {
         if call == OperatorApiCall::Approve { self.check_second_person(actor, &run) } else { Ok(()) }
     }
 
-    /// Refuses an approval by the person who started the run. One person may have several operator names, which the
-    /// access file links. The engine compares only names, so it cannot detect this.
+    /// Refuses an approval by the person who started the run, even under a different operator name. The access file
+    /// says which names belong to the same person. The engine compares only names, so it cannot detect this.
     fn check_second_person(&self, actor: &ChangeActor, run: &RunId) -> Result<(), Status> {
         let started = self.log.with(|replica| replica.state.runs.get(run).map(|run| run.started.who.clone()));
         let (Some(access), Some(ChangeActor::Operator(started))) = (self.access(), started) else { return Ok(()) };
@@ -227,7 +227,7 @@ impl OperatorApi {
         }
         let message = format!(
             "{run} needs approval by a second person: {started} started it, and the access file lists that \
-             operator as the same person as {actor}."
+             operator and {actor} as the same person."
         );
         let remedy = "Ask someone else with the role approver or admin to approve it.";
         Err(to_status(&Fault::new("BTN-0117", message, remedy)))

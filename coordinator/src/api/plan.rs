@@ -172,9 +172,10 @@ impl OperatorApi {
         }
     }
 
-    /// Estimates the data that a plan would lose, from the latest replication status of the hosts. Returns `None` if
-    /// the plan loses no data. Also returns `None` if there is no status to estimate from and the plan does not require
-    /// the operator to accept data loss.
+    /// Estimates how much data a plan would lose, from the hosts' latest replication status.
+    ///
+    /// Returns `None` if the plan cannot lose data. Also returns `None` if no status is available, unless the plan
+    /// requires the operator to accept data loss.
     fn estimate_data_loss(
         &self,
         plan: &ExecutionPlan,

@@ -78,7 +78,7 @@ impl OperatorApi {
         Err(error_status(
             "BTN-0299",
             message,
-            "Nothing was changed. Type the value of \"cluster\" in coordinator.toml.",
+            "Nothing was changed. Enter the cluster name, which is the value of \"cluster\" in coordinator.toml.",
         ))
     }
 

@@ -13,7 +13,7 @@ use baton_model::{
 use serde::Serialize;
 use serde_json::{Value, json};
 
-/// Total number of JSON bytes in one response for the text fields that have no size limit of their own.
+/// The combined size limit, in JSON bytes per response, for all text fields that have no limit of their own.
 const BUDGET_BYTES: usize = 16 << 20;
 
 /// A field of a document that can be truncated.

@@ -26,8 +26,8 @@ use crate::proposer::ProposalError;
 
 /// The feature level (cluster-wide compatibility version) from which each certificate revocation has an ID.
 const REVOCATION_IDS: FeatureLevel = GatedClusterFeature::RevocationIds.level();
-/// How long a disaster recovery counts as recent. A recovery can lose revocations, so during this time a request to
-/// revoke may be a repeat of a lost one.
+/// How long a disaster recovery counts as recent. A recovery can lose certificate revocations, so during this time an
+/// operator may be repeating a revocation that was lost.
 const RECENT_RECOVERY: TimeSpan = TimeSpan::from_secs(30 * 86_400);
 
 impl OperatorApi {
@@ -72,8 +72,8 @@ impl OperatorApi {
         request: &ActRequest,
     ) -> Result<Option<RevocationId>, Status> {
         if request.revocation_id.is_empty() {
-            // The request has no revocation ID. Generate one if this identity was revoked by ID before. Switching back
-            // to revoking by issue time could make a revoked certificate valid again.
+            // The request has no revocation ID. Generate one anyway if an earlier revocation of this identity used an
+            // ID. Going back to revoking by issue time could make a revoked certificate valid again.
             return Ok(self
                 .stored_revocation_id(subject)
                 .map(|_| RevocationId::generate(&RandomSource::from_system())));
@@ -86,9 +86,11 @@ impl OperatorApi {
         }
     }
 
-    /// Protects a replacement certificate from being revoked by mistake. Restoring a backup can lose a revocation, and
-    /// an operator may then repeat it. The request is refused if the identity's current certificate was issued after a
-    /// revocation that this cluster does not know.
+    /// Prevents a replacement certificate from being revoked by mistake.
+    ///
+    /// Restoring a backup can lose a revocation. If an operator repeats it, that would also revoke the certificate that
+    /// was issued as a replacement. So refuse the request if the identity's current certificate refers to a revocation
+    /// that this cluster does not know.
     fn check_replacement(&self, subject: &CertificateSubject, id: Option<RevocationId>) -> Result<(), Status> {
         let presented = self.reachability.tls().and_then(|tls| tls.presented_revocation(subject));
         let is_known = |id: String| {
@@ -102,12 +104,12 @@ impl OperatorApi {
             Some(lost) => Err(error_status(
                 "BTN-0343",
                 format!(
-                    "{subject} uses a certificate that was issued after revocation {lost}, which this cluster has no \
-                     record of. Nothing was revoked."
+                    "{subject} uses a certificate that was issued after revocation {lost}, but this cluster \
+                     has no record of that revocation. Nothing was revoked."
                 ),
                 &format!(
-                    "To repeat that revocation and keep this certificate, add --id {lost}. To revoke this certificate \
-                     too, add --anyway."
+                    "To record that revocation again and keep this certificate valid, add --id {lost}. To \
+                     revoke this certificate too, add --anyway."
                 ),
             )),
         }
@@ -201,8 +203,8 @@ mod tests {
             ("ana", "coordinator/c9", true),
             ("ana", "agent/db1", false),
             ("ana", "coordinator/c1", false),
-            // Both of these identities are known by now: the requests above revoked `agent/bd1`, and were made by
-            // `ana`.
+            // Both identities are known by now. The earlier requests revoked `agent/bd1`, and `ana` is the operator who
+            // made them.
             ("ben", "agent/bd1", false),
             ("ben", "operator/ana", false),
         ] {
@@ -213,7 +215,7 @@ mod tests {
             let response: Value = serde_json::from_slice(&response).expect("a document");
             assert_eq!(response["unknown"] == true, is_unknown, "{identity}");
         }
-        // Clear the hook, because it holds the Raft log, which must be dropped before the runtime.
+        // Clear the test hook. It holds a handle to the Raft log, and that handle must be dropped before the runtime.
         set_hook(|| {});
     }
 }

@@ -37,12 +37,14 @@ use crate::{
     views,
 };
 
-/// If a request's `guard` field has this value, the scheduled run starts only if it is predicted to complete.
+/// The value of a request's `guard` field that makes a scheduled run start only if it is predicted to complete.
 const MUST_COMPLETE_GUARD: &str = "end";
 
 impl OperatorApi {
-    /// Schedules a run. Repeating a request id has no further effect. If the request's `guard` is
-    /// [`MUST_COMPLETE_GUARD`], the run starts only if no step is predicted to fail after the primary role has moved.
+    /// Schedules a run. A retry with the same request id has no further effect.
+    ///
+    /// If the request's `guard` field is [`MUST_COMPLETE_GUARD`], the run gets an extra start condition: no step after
+    /// the change of primary may be predicted to fail.
     pub(super) async fn schedule_run(&self, actor: ChangeActor, request: ActRequest) -> Result<Bytes, Status> {
         let start = request.start.unwrap_or_default();
         let plan_request =
@@ -115,9 +117,11 @@ impl OperatorApi {
                 self.drills(&group)?;
                 Ok(LogCommand::PutOffDrill { group })
             }
-            other => {
-                Err(error_status("BTN-0149", format!("unknown drill command {other:?}."), "Use start or put-off."))
-            }
+            other => Err(error_status(
+                "BTN-0149",
+                format!("unknown drill command {other:?}."),
+                "Use \"start\" or \"put-off\".",
+            )),
         }
     }
 
@@ -134,8 +138,8 @@ impl OperatorApi {
         };
         let trigger = RunTrigger::Scheduled { must_complete: true };
         let decision = self.admission().check_start(&plan, trigger).await;
-        // If the only blocker is a step that is predicted to fail after the primary role has moved, do not return it
-        // yet. It is reported below, with the drill's own error code.
+        // A step after the change of primary may be predicted to fail. If that is the only blocker, do not return it
+        // here. It is reported below with an error code specific to drills.
         let (halts, blocker) = (decision.only_predicts_failure(), decision.first_blocker());
         if let Some(fault) = self.log.with(paused).or_else(|| blocker.clone().filter(|_| !halts)) {
             return Err(to_status(&fault));
@@ -323,7 +327,7 @@ mod tests {
     /// Regression test: when the leader's clock was an hour ahead, a drill was reported as starting but would have
     /// started an hour later.
     #[tokio::test]
-    async fn drill_starts_immediately_when_leader_clock_is_ahead() {
+    async fn drill_starts_immediately_even_if_leader_clock_is_ahead() {
         let directory = tempfile::tempdir().expect("a directory");
         let drills = "drills: { there: failover, back: failover, every: 90d, window: noon }\n";
         let mut api = api(directory.path(), &format!("{UNFENCED}{drills}")).await;
@@ -368,7 +372,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn scheduled_run_predicted_to_halt_is_blocked_only_if_marked_must_complete() {
+    async fn predicted_halt_blocks_scheduled_run_only_if_completion_is_required() {
         let directory = tempfile::tempdir().expect("a directory");
         let api = api(directory.path(), UNFENCED).await;
         api.proposer.raise_level().await.expect("the feature level is raised");

@@ -24,8 +24,8 @@ use crate::{agents::sessions::FilePart, authorization::OperatorApiCall, blocking
 
 /// Minimum interval between two status updates sent to a client that watches a run.
 const WATCH_INTERVAL_MIN: Duration = Duration::from_millis(100);
-/// The pause after sending a run's view, as a multiple of the time it took to build the view. Large runs are therefore
-/// updated less often.
+/// The pause after each status update of a run, as a multiple of the time it took to build that update. Large runs are
+/// therefore updated less often.
 const PAUSE_FACTOR: u32 = 9;
 
 /// Sends the items of a stream, or the error that ends it.
@@ -54,8 +54,8 @@ impl OperatorApi {
                 return;
             }
             let started = Instant::now();
-            // Compare the index of the last Raft log entry that changed this run's group. Entries for other groups do
-            // not change the run's view.
+            // Detect changes by the index of the last Raft log entry that affected this run's group. Entries for other
+            // groups cannot change the run's status.
             let now = (self.log.with(|replica| replica.last_change_index(&id.group)), session_version);
             if sent_version != Some(now) {
                 let update = blocking::run_queued(|| {

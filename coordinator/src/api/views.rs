@@ -119,8 +119,8 @@ impl OperatorApi {
         self.with_status(visibility, |status| document(&status)).await
     }
 
-    /// Builds the status that the caller may see and passes it to `make`. Both run as one job in the queue for
-    /// CPU-heavy work.
+    /// Builds the system status, limited to the groups that the caller may see, and passes it to the `make` callback.
+    /// Both steps run as one job in the queue for CPU-heavy work.
     pub(crate) async fn with_status<T>(
         &self,
         visibility: &VisibleGroups,
@@ -254,7 +254,8 @@ impl OperatorApi {
     /// The runs of one group, or of all groups.
     pub(super) fn runs(&self, group: Option<&GroupName>, visibility: &VisibleGroups) -> Result<Bytes, Status> {
         let now = self.proposer.now();
-        // Build only the summaries under the lock, which is cheaper than copying the runs.
+        // Build the run summaries while holding the state lock. That is cheaper than copying whole runs out of the
+        // state.
         let runs: Vec<_> = self.log.with(|replica| {
             let is_selected =
                 |run: &&Run| group.is_none_or(|group| run.id.group == *group) && visibility.contains(&run.id.group);
@@ -391,7 +392,7 @@ pub(super) mod tests {
             PlanRequest { group: "shop".to_owned(), runbook: "failover".to_owned(), ..PlanRequest::default() };
         let plan = runtime.block_on(blocking::run_queued(|| api.make_plan(&request))).expect("a plan");
         assert_eq!((plan.old.as_str(), applied.get()), ("a", 1));
-        // Clear the hook, because it must be dropped before the runtime.
+        // Clear the test hook, because the values that it captured must be dropped before the runtime.
         set_hook(|| {});
     }
 

@@ -1,9 +1,11 @@
-//! Keeps an admin whom the access file limits to some groups from using the hosts of other groups.
+//! Enforces host isolation between groups. The access file can limit an admin to some groups, and such an admin must
+//! not be able to use the hosts of other groups.
 //!
 //! This matters because a group file can run commands on its hosts, with access to their secrets and connections.
-//! `baton apply` rejects a change that would newly share a host between one of that admin's groups and another group,
-//! whichever of the two groups adds it. Groups that already share a host keep running. They raise an alert, and
-//! commands from the limited operators are refused.
+//!
+//! `baton apply` rejects a change that would make one of that admin's groups share a host with another group. It does
+//! not matter which of the two groups adds the host. Groups that already share a host keep running, but they raise an
+//! alert, and commands from the limited operators are refused.
 
 use std::collections::BTreeSet;
 
@@ -83,14 +85,14 @@ pub fn check_run(state: &ReplicatedState, operator: &str, group: &GroupName) -> 
     let access = state.access.as_deref().filter(|_| state.level.has(GatedClusterFeature::HostGrants))?;
     let permissions = access.permissions_of(operator)?;
     let host = forbidden_host(state, &permissions, &state.groups.get(group)?.definition.hosts)?;
-    // The host is shared with another group. If the access file does not list hosts for this operator, allow the
-    // command anyway, provided that every admin who can edit this group's runbooks may use the host.
+    // The operator is not entitled to this host. If the access file has no explicit host list for this operator,
+    // tolerate that, as long as every admin who can edit this group may use all of its hosts.
     let is_refused = permissions.hosts.is_some() || find_overlap(state, access, group).is_some();
     is_refused.then(|| host_refused(operator, &permissions, group, host))
 }
 
-/// Returns an alert if the group has a host that one of its group-limited admins may not use. [`check_run`] refuses
-/// that admin's commands.
+/// Returns an alert if an admin may edit this group but may not use one of its hosts. [`check_run`] refuses that
+/// admin's commands.
 pub fn warning(state: &ReplicatedState, access: Option<&AccessRules>, group: &GroupName) -> Option<String> {
     let (admin, host) =
         find_overlap(state, access.filter(|_| state.level.has(GatedClusterFeature::HostGrants))?, group)?;
@@ -120,9 +122,9 @@ pub fn check_apply(
         }
         let is_added = |host: &&HostName| stored.is_none_or(|stored| !stored.definition.hosts.contains(*host));
         let added: Vec<&HostName> = definition.hosts.iter().filter(is_added).collect();
-        // Adding a host also affects the other groups that already use it, because their health probes and status
-        // queries keep running there. So check those groups too. Skip the groups that are part of the same `baton
-        // apply` command, because they belong to the caller.
+        // Adding a host also affects the other groups that already use it, because their probes and status queries keep
+        // running there. So check those groups too. Skip groups that are in the same `baton apply` command, because the
+        // caller controls them anyway.
         let mut others = state.groups.iter().filter(|(name, _)| !applied.contains(name));
         others.find_map(|(name, other)| {
             let mut shared = added.iter().filter(|host| other.definition.hosts.contains(**host));
@@ -145,6 +147,6 @@ fn host_claimed(group: &GroupName, host: &HostName, other: Option<&GroupName>, a
             "cannot add host {host} to group {group}: the host also belongs to {other}. {admin} is an admin \
              of that group, but has no access to {group}."
         ),
-        format!("Remove the host from {other} first, or add it to \"hosts\" of {admin} in the access file."),
+        format!("Remove the host from {other} first, or add it to the \"hosts\" list for {admin} in the access file."),
     )
 }

@@ -38,7 +38,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(300);
 /// Chunk size for streaming a backup.
 const PART_BYTES: usize = 256 << 10;
 
-/// Creates a backup. Slow if there are many runs. `coordinators` comes from [`RaftLog::ids`].
+/// Creates a backup. Slow if there are many runs. `coordinators` holds the ids that identify this cluster and its
+/// predecessors, from [`RaftLog::ids`].
 pub fn create(
     cluster: &str,
     coordinators: Vec<String>,
@@ -46,8 +47,8 @@ pub fn create(
     trail: &AuditTrail,
     now: Moment,
 ) -> Vec<u8> {
-    // Create the backup even if the audit trail cannot be read. It still restores the cluster, and `baton cluster
-    // backup` reports what is missing.
+    // Create the backup even if the audit trail cannot be read. A backup without the trail can still restore the
+    // cluster, and `baton cluster backup` reports that the trail is missing.
     let lines = trail.read_through(state.audit.trail.as_ref().map_or(0, |head| head.lines)).unwrap_or_else(|fault| {
         tracing::error!("the backup does not contain the audit trail: {fault}");
         Vec::new()

@@ -28,8 +28,8 @@ const WARN_INTERVAL: Duration = Duration::from_secs(300);
 /// Initial interval between peer queries. The peers may still be starting.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(50);
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(1);
-/// How long the only configured coordinator waits before bootstrapping. If a cluster already exists, its leader
-/// contacts this coordinator within this time.
+/// How long a coordinator with no configured peers waits before it bootstraps a cluster. If a cluster already exists,
+/// its leader will contact this coordinator within this time.
 const SINGLE_MEMBER_WAIT: Duration = Duration::from_secs(3);
 
 /// The reason why a member prevents bootstrapping a cluster.
@@ -62,8 +62,8 @@ pub async fn create_cluster(
             )
         });
         let announcements = join_all(announcements).await.into_iter().collect();
-        // Check whether a cluster already exists. If this coordinator has lost its disk, that cluster's leader contacts
-        // it under its former node id. This coordinator then lists itself as quarantined.
+        // Detect an existing cluster that this coordinator belonged to before it lost its disk. That cluster's leader
+        // keeps sending RPCs to the old node id, which makes this coordinator mark itself as quarantined.
         let is_missed = log.quarantined().borrow().contains_key(&log.id());
         match founding_members(&members, (!is_missed).then_some(log.id()), &announcements) {
             // A coordinator without configured peers has nobody to query. It waits in case the leader of an existing
@@ -95,9 +95,11 @@ pub async fn create_cluster(
     tracing::info!("--bootstrap: the cluster exists already");
 }
 
-/// Returns the members of the new cluster, keyed by node id. On failure, returns the members that block bootstrapping,
-/// keyed by member number, each with the reason. `own_id` is `None` if this coordinator was a member of a cluster that
-/// still exists.
+/// Returns the members of the new cluster, keyed by node id. On failure, returns the reason why each member blocks
+/// bootstrapping, keyed by member number.
+///
+/// `own_id` is this coordinator's node id. It is `None` if this coordinator used to belong to a cluster that still
+/// exists.
 fn founding_members(
     members: &BTreeMap<u64, RaftNode>,
     own_id: Option<u64>,
@@ -157,9 +159,9 @@ pub async fn warn_until_joined(log: RaftLog<StateReplica>, stop: CancellationTok
             return;
         }
         tracing::warn!(
-            "BTN-0804 this coordinator belongs to no cluster yet, and cannot become leader. Start one of \
-             the coordinators with --bootstrap, once. If you already did, check that they can reach each \
-             other."
+            "BTN-0804 this coordinator belongs to no cluster yet, and cannot become leader. To create the \
+             cluster, start one of the coordinators once with --bootstrap. If you already did, check that \
+             the coordinators can reach each other."
         );
         wait = WARN_INTERVAL;
     }

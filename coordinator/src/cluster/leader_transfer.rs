@@ -98,8 +98,9 @@ impl LeaderTransferTask {
     }
 }
 
-/// Finds a coordinator that would be a better leader. It must reach every lease-holding host that this coordinator
-/// reaches. It must also reach at least one more such host, which a majority of coordinators can reach too.
+/// Finds a coordinator that would be a better leader because it reaches more of the hosts that hold a lease. It must
+/// reach all such hosts that this coordinator reaches, and at least one more. The additional host must be reachable by
+/// a majority of coordinators.
 fn better_connected_peer(
     local_name: &str,
     holders: &BTreeSet<HostName>,
@@ -135,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn leader_cut_off_from_primary_steps_down_only_if_majority_reaches_it() {
+    fn leader_steps_down_if_majority_reaches_primary_but_it_cannot() {
         let db = ["db1"];
         assert_eq!(successor(&db, &[("c1", &[]), ("c2", &["db1"]), ("c3", &["db1"])]).as_deref(), Some("c2"));
         assert_eq!(successor(&db, &[("c1", &["db1"]), ("c2", &["db1"]), ("c3", &["db1"])]), None);

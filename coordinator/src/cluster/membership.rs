@@ -46,7 +46,7 @@ pub struct ClusterMembership {
     pub members: BTreeMap<u64, RaftMemberState>,
     /// Coordinators that are waiting to be added, by name.
     pub waiting: BTreeMap<String, JoiningCoordinator>,
-    /// The names in the operator's request that belong to coordinators which were already removed.
+    /// The coordinators that the operator's request names but that were already removed.
     pub removed: BTreeSet<String>,
     /// The feature level that a coordinator must support to read the log.
     pub level: FeatureLevel,
@@ -87,7 +87,7 @@ impl MembershipChange {
 pub enum MembershipStep {
     /// Add the coordinator as a learner.
     AddLearner(u64, RaftNode),
-    /// The coordinator is not ready for the next step, for the given reason.
+    /// Wait, because the coordinator is not ready for the next step. Holds its node id and the reason.
     Wait(u64, String),
     /// The leader itself is being removed, so leadership must be transferred first.
     TransferLeadership(u64),
@@ -124,8 +124,8 @@ impl ClusterMembership {
                 }
                 let step = self.removal_step(&self.find(old).into_iter().collect(), std::slice::from_ref(new));
                 if let MembershipStep::SetVoters(after) = &step {
-                    // If the replacement is already a voter, the cluster loses a voter and gains none. Check that this
-                    // does not reduce fault tolerance.
+                    // If the replacement is already a voter, the cluster loses a voter and gains none. Refuse that if
+                    // it reduces fault tolerance.
                     self.check_fault_tolerance(after, 0).map_err(|fault| {
                         if fault.code != error_code::FAULT_TOLERANCE_REDUCED {
                             return fault;
@@ -212,8 +212,8 @@ impl ClusterMembership {
     /// The next step towards making this coordinator a caught-up member. `None` if it already is one.
     fn join_step(&self, name: &str) -> Result<Option<MembershipStep>, Fault> {
         if let Some((id, member)) = self.members.iter().find(|(_, member)| member.name == name) {
-            // The learner's node id is outdated. Either its disk changed while it was joining, or it was added on the
-            // basis of an old announcement.
+            // The learner was added under an outdated node id. Either its disk changed while it was joining, or the
+            // leader took the id from an old announcement.
             if member.disk_lost && !member.is_voter {
                 let has_new_id = self.waiting.get(name).is_some_and(|joining| joining.node_id != *id);
                 let wait = MembershipStep::Wait(*id, format!("{name} has not announced its new node id"));
@@ -232,8 +232,9 @@ impl ClusterMembership {
                 _ if !member.is_up => wait(format!("{name} is unreachable")),
                 None => wait(format!("{name} is receiving the log")),
                 Some(behind) if behind > MAX_PROMOTION_LAG => wait(format!("{name} is {behind} log entries behind")),
-                // Do not promote the learner until the agents have connected to it. Otherwise it would report their
-                // hosts as unreachable, and as a voter it would count towards the majority that decides this.
+                // Do not make the learner a voter until the agents have connected to it. Otherwise it would report
+                // their hosts as unreachable, and that report would count towards the majority that declares a host
+                // failed.
                 Some(_) if !member.unreachable_hosts.is_empty() => {
                     let named =
                         member.unreachable_hosts.iter().take(MAX_LISTED_HOSTS).cloned().collect::<Vec<_>>().join(", ");
@@ -257,11 +258,14 @@ impl ClusterMembership {
             return Err(Fault::new(
                 "BTN-0197",
                 format!("{name} has member id {number}, which {} already uses.", other.name),
-                format!("Set a different id in the coordinator.toml of {name}, also under [members], and restart it."),
+                format!(
+                    "Give {name} a different id in its coordinator.toml, both in \"id\" and under [members]. \
+                 Then restart it."
+                ),
             ));
         }
-        // The joining coordinator must support the cluster's feature level (compatibility version), and at least level
-        // 7. Below level 7, a coordinator with a new Raft log reuses the node id of its previous log.
+        // The joining coordinator must support the cluster's feature level, and at least level 7. Older versions reuse
+        // their previous node id when they start with a new Raft log.
         if joining.level < self.level.max(GatedClusterFeature::UniqueNodeIds.level()) {
             return Err(Fault::new(
                 "BTN-0201",
@@ -338,8 +342,8 @@ impl ClusterMembership {
         learners
     }
 
-    /// Chooses the new set of voters. Every eligible learner is promoted, unless that would give an even number of
-    /// voters, in which case one stays a learner. Four voters tolerate no more failures than three.
+    /// Chooses the new set of voters by promoting every eligible learner. If that would grow the cluster to an even
+    /// number of voters, one learner is not promoted. Four voters tolerate no more failures than three.
     fn choose_voters(&self, without: &BTreeSet<u64>, preferred: &[String]) -> MembershipStep {
         let before = self.voters();
         let mut voters: BTreeSet<u64> = before.difference(without).copied().collect();
@@ -376,7 +380,7 @@ impl ClusterMembership {
             format!(
                 "this change reduces the number of tolerated coordinator failures from {tolerance_before} to {tolerance_after}."
             ),
-            format!("To accept that, pass --down-to {}.", after.len()),
+            format!("To accept that, pass --down-to {} (the number of coordinators that remain).", after.len()),
         ))
     }
 

@@ -31,7 +31,7 @@ pub struct MembershipRepairTask {
 /// The membership state that the repair task remembers from its previous tick.
 #[derive(Default)]
 pub struct MembershipRepairState {
-    /// The time of each peer's last handled announcement, so that each is handled once.
+    /// For each peer, the time of the last address announcement that was processed, so that none is processed twice.
     handled_announcements: BTreeMap<String, Instant>,
     was_joint: bool,
 }
@@ -89,8 +89,8 @@ impl MembershipRepairTask {
         if *recorded == announced || announcement.message.empty {
             return;
         }
-        // Try the recorded address before the newly announced one. Keep it as long as the member still responds there,
-        // because operators may rely on it.
+        // Try the address in the Raft membership first, and the newly announced one second. Keep the old address as
+        // long as the member still responds there, because operators may rely on it.
         let candidates = [RaftNode { address: recorded.address.clone(), ..announced.clone() }, announced];
         for node in candidates {
             if !self.responds_at(&node.address, announcement).await {

@@ -61,8 +61,8 @@ pub async fn log_quarantined(log: RaftLog<StateReplica>, local: (u64, String), s
         let mut current = quarantined.borrow_and_update().clone();
         let status = log.status();
         let members = status.members;
-        // Trust the member list only while the Raft log is not growing. A coordinator that is catching up replays old
-        // member lists from before it joined.
+        // Conclude that this node was removed only while its Raft log is not growing. A node that is catching up
+        // replays old member lists, from before it joined.
         let is_log_idle = std::mem::replace(&mut last_index, status.last_index) == status.last_index;
         if !members.is_empty() && !members.contains_key(&local.0) && is_log_idle {
             current.insert(local.0, PeerQuarantineReason::Removed);

@@ -33,7 +33,7 @@ mod conflict;
 mod target;
 mod agent_reports;
 
-pub use agent_reports::AgentConnectionSurvey;
+pub use agent_reports::AgentConnectionReports;
 use conflict::LeaderIdentity;
 pub use target::RecoveredClusterCounters;
 
@@ -67,8 +67,8 @@ impl DisasterRecoveryStatus {
 impl LeaderTask for ClusterRecovery {
     const NAME: &'static str = "recovery";
     const INTERVAL: Duration = Duration::from_millis(500);
-    // Run immediately after an election. Otherwise the Raft log could grow past the index that a host reports, and the
-    // outdated state would go unnoticed.
+    // Run immediately after an election. A lost part of the Raft log is detected when a host reports a higher log index
+    // than the leader has. If the check were delayed, the log could grow past that index and hide the loss.
     const WAKES_ON_ELECTION: bool = true;
     type TermState = ();
 
@@ -89,9 +89,9 @@ impl ClusterRecovery {
         if self.log.former_member_called_within(FORMER_MEMBER_WINDOW)
             || is_settled && self.session_survey().await.other_coordinator().is_some()
         {
-            // Another cluster is running. Mark all groups as disputed, so that this restored cluster can no longer take
-            // over automatically, but only on an operator's command. This holds even if the other cluster becomes
-            // unreachable later, because it may only be restarting.
+            // Another cluster is running. Mark all groups as outdated (disputed), so that this restored cluster takes
+            // over only on an operator's command. The mark stays even if the other cluster becomes unreachable later,
+            // because that cluster may only be restarting.
             let undisputed: Vec<GroupName> = self.log.with(|replica| {
                 let groups = replica.state.groups.iter().filter(|(_, group)| group.disputed.is_none());
                 groups.map(|(name, _)| name.clone()).collect()
@@ -126,14 +126,14 @@ impl ClusterRecovery {
         DisasterRecoveryStatus { hosts_ahead: self.check_hosts().await, restore_pending }
     }
 
-    /// Returns the connected hosts that have seen newer state than this leader, each with the evidence. Before
-    /// returning, marks the groups of those hosts as disputed, which means that their recorded state is outdated.
+    /// Returns the connected hosts that have seen newer state than this leader, each with the evidence. Also marks the
+    /// groups of those hosts as outdated (disputed).
     pub async fn check_hosts(&self) -> BTreeMap<HostName, String> {
         let mut reports = self.sessions.high_water_marks();
         let leader = self.identity();
         self.log.with(|replica| reports.retain(|(_, marks)| conflict::find(&replica.state, &leader, marks).is_some()));
-        // Confirm leadership after collecting the reports. Agents only see committed state, so a confirmed leader that
-        // is behind a report must have lost log entries.
+        // Confirm leadership after collecting the hosts' reports. Agents see only committed state. So if a host knows
+        // newer state than a confirmed leader, the cluster must have lost log entries.
         if reports.is_empty() || self.log.read_index().await.is_err() {
             return BTreeMap::new();
         }
@@ -166,8 +166,8 @@ impl ClusterRecovery {
         }
     }
 
-    /// Returns evidence that `member` was not the most recent primary, if a connected host has any. Only the newest
-    /// epoch that the group's hosts have seen is considered.
+    /// Returns evidence from a connected host that `member` was not the most recent primary, if there is any. Only
+    /// reports about the highest epoch that any of the group's hosts has seen are considered.
     pub fn evidence_against_primary(&self, group: &Group, member: &MemberName) -> Option<String> {
         let reports = self.sessions.high_water_marks();
         let of_hosts = reports.iter().filter(|(host, _)| group.hosts.contains_key(host));
@@ -205,8 +205,8 @@ impl ClusterRecovery {
         }
     }
 
-    pub async fn session_survey(&self) -> AgentConnectionSurvey {
-        AgentConnectionSurvey::gather(
+    pub async fn session_survey(&self) -> AgentConnectionReports {
+        AgentConnectionReports::gather(
             &self.log,
             &self.sessions,
             &self.announcements,
@@ -222,16 +222,16 @@ impl ClusterRecovery {
                 "BTN-0295",
                 "a coordinator of the former cluster is still running, and has newer state than the backup.",
                 "If a majority of the former cluster is running, empty this coordinator's data directory \
-                 and add this coordinator back with \"baton cluster replace\". Otherwise run \"baton \
-                 cluster force-quorum\" for the former cluster's running coordinator, or stop that \
-                 coordinator.",
+                 and add this coordinator back with \"baton cluster replace\". Otherwise, either keep the \
+                 newer state by running \"baton cluster force-quorum\" for the coordinator that has it, or \
+                 stop that coordinator.",
             ));
         }
         self.session_survey().await.check(unheard)
     }
 
-    /// Computes the counters that a disaster recovery on this coordinator would use. They are the new cluster
-    /// generation, which every recovery increases, and the amount by which to advance epochs and run numbers.
+    /// Computes the counters for a disaster recovery on this coordinator: the new cluster generation, and how far to
+    /// advance epochs and run numbers. Every recovery increases the generation.
     pub fn target(&self) -> RecoveredClusterCounters {
         let (reports, now) = (self.sessions.high_water_marks(), self.proposer.now());
         let number = node_id::member_number(self.log.id());
@@ -243,9 +243,9 @@ impl ClusterRecovery {
     pub async fn take_over(&self, actor: ChangeActor, reason: &str, unheard: u32) -> Result<(), ProposalError> {
         self.check_no_other_cluster_was_seen().map_err(ProposalError::Refused)?;
         self.check_no_other_cluster(unheard).await.map_err(ProposalError::Refused)?;
-        // The order matters: choose the new generation first, then check that this cluster has not taken over yet. If a
-        // concurrent caller takes over after the check, the generation chosen here is outdated and the engine refuses
-        // this attempt.
+        // Choose the new generation first, and only then check whether the takeover is still pending. If a concurrent
+        // caller completes the takeover after that check, the generation chosen here is outdated. The engine then
+        // refuses this second attempt.
         let target = self.target();
         if !self.is_provisional() {
             return Ok(());

@@ -22,15 +22,17 @@ use crate::config::{CoordinatorConfig, CoordinatorMemberConfig};
 
 /// Length of the time slot in which one coordinator may restart. It allows the coordinator to stop, start and catch up.
 const SLOT_MS: u64 = 20_000;
-/// A restart may begin only this early in the coordinator's time slot. A later request waits for its next slot.
+/// A coordinator may begin to restart only during this many milliseconds at the start of its time slot. If it asks
+/// later, it waits for its next slot.
 const START_WINDOW_MS: u64 = 5_000;
-/// Number of slots to wait for the peers, which may be restarting for an upgrade too.
+/// How many times to check the peers' health before giving up, once per restart slot. The peers may be restarting for
+/// an upgrade too.
 const MAX_ATTEMPTS: u32 = 2;
 /// Timeout for one health check.
 const HEALTH_CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Waits for this coordinator's restart slot, and checks that the cluster stays available without it. `name` is its own
-/// name.
+/// Waits for this coordinator's turn to restart, and checks that the cluster stays available during the restart. `name`
+/// is this coordinator's name.
 pub async fn may_restart(
     config: &CoordinatorConfig,
     name: &str,
@@ -63,7 +65,7 @@ pub async fn may_restart(
     Err(Fault::new("BTN-0487", message, "Start the other coordinators, then restart this one."))
 }
 
-/// The time until this member's restart slot, or zero if it may restart now.
+/// Returns the time until the coordinator at `position` in the member list may restart, or zero if it may restart now.
 fn until_slot_ms(now_ms: u64, position: u64, members: u64) -> u64 {
     let round_ms = SLOT_MS * members;
     let since_ms = (now_ms + round_ms - SLOT_MS * position) % round_ms;
@@ -103,7 +105,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn unreachable_peer_counts_as_unhealthy_for_restart() {
+    async fn check_before_restart_counts_unreachable_peer_as_unhealthy() {
         install_crypto_provider();
         let directory = tempfile::tempdir().expect("a directory");
         let (path, clock) = (directory.path().join("c1"), SystemClock::new());

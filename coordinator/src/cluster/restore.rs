@@ -16,8 +16,8 @@ use baton_engine::{
     level::FeatureLevel,
 };
 use baton_log::{
-    AppliedEntry, OfflineRaftLog, RaftApplication as _, RaftNode, RecoveredClusterSeed, StorageOptions, node_id,
-    write_recovery_log,
+    AppliedEntry, OfflineRaftLog, RaftApplication as _, RaftNode, RecoveredClusterInitialState, StorageOptions,
+    node_id, write_recovery_log,
 };
 use baton_model::{
     author::{ChangeActor, ChangeAuthor},
@@ -45,7 +45,8 @@ const LOG_FILE: &str = "log.redb";
 /// several thousand such jumps, the index still fits into a JSON integer.
 const INDEX_JUMP: u64 = 1 << 40;
 
-/// Reads the backup file, or stdin for `-`, which helps when the coordinator's user cannot read the file.
+/// Reads the backup from `file`, or from stdin if `file` is `-`. Use stdin when the coordinator's user has no
+/// permission to read the file.
 fn read_backup(file: &Path) -> io::Result<Vec<u8>> {
     if file != Path::new("-") {
         return fs::read(file);
@@ -93,8 +94,8 @@ pub async fn restore(
     replica.state = codec::decode_state(state).map_err(|error| unusable(error.to_string()))?;
     let (who, when) = (ChangeActor::Coordinator(node.name.clone()), Moment(clock.now_unix_ms()));
     let author = ChangeAuthor { who, when, why: format!("restored from {}", file.display()) };
-    // Estimate how many runs may have started since the backup. The estimate is used only if a host does not report its
-    // own counters.
+    // Estimate how many runs may have started since the backup, so that new run numbers and epochs can start above the
+    // old ones. The estimate is used only if a host does not report the numbers that it has seen.
     let leap = RecoveredClusterCounters::estimate_runs(&replica.state, author.when);
     let target = RecoveredClusterCounters { generation: replica.state.generation + 1, leap };
     let name = node.name.clone();
@@ -103,7 +104,7 @@ pub async fn restore(
         let origin = format!("with the backup of {}", header.made.utc());
         apply_recovery_commands(&mut replica, &author, target, true, origin).map_err(unusable)?;
         replica.audit.flush();
-        write_new_log(config, node, &replica, AbandonedCluster::FromBackup(header.coordinators)).await
+        write_new_log(config, node, &replica, ClusterBeingReplaced::FromBackup(header.coordinators)).await
     };
     if let Err(fault) = written.await {
         // Remove the partly restored files, because the next attempt needs an empty data directory.
@@ -148,7 +149,7 @@ fn apply_recovery_commands(
 
 /// The old cluster that a recovery replaces. Each variant holds the information that is needed to recognise that
 /// cluster's coordinators.
-enum AbandonedCluster<'a> {
+enum ClusterBeingReplaced<'a> {
     /// The former coordinators are identified by the ids stored in the backup.
     FromBackup(Vec<String>),
     /// The former coordinators are identified by this coordinator's old Raft log. The path is where that log is
@@ -161,15 +162,15 @@ async fn write_new_log(
     config: &CoordinatorConfig,
     node: RaftNode,
     replica: &StateReplica,
-    former: AbandonedCluster<'_>,
+    former: ClusterBeingReplaced<'_>,
 ) -> Result<(), Fault> {
     let (data, log, new) = (&config.data, config.data.join(LOG_FILE), config.data.join("log.redb.new"));
     let failed = |error: io::Error| log_creation_error(data, &error);
     let (former, archive, backup_path) = match former {
-        AbandonedCluster::FromBackup(former) => (former, None, None),
-        AbandonedCluster::FromOwnLog(archive, backup_path) => (Vec::new(), Some(archive), Some(backup_path)),
+        ClusterBeingReplaced::FromBackup(former) => (former, None, None),
+        ClusterBeingReplaced::FromOwnLog(archive, backup_path) => (Vec::new(), Some(archive), Some(backup_path)),
     };
-    let seed = RecoveredClusterSeed {
+    let seed = RecoveredClusterInitialState {
         cluster: config.cluster.clone(),
         node_id: node_id::generate(config.id),
         node,

@@ -108,7 +108,8 @@ impl CoordinatorConfig {
         Some(InvalidSetting::new(&["members", key, "address"], message))
     }
 
-    /// Whether `member` is the local coordinator. Its address is used only by its peers, never by itself.
+    /// Whether `member` is the local coordinator. The local coordinator never connects to its own address; only its
+    /// peers do.
     fn is_own(&self, member: &CoordinatorMemberConfig) -> bool {
         let own = self.members.iter().find(|(key, _)| key.parse::<u64>() == Ok(self.id));
         own.is_some_and(|(_, own)| own.name == member.name)
@@ -150,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn config_validation_distinguishes_startup_errors_from_bootstrap_only_errors() {
+    fn invalid_settings_that_matter_only_for_bootstrap_do_not_block_startup() {
         assert_eq!(validate(GOOD), ["", ""]);
         let address = |old: &str, new: &str| GOOD.replace(&format!("\"{old}:7400\""), &format!("\"{new}\""));
         for (text, fault, warning) in [

@@ -62,8 +62,8 @@ const MAX_TASKS_PER_RECORD: usize = 256;
 /// Limit on the dispatcher's own proposals in flight.
 const MAX_PROPOSALS_IN_FLIGHT: usize = 64;
 
-/// The leader task that sends agents their tasks, their hosts' roles, and fence requests, which cancel tasks that were
-/// sent earlier.
+/// A background task on the leader that sends agents three things: tasks to run, role assignments, and fence requests.
+/// A fence request cancels tasks that were sent earlier.
 pub struct AgentTaskDispatcher {
     log: RaftLog<StateReplica>,
     proposer: RaftProposer,
@@ -81,8 +81,8 @@ pub struct AgentTaskDispatcher {
     /// State of the current leader term. Dropped when the term ends.
     term_state: Option<DispatcherTermState>,
     proposals: Arc<Semaphore>,
-    /// The background task, if any, that is proposing Raft log entries about lease-holding hosts. Each entry records
-    /// whether a host can be fenced by waiting for its lease to expire.
+    /// The background task, if any, that is writing to the Raft log which hosts can be fenced by waiting for their
+    /// leases to expire.
     holder_records: Option<JoinHandle<()>>,
 }
 
@@ -105,16 +105,16 @@ struct DispatcherTermState {
     /// Set if some agent sessions may not have been told about this leader term yet.
     unannounced: bool,
     fences: FenceRequestTracker,
-    /// Tasks that the leader decided to skip, because their host is unreachable and they cannot be running there. Each
-    /// has the evidence for that decision.
+    /// Tasks that the leader decided to skip, each with the evidence that its host is unreachable and cannot be running
+    /// it.
     ///
-    /// These tasks are never dispatched again in this leader term. The proposal to skip one may have been committed
-    /// even if it appeared to fail.
+    /// These tasks are never dispatched again in this leader term, because the Raft proposal to skip a task may have
+    /// been committed even if it appeared to fail.
     skipped: HashMap<TaskId, String>,
     /// Tasks with a proposal in flight, to avoid duplicate proposals.
     proposed: HashSet<TaskId>,
-    /// When each disconnected host was first found to have no session. Only hosts with a task that may be skipped are
-    /// tracked.
+    /// For each disconnected host, when the dispatcher first noticed that it has no session. A host is tracked only if
+    /// it has a task that may be skipped.
     disconnected_since: HashMap<HostName, Instant>,
     assigner: RoleAssignmentSender,
     fencing: FencingTracker,
@@ -219,7 +219,8 @@ impl AgentTaskDispatcher {
                 term_state.sent_orders.open(&host, session);
                 term_state.disconnected_since.remove(&host);
             }
-            // Nothing to do here: the next dispatch pass reads the lease report if a role transfer is waiting for it.
+            // Nothing to do here. If a role transfer is waiting for this host's lease report, the next dispatch pass
+            // reads the report.
             AgentSessionEvent::LeaseReportChanged { .. } => {}
             AgentSessionEvent::Closed { host, session } => {
                 term_state.sent_orders.close(&host, session);
@@ -284,7 +285,8 @@ impl AgentTaskDispatcher {
         let mut duties = self
             .log
             .with(|replica| due::pending_work_except(&replica.state, now, |task| state.sent_orders.fence_index(task)));
-        // Tell the hosts their roles first, so that no host receives a task from a newer state than the role it knows.
+        // Send role assignments before tasks, so that a host never receives a task that assumes a role it has not been
+        // told about.
         self.send_assignments(leader_term);
         let wake = duties.wake;
         let raises = std::mem::take(&mut duties.fences);
@@ -308,8 +310,8 @@ impl AgentTaskDispatcher {
         self.send_fences(&raises);
         let skip_due_in = self.skip_unreachable(disconnected).await;
         let until = wake.map_or(POLL_INTERVAL, |wake| Duration::from_millis(wake.since(now).as_millis().max(1)));
-        // Poll while waiting for lease holders, because no event signals that a lease has expired or that the next
-        // proposal can be made.
+        // Poll more often while a lease has yet to expire, or while proposals about lease-holding hosts are in flight.
+        // No event signals the end of either wait.
         let max_wait =
             if leases.is_empty() && self.holder_records_done() { POLL_INTERVAL } else { LEASE_POLL_INTERVAL };
         until.min(max_wait).min(skip_due_in.unwrap_or(max_wait))
@@ -362,8 +364,8 @@ impl AgentTaskDispatcher {
     /// Announces the leader term to every session that has not received it yet.
     fn announce_term(&mut self) {
         let Some(state) = &mut self.term_state else { return };
-        // Do not announce the term if this cluster was restored from a backup and has not taken over yet. The old
-        // cluster may still work, and agents must not abandon it.
+        // Do not announce the term if this cluster was restored from a backup and has not yet taken over from the old
+        // cluster. The old cluster may still work, and the announcement would make agents abandon it.
         if !std::mem::take(&mut state.unannounced) || self.log.with(|replica| replica.state.is_provisional()) {
             return;
         }
@@ -451,8 +453,8 @@ impl AgentTaskDispatcher {
                 continue;
             }
             let fence = FencingToken { generation: state.term.generation, term: state.term.term, index: order.index };
-            // Before sending this task, cancel older tasks on the host with a fence request. Skip that if the host
-            // already has this task, because the request would cancel it too.
+            // Before sending this task, send a fence request to cancel the host's older tasks. Send no fence request if
+            // the host already has this task, because the request would cancel this task too.
             if order.fences_older_orders() && state.sent_orders.fence_index(&order.task).is_none() {
                 let request = self.sessions.next_request();
                 let run = order.task.run.to_string();

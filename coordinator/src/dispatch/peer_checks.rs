@@ -11,7 +11,7 @@ use std::{
 
 use baton_engine::{
     command::LogCommand,
-    due::{PendingConnectionCheck, PendingMaintenanceWindowOpening},
+    due::{PendingConnectionCheck, StageAwaitingMaintenanceWindow},
 };
 use baton_log::RaftLog;
 use baton_model::ids::{RunId, StepId};
@@ -30,9 +30,9 @@ pub struct PeerCoordinatorChecks {
     proposer: RaftProposer,
     reachability: ReachabilityPoller,
     in_flight: Arc<Mutex<BTreeSet<PeerCoordinatorCheckId>>>,
-    /// The pending maintenance windows for which a warning was already logged, because the coordinators' clocks
+    /// Maintenance windows for which a warning was already logged. The warning says that the coordinators' clocks
     /// disagree on whether the window is open.
-    logged_disagreements: Arc<Mutex<BTreeSet<PendingMaintenanceWindowOpening>>>,
+    logged_disagreements: Arc<Mutex<BTreeSet<StageAwaitingMaintenanceWindow>>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,9 +58,9 @@ impl PeerCoordinatorChecks {
         Self { log, proposer, reachability, in_flight: Arc::default(), logged_disagreements: Arc::default() }
     }
 
-    /// Checks whether the maintenance windows of a run's stage are open according to a majority of the coordinators'
-    /// clocks. If so, proposes to record them as open.
-    pub fn open_window(&self, due: PendingMaintenanceWindowOpening) {
+    /// Checks whether the maintenance windows that a run is waiting for are open. A majority of the coordinators'
+    /// clocks must agree. If they do, proposes a Raft entry that records the windows as open.
+    pub fn open_window(&self, due: StageAwaitingMaintenanceWindow) {
         let Some(guard) = self.try_start(PeerCoordinatorCheckId::Clocks(due.run.clone())) else { return };
         let checks = self.clone();
         spawn_child(async move {
@@ -82,7 +82,7 @@ impl PeerCoordinatorChecks {
                  confirmed that");
                 return;
             }
-            let PendingMaintenanceWindowOpening { run, stage } = due;
+            let StageAwaitingMaintenanceWindow { run, stage } = due;
             checks.propose(LogCommand::OpenWindow { run, stage, clocks: survey.clocks, coordinators }).await;
         });
     }

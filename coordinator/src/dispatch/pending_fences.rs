@@ -22,7 +22,8 @@ pub struct FenceRequestTracker {
 struct SentFenceRequest {
     session: SessionId,
     fence: PendingFenceRequest,
-    /// The host has persisted the fence, and its acknowledgement is being committed to the Raft log.
+    /// Whether the host has confirmed that it persisted the fencing token. If true, that confirmation is being
+    /// committed to the Raft log.
     acknowledged: bool,
 }
 
@@ -43,8 +44,9 @@ impl FenceRequestTracker {
         self.pending.insert(request, SentFenceRequest { session, fence, acknowledged: false });
     }
 
-    /// Returns the fence request that this response acknowledges, at most once. The response must come from the same
-    /// session and refer to the same run's fence.
+    /// Handles a host's response to a fence request, and returns the request that it acknowledges. Each request is
+    /// returned at most once. The response must come from the same host and session, and `index` must not be older than
+    /// the request's log index.
     pub fn acknowledge(
         &mut self,
         request: u64,
@@ -61,8 +63,8 @@ impl FenceRequestTracker {
         Some(pending.fence.clone())
     }
 
-    /// Forgets a request whose acknowledgement was committed or failed to commit. A fence that is still due is sent
-    /// again.
+    /// Forgets a fence request after the attempt to commit its acknowledgement has succeeded or failed. If the fence is
+    /// still needed, the request is sent again.
     pub fn complete(&mut self, request: u64) {
         self.pending.remove(&request);
     }
@@ -77,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn fencing_request_is_sent_only_once_per_host_while_uncommitted() {
+    fn fencing_request_is_not_resent_while_its_result_awaits_commit() {
         let due = ["h1", "h2", "h3"].map(|host| fence(host, 7));
         let mut fences = FenceRequestTracker::default();
         let mut entries = 0;

@@ -1,10 +1,9 @@
 //! Tracks which tasks each host has received in its current session. A task that a host has not received must be sent
 //! again.
 //!
-//! A host may also still have a task from an earlier session. In a group with a lease, such a task must be resent too,
-//! because an agent does not start a task that it received before it restarted or lost contact with the leader. This
-//! applies even if the run has halted. A halted run sends no new tasks, but it still waits for the tasks that hosts
-//! already have.
+//! In a group with a lease, a task that the host received in an earlier session must be sent again too. The agent
+//! refuses to start a task that arrived before the agent restarted or lost contact with the leader. Such a task is
+//! resent even if the run has halted, because a halted run still waits for the tasks that hosts already have.
 
 use std::collections::HashMap;
 
@@ -12,8 +11,8 @@ use baton_model::ids::{HostName, TaskId};
 
 use crate::agents::sessions::SessionId;
 
-/// Each sent task is stored with the Raft log index of its fencing token. This placeholder is stored instead if the
-/// host received the task in an earlier session. 0 is never a real log index.
+/// Placeholder for the Raft log index in a task's fencing token. It means that the host received the task in an earlier
+/// session. 0 is never a real log index.
 const INDEX_FROM_EARLIER_SESSION: u64 = 0;
 
 /// The tasks that have been sent to each host during one leader term.
@@ -29,7 +28,8 @@ struct SessionTaskOrders {
 }
 
 impl SentTaskOrders {
-    /// Records the tasks that the host listed when it acknowledged the leader term in this session.
+    /// Records the tasks that the host still has from earlier sessions. The host lists them when it acknowledges the
+    /// leader term.
     pub fn record_open_tasks(&mut self, host: HostName, session: SessionId, open: Vec<TaskId>) {
         let tasks = open.into_iter().map(|task| (task, INDEX_FROM_EARLIER_SESSION)).collect();
         self.hosts.insert(host, SessionTaskOrders { session, tasks });
@@ -62,8 +62,8 @@ impl SentTaskOrders {
         orders.tasks.insert(task, index);
     }
 
-    /// Returns the log index in the fencing token with which the host received the task. Returns `None` if the host is
-    /// not known to have the task.
+    /// Returns the Raft log index in the fencing token that was sent with this task. Returns `None` if the task's host
+    /// is not known to have received it.
     pub fn fence_index(&self, task: &TaskId) -> Option<u64> {
         self.hosts.get(&task.host)?.tasks.get(task).copied()
     }

@@ -73,8 +73,8 @@ impl HttpStatusProvider {
                 }
                 let member = definitions::group_of(group).ok()?.member_of(host).cloned();
                 let part = assign::host_role_with(group, yielding, member.as_ref());
-                // Check the lease only for a host that holds one, that is, a host with a component that must stop when
-                // the lease expires. The member's other hosts are reported with the member's role.
+                // Check the lease only if this host holds one, which means that it has a component that must stop when
+                // the lease expires. Any other host reports the role of the group member that it belongs to.
                 let holds = assign::lease_holders(group).any(|holder| holder == host);
                 let status = self.build_role_status(name, group, part, Some(host).filter(|_| holds));
                 Some(HostRoleStatus { member: member.map(|member| member.to_string()), ..status })
@@ -130,8 +130,8 @@ impl HttpStatusProvider {
 
 #[async_trait]
 impl HostRoleProvider for HttpStatusProvider {
-    /// Returns the role status of a host. If `host` is `None`, reports whether the group's primary is serving on the
-    /// hosts that hold its lease.
+    /// Returns the role status of a host. If `host` is `None`, reports whether the group's primary is serving on all of
+    /// its lease-holding hosts.
     async fn role_status(&self, group: &str, host: Option<&str>) -> Option<HostRoleStatus> {
         let name = GroupName::new(group).ok()?;
         let host = host.map(HostName::new).transpose().ok()?;

@@ -44,8 +44,8 @@ struct CachedRoleAssignments {
     epoch: Epoch,
     yielding: bool,
     hosts: BTreeMap<HostName, RoleAssignment>,
-    /// Lists the group's hosts if its primary has not been confirmed since disaster recovery, and is empty otherwise.
-    /// These hosts keep their last role assignments, and receive no new ones for any group.
+    /// Hosts that must receive no new role assignments, for any group, and so keep their last ones. After a disaster
+    /// recovery, this lists all of the group's hosts until its primary is confirmed. Otherwise it is empty.
     withheld_hosts: BTreeSet<HostName>,
     /// Hosts of a group whose stored YAML no longer parses. They keep their last role assignment for this group, but
     /// still get updates for other groups.
@@ -216,11 +216,11 @@ impl RoleAssignmentSender {
         }
     }
 
-    /// Returns the host's role assignments, and the Raft log index of the newest group definition that they depend on.
-    /// Returns `None` if nothing may be sent.
+    /// Returns the host's role assignments, and the Raft log index of the newest group file that they depend on.
+    /// Returns `None` if no assignments may be sent to this host.
     ///
-    /// The caller resends the assignments whenever that index increases, even if the roles are unchanged. The leader
-    /// can then tell from the host's reports that it has the new group file.
+    /// The caller resends the assignments whenever that index increases, even if the roles are unchanged. The host's
+    /// later reports then show the leader that the host has received the new group file.
     fn assignments_for(&self, host: &HostName) -> Option<(HostRoleAssignments, u64)> {
         // Send nothing if the primary of one of the host's groups is unconfirmed. A list without that group would make
         // the agent stop the group's running components.
@@ -249,9 +249,9 @@ fn newly_removed_groups(
     let is_new = |name: &GroupName| cached.get(name).is_none_or(|cached| !cached.removed);
     let new = state.removed.iter().filter(|(name, _)| is_new(name));
     let released = new.map(|(name, removed)| {
-        // Add the hosts from the cache too. In an older cluster (below feature level 4), the Raft log does not record
-        // the hosts of a removed group. Only the coordinator that was leader at the time of the removal knows them,
-        // from its cache.
+        // Also add the hosts that this leader has cached for the group. An older Raft log format (below feature level
+        // 4) does not record the hosts of a removed group, so they are known only to the coordinator that was leader at
+        // the removal.
         let known = cached.get(name).into_iter().flat_map(|cached| cached.hosts.keys());
         let hosts: BTreeSet<HostName> = removed.hosts.iter().chain(known).cloned().collect();
         (name.clone(), CachedRoleAssignments::released(name, removed, &hosts))
@@ -261,8 +261,8 @@ fn newly_removed_groups(
 
 /// Returns the hosts that must keep their last role assignment when the group file no longer parses.
 ///
-/// In a group with a lease, these are the lease holders, which would otherwise stop their running components. Without a
-/// lease, all hosts are returned, because it is unknown which of them run primary-only services.
+/// If the group uses a lease, returns the hosts that hold it, because they would otherwise stop their running
+/// components. If the group has no lease, returns all of its hosts, because any of them may run primary-only services.
 fn hosts_keeping_assignment(group: &state::Group) -> BTreeSet<HostName> {
     match group.definition.lease {
         Some(_) => assign::lease_holders(group).cloned().collect(),
@@ -270,8 +270,8 @@ fn hosts_keeping_assignment(group: &state::Group) -> BTreeSet<HostName> {
     }
 }
 
-/// Truncates the role assignments to the number of groups that an agent accepts, because it would otherwise close its
-/// session. Groups in which the host may serve are always kept, and removed groups are dropped first.
+/// Truncates the role assignments to the maximum number of groups that an agent accepts. An agent that receives more
+/// closes its session. Groups in which the host may serve are always kept, and removed groups are dropped first.
 fn truncate_to_group_limit(host: &HostName, mut assignments: Vec<RoleAssignment>) -> Vec<RoleAssignment> {
     if assignments.len() > GROUPS_MAX {
         tracing::error!(%host, groups = assignments.len(), "host belongs to too many groups; sending only {GROUPS_MAX} assignments, including all groups in \
@@ -302,7 +302,7 @@ mod tests {
     use crate::state::definitions::tests::{UNFENCED, stored};
 
     #[test]
-    fn only_possible_primaries_keep_their_role_when_group_file_is_unparsable() {
+    fn unparsable_group_file_revokes_role_assignments_except_on_possible_primaries() {
         let runbook = "runbook: failover\nsteps:\n  - role.transfer: {}\n";
         let names = |file: &str| -> Vec<String> {
             hosts_keeping_assignment(&stored(file, runbook).1).iter().map(ToString::to_string).collect()
@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn host_over_group_limit_keeps_groups_where_it_is_primary() {
+    fn host_in_too_many_groups_keeps_its_primary_role_assignments() {
         let host: HostName = "h1".parse().expect("a name");
         let sent = |number: usize, part: HostRole| RoleAssignment {
             group: format!("g{number}").parse().expect("a name"),

@@ -2,8 +2,8 @@
 //! this is guaranteed. A step may also rely on the guarantee to skip an unreachable host.
 //!
 //! The leader compares the agents' reports with the leases that it granted. An unreachable host counts as fenced once
-//! its lease has expired, but only under two conditions. Its agent must have acknowledged the lease, and its last
-//! report must show no running component that should have been stopped.
+//! its lease has expired, but only under two conditions. The host's agent must have acknowledged the lease. The agent's
+//! last report must not show a component that should have stopped but is still running.
 //!
 //! The Raft log records which hosts meet these conditions ([`LogCommand::RecordHolding`],
 //! [`LogCommand::DoubtHolding`]), so that the result survives a retry, another run or a leader change.
@@ -45,15 +45,15 @@ pub struct FencingTracker {
     /// The time of the last proposal to record that a host's lease has ended. There is one entry for each host that a
     /// role transfer is waiting for.
     end_proposed: HashMap<(RunId, u64, HostName), Instant>,
-    /// The time of the last proposal to make a role transfer wait for a host again, although that host's lease had
-    /// already ended.
+    /// For each host, when this leader last proposed that a role transfer resume waiting for that host. This happens
+    /// when the host may be serving again after its lease was recorded as ended.
     reopen_proposed: HashMap<(RunId, u64, HostName), Instant>,
-    /// The time of the last proposal to record whether a host can be fenced by waiting for its lease to expire. The
-    /// `bool` in the key is the proposed answer.
+    /// For each host, when this leader last proposed to record whether lease expiry is enough to fence the host. The
+    /// `bool` in the key is the proposed value.
     record_proposed: HashMap<(LeaseHolderKey, bool), Instant>,
     forget_proposed: HashMap<GroupName, Instant>,
-    /// Lease-holding hosts that reported running a component which they must not run, each with the time when this
-    /// began. An entry is removed when the host reports that it has stopped the component, or that it holds a lease.
+    /// Lease-holding hosts that report running a component that should be stopped, and since when. A host is removed
+    /// when it reports that the component has stopped, or that its lease is valid.
     still_running: HashMap<LeaseHolderKey, Instant>,
     /// Runs that were halted just before the role transfer, each with the log index at which the transfer began
     /// waiting.
@@ -102,11 +102,11 @@ impl LeaseWaitRestartReason {
 }
 
 impl FencingTracker {
-    /// Returns the fencing commands to propose now. They cover role transfers that are already waiting, and records
-    /// that future transfers will rely on.
+    /// Returns the fencing commands to propose to the Raft log now. Some advance the role transfers that are waiting
+    /// for leases. Others record, for future transfers, which hosts can be fenced by lease expiry.
     ///
-    /// `settled` is true if no earlier proposal about a lease-holding host is still in flight. New proposals of that
-    /// kind are returned only then, so that they are committed in order.
+    /// `settled` is true if no earlier command of the second kind is still in flight. New ones are returned only then,
+    /// so that they are committed in order.
     pub fn evaluate(
         &mut self,
         context: &FencingContext<'_>,
@@ -156,8 +156,8 @@ impl FencingTracker {
         awaited: Option<&PendingLeaseExpiryWait>,
     ) {
         let within = stop_within(group);
-        // A report of a component that must not be running counts at once if a role transfer is waiting for this host.
-        // Otherwise it counts only after the host's normal stop timeout has passed.
+        // The host may report a running component that should be stopped. If a role transfer is waiting for this host,
+        // record that at once. Otherwise first give the host its normal stop timeout.
         let too_long = report.misplaced_since.filter(|since| report.received_at.duration_since(*since) >= within);
         let since = match awaited {
             Some(due) if self.is_still_running(due, host, report) => Some(report.received_at),
@@ -171,7 +171,8 @@ impl FencingTracker {
         }
     }
 
-    /// Whether the host has acknowledged its demotion but is still running an exclusive component.
+    /// Whether the host has acknowledged its demotion but is still running a component that may run only on the
+    /// primary.
     fn is_still_running(&self, due: &PendingLeaseExpiryWait, host: &HostName, report: &LastGroupReport) -> bool {
         // If the host's lease was already recorded as ended, require positive evidence that it is running again: a
         // report from this leader term must show a running component. An agent that has just been given a new role may
@@ -219,8 +220,8 @@ impl FencingTracker {
         due.then(|| LogCommand::DoubtHolding { group: name, host: host.clone(), epoch, why: reason })
     }
 
-    /// Returns the commands that delete the record of a lease which was removed from its group file. This happens only
-    /// after the lease has expired on every host.
+    /// Finds groups whose file no longer configures a lease, and returns the Raft commands that delete the record of
+    /// their old lease. A record is deleted only after that lease has expired on every host.
     fn forget_removed_leases(&mut self, context: &FencingContext<'_>) -> Vec<LogCommand> {
         let dropped: Vec<(GroupName, u64, Vec<HostName>)> = context.log.with(|replica| {
             let state = &replica.state;
@@ -275,9 +276,9 @@ impl FencingTracker {
             }
             let outcomes: Vec<(&HostName, Result<String, String>)> =
                 due.hosts.iter().map(|host| (host, self.lease_end_evidence(context, due, host))).collect();
-            // Once the last host's lease is recorded as ended, the primary role moves. So first check that no other
-            // host has restarted a component. Include the hosts for which the end of the lease has been proposed but
-            // not yet committed.
+            // The primary role moves as soon as the last host's lease is recorded as ended. Before recording that,
+            // check that no other host has restarted a component. Also check hosts whose "lease ended" entry is
+            // proposed but not yet committed.
             let end_invalidated =
                 outcomes.iter().any(|(host, outcome)| outcome.is_err() && self.end_proposed.contains_key(&key(host)));
             let mut blocked = end_invalidated || !blockers.is_empty();
@@ -370,8 +371,8 @@ pub fn is_holder_record(command: &LogCommand) -> bool {
     matches!(command, LogCommand::RecordHolding { .. } | LogCommand::DoubtHolding { .. })
 }
 
-/// Whether this lease-holding host has no primary-only (exclusive) components in the current group file, and has
-/// received that file. Such a host has nothing to stop, so only the leases that it was granted earlier matter.
+/// Whether the host has received the current group file, and that file gives it no primary-only (exclusive) components.
+/// Such a host has nothing to stop, so fencing only needs to wait for its earlier leases to expire.
 fn has_no_exclusive_components(group: &Group, host: &HostName, report: &LastGroupReport) -> bool {
     let mut held = group.definition.lease.iter().filter_map(|rule| rule.holders.get(&group.primary));
     group.defined > 0 && report.lease_report.index >= group.defined && !held.any(|hosts| hosts.contains(host))

@@ -37,8 +37,8 @@ use crate::{
     state::{replica::StateReplica, revocation},
 };
 
-/// Capacity of the queue of heartbeats awaiting leadership confirmation. On overflow a heartbeat is answered without a
-/// renewal; the next one still arrives in time.
+/// Capacity of the queue of heartbeats that wait for a quorum to confirm the leader. If the queue is full, the
+/// heartbeat is answered without renewing the lease. The agent's next heartbeat still arrives before the lease expires.
 const MAX_QUEUED_HEARTBEATS: usize = 8192;
 /// Interval between leadership checks while no heartbeats arrive.
 const TICK_INTERVAL: Duration = Duration::from_millis(100);
@@ -147,8 +147,9 @@ impl LeaseRenewalManager {
         }
     }
 
-    /// How long an agent may send nothing before it counts as disconnected. For a host with a lease this is at most
-    /// half the lease, which leaves time to transfer leadership to a coordinator that reaches the agent.
+    /// How long an agent may send nothing before it counts as disconnected. If the host's group uses a lease, this is
+    /// at most half the lease duration. The other half leaves time to transfer Raft leadership to a coordinator that
+    /// can reach the agent.
     pub fn heartbeat_timeout(&self, host: &HostName, heartbeat_ms: u64, missed_max: u32) -> Duration {
         let default_timeout = Duration::from_millis(heartbeat_ms) * missed_max;
         let shortest = self.log.with(|replica| {
@@ -198,7 +199,8 @@ impl LeaseRenewalManager {
     }
 
     /// Returns the lease renewals for this host, and records them as granted before they are sent. A host that is being
-    /// demoted gets no renewal, but it gets more time to stop its components while it stays connected.
+    /// demoted gets no renewal. While that host stays connected, the leader instead postpones its own record of the
+    /// expiry, which gives the host more time to stop its components.
     fn renewals(&self, host: &HostName) -> Vec<LeaseRenewalMessage> {
         let due: Vec<(GroupName, Lease, baton_model::ids::Epoch, bool)> = self.log.with(|replica| {
             let state = &replica.state;
@@ -241,8 +243,8 @@ impl LeaseRenewalManager {
         *entry = (*entry).max(until);
     }
 
-    /// Returns `Ok` with the time since expiry if no lease can still be valid on this host. Otherwise returns `Err`
-    /// with the time for which one may remain valid. `term` is the caller's leader term.
+    /// Returns `Ok` with the time since expiry if all of the host's leases have expired. Otherwise returns `Err` with
+    /// the time that a lease may still be valid. `term` is the caller's leader term.
     pub fn expired_for(&self, term: u64, group: &GroupName, host: &HostName) -> Result<TimeSpan, TimeSpan> {
         let now = self.clock.monotonic_ms();
         let term_state = self.lock();
@@ -256,8 +258,8 @@ impl LeaseRenewalManager {
     }
 }
 
-/// Whether the host belongs to a group with a lease, in any role. Standbys are included, because they also need a
-/// confirmed leader to tell them that their role is current.
+/// Whether the host belongs to a group that uses a lease, as primary or as standby. Standbys count too, because they
+/// also need heartbeat replies from a quorum-confirmed leader to know that their role is current.
 fn is_leased(state: &ReplicatedState, host: &HostName) -> bool {
     let leased = state.groups.values().filter(|group| group.definition.lease.is_some());
     leased.into_iter().any(|group| group.definition.hosts.contains(host))

@@ -1,8 +1,9 @@
-//! Checks whether a new version of a group file has stricter lease requirements than the old one. The requirements are
-//! which components a host must stop when its lease expires, how, and how soon.
+//! Checks whether a new version of a group file has stricter lease requirements than the old one. The requirements say
+//! which components a host must stop when its lease expires, how to stop them, and how soon.
 //!
-//! A host that is unreachable during the change keeps following the old file. The engine must know whether that is
-//! still strict enough. It cannot compare the files itself, because it stores them only as text.
+//! A host that is unreachable during the change keeps following the old file. The engine must know whether the old file
+//! is still strict enough for that host. The engine cannot compare the files itself, because it stores them only as
+//! text.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,8 +18,7 @@ use baton_planner::{GroupPlanningState, assign::assignments};
 use crate::state::definitions;
 
 /// Returns the hosts whose lease requirements do not become stricter with the new group file. Returns `None` if the
-/// group has no stored file, or if the cluster's feature level (its Raft log format version) is too old to store the
-/// result.
+/// group has no stored file yet, or if the cluster's Raft log format is too old to store the result.
 pub fn unchanged_requirements(state: &ReplicatedState, new: &Group) -> Option<HostsWithUnchangedLeaseRequirements> {
     let known = state.groups.get(&new.name).filter(|_| state.level.has(GatedClusterFeature::LeaseAcknowledgement))?;
     let old = definitions::group_of(known);
@@ -94,7 +94,7 @@ runbooks: { move: move.yaml }
     }
 
     #[test]
-    fn agents_outdated_configuration_is_acceptable_unless_lease_rules_became_stricter() {
+    fn outdated_config_on_agent_is_accepted_unless_lease_rules_became_stricter() {
         for (old, new, expected) in [
             ("as it was", "better told", "db1 db2"),
             ("lasts: 10s", "lasts: 5s", "db1 db2"),
@@ -108,7 +108,8 @@ runbooks: { move: move.yaml }
         ] {
             assert_eq!(lenient(old, new), expected, "{old:?} becomes {new:?}");
         }
-        // Host db1 no longer runs a primary-only (exclusive) component, so the longer lease does not affect it.
+        // In the new file, host db1 runs no primary-only (exclusive) component. Raising the lease to 20s therefore does
+        // not affect db1.
         let freed = FILE.replace("{ database: db1 }", "{ web: db1 }").replace("lasts: 10s", "lasts: 20s");
         assert_eq!(lenient(FILE, &freed), "db1");
         let replaced = FILE.replace("db2", "db3");

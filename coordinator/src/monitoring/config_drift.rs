@@ -13,7 +13,7 @@ use std::{
 use baton_log::RaftLog;
 use baton_model::{
     config_drift::{ConfigDrift, HostSettingsMap, parse_settings},
-    group::{DriftReportingMode, Group, HostComparison},
+    group::{ConfigDriftCheckDefinition, DriftReportingMode, Group},
     ids::{GroupName, HostName, MemberName, SampleName},
     outcome::Fault,
     time::Moment,
@@ -180,9 +180,13 @@ impl ConfigDriftChecker {
     }
 }
 
-/// Returns the baseline host for a configuration comparison. Among the hosts with the role in `comparison.on`, this is
-/// the primary member's first host. If the primary has none, it is the group's first such host.
-fn reference_host<'a>(group: &'a Group, primary: &MemberName, comparison: &HostComparison) -> Option<&'a HostName> {
+/// Returns the host that the other hosts' configuration is compared with. This is the primary member's first host that
+/// has the role `comparison.on`. If the primary has no such host, the group's first host with that role is used.
+fn reference_host<'a>(
+    group: &'a Group,
+    primary: &MemberName,
+    comparison: &ConfigDriftCheckDefinition,
+) -> Option<&'a HostName> {
     group.hosts_of(primary, &comparison.on).first().or_else(|| group.hosts_with_role(&comparison.on).into_iter().next())
 }
 
@@ -190,7 +194,7 @@ fn compare_hosts(
     group: &Group,
     primary: &MemberName,
     name: &SampleName,
-    comparison: &HostComparison,
+    comparison: &ConfigDriftCheckDefinition,
     responses: &BTreeMap<HostName, ReportedHostSettings>,
 ) -> Vec<ConfigDriftView> {
     let Some(reference_name) = reference_host(group, primary, comparison) else { return Vec::new() };

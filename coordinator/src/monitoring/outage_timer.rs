@@ -1,11 +1,11 @@
-//! Measures the downtime of a role transfer: from the last healthy probe on the old primary to the first healthy probe
-//! on the new primary.
+//! Measures the downtime of a failover or switchover: from the last successful health check on the old primary to the
+//! first on the new primary.
 //!
 //! Every coordinator measures, so that a new leader also knows when the old primary was last healthy. Only the leader
 //! records the result.
 //!
-//! The result is an upper bound. It includes the interval between probes, and an unreachable host counts as serving
-//! only until its last heartbeat.
+//! The result is an upper bound, for two reasons. It includes the interval between health checks, and an unreachable
+//! host counts as down from its last heartbeat.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -45,14 +45,14 @@ struct GroupOutageState {
     revision: u64,
     /// `None` if no component indicates whether the group is serving.
     component: Option<ComponentForMeasuringDowntime>,
-    healthy: PrimaryHealthyIntervalsByEpoch,
+    healthy: PrimaryUptimeByEpoch,
 }
 
 /// The component whose health determines the downtime, and its hosts.
 struct ComponentForMeasuringDowntime {
     served_by: ComponentName,
     hosts: BTreeMap<MemberName, Vec<HostName>>,
-    /// The maximum time between two healthy probes.
+    /// The maximum time between two health checks of a healthy component.
     max_probe_gap: TimeSpan,
 }
 
@@ -65,9 +65,9 @@ struct GroupRoleSnapshot {
     changed: Option<state::Group>,
 }
 
-/// When the primaries of the current and the previous epoch were healthy.
+/// The time spans during which the primary was healthy, for the current and the previous epoch.
 #[derive(Debug, Default)]
-struct PrimaryHealthyIntervalsByEpoch(BTreeMap<Epoch, HealthyInterval>);
+struct PrimaryUptimeByEpoch(BTreeMap<Epoch, HealthyInterval>);
 
 #[derive(Debug)]
 struct HealthyInterval {
@@ -193,7 +193,7 @@ impl ComponentForMeasuringDowntime {
     }
 }
 
-impl PrimaryHealthyIntervalsByEpoch {
+impl PrimaryUptimeByEpoch {
     /// Records one observation: when this epoch's primary was last known to be healthy, or `None` if it is not healthy
     /// now.
     fn record(&mut self, epoch: Epoch, healthy: Option<Moment>, now: Moment) {
@@ -217,8 +217,9 @@ impl PrimaryHealthyIntervalsByEpoch {
         updates.collect()
     }
 
-    /// Returns the outage that began when `epoch` ended, unless the Raft log already has the same information. `since`
-    /// is the start of an earlier outage that is still ongoing.
+    /// Returns the outage that began when the primary of `epoch` stopped serving. Returns `None` if its start is
+    /// unknown, or if there is nothing to add to `recorded`. `since` is the start of an earlier outage that is still
+    /// ongoing. It is used if that primary was never seen healthy.
     fn outage(
         &self,
         epoch: Epoch,
@@ -255,7 +256,7 @@ mod tests {
 
     #[test]
     fn outage_start_and_end_are_both_recorded() {
-        let mut intervals = PrimaryHealthyIntervalsByEpoch::default();
+        let mut intervals = PrimaryUptimeByEpoch::default();
         intervals.record(Epoch(4), Some(Moment(10)), Moment(20));
         intervals.record(Epoch(4), None, Moment(30));
         intervals.record(Epoch(5), None, Moment(40));
@@ -268,7 +269,7 @@ mod tests {
         assert_eq!(intervals.outage(Epoch(4), Some(&ongoing), None, WITHIN), Some(ended));
         assert_eq!(intervals.outage(Epoch(4), Some(&ended), None, WITHIN), None);
         // A coordinator that never observed the old primary knows only when the outage ended.
-        let mut late_starter = PrimaryHealthyIntervalsByEpoch::default();
+        let mut late_starter = PrimaryUptimeByEpoch::default();
         late_starter.record(Epoch(5), Some(Moment(65)), Moment(70));
         assert_eq!(late_starter.outage(Epoch(4), None, None, WITHIN), None);
         assert_eq!(
@@ -281,7 +282,7 @@ mod tests {
     fn outage_spanning_two_transfers_counts_for_both_runs() {
         let mut fixture = RunFixture::start(UNFENCED, "steps:\n  - role.transfer: {}\n");
         let (shop, plan) = (fixture.run.group.clone(), fixture.run().plan.clone());
-        let record = |fixture: &mut RunFixture, intervals: &PrimaryHealthyIntervalsByEpoch| -> Vec<(u64, Outage)> {
+        let record = |fixture: &mut RunFixture, intervals: &PrimaryUptimeByEpoch| -> Vec<(u64, Outage)> {
             let mut recorded = Vec::new();
             for command in intervals.unrecorded_outages(&fixture.state, &shop, WITHIN) {
                 let LogCommand::RecordServing { run, outage } = &command else { panic!("{command:?}") };
@@ -290,7 +291,7 @@ mod tests {
             }
             recorded
         };
-        let mut intervals = PrimaryHealthyIntervalsByEpoch::default();
+        let mut intervals = PrimaryUptimeByEpoch::default();
         intervals.record(Epoch(1), Some(Moment(10)), Moment(20));
         let ongoing = Outage { from: Moment(10), to: None, within: WITHIN };
         assert_eq!(record(&mut fixture, &intervals), [(1, ongoing)]);

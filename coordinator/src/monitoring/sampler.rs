@@ -4,10 +4,10 @@
 //! A response is committed if it has changed, or if the last committed response is a minute old. When a host stops
 //! responding, its last response is also committed, because the data-loss estimate is based on it.
 //!
-//! Between commits, the leader remembers when it last received each response. It thus knows the age of a sample without
-//! writing a log entry per query. A new leader starts from the samples in the log.
+//! Between commits, the leader keeps the time of each host's last response in memory. It thus knows the age of a sample
+//! without writing a log entry per query. A new leader starts from the samples in the log.
 //!
-//! Sampling must not invalidate a plan or delay a task. A host has at most one query per sample in flight.
+//! Sampling must not invalidate a plan or delay a task. The same query is never sent to a host twice at the same time.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -46,7 +46,7 @@ use crate::{
 
 mod replication;
 
-use replication::ReplicationSampleCutoffs;
+use replication::ReplicationSampleCutoffTimes;
 
 /// Interval between checks for hosts that are due to be polled.
 const TICK_INTERVAL: Duration = Duration::from_millis(500);
@@ -58,8 +58,8 @@ const REFRESH_QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 pub const REFRESH_TIMEOUT: Duration = Duration::from_secs(7);
 /// How long a status request waits for fresh replication status after a run has ended.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
-/// How often a host's response is committed to the Raft log even if it has not changed, so that a new leader knows its
-/// age.
+/// A host's response is committed to the Raft log at this interval even if it has not changed, so that a new leader
+/// knows how old the sample is.
 const RECOMMIT_INTERVAL: TimeSpan = TimeSpan::from_secs(60);
 /// Limit on concurrent sample queries, across all groups.
 const MAX_CONCURRENT_QUERIES: usize = 64;
@@ -106,9 +106,10 @@ struct HostStatusPollState {
     last_sent: Moment,
     /// The error of the last request, if it failed.
     fault: Option<Fault>,
-    /// The host's recent answers to whether it is the primary. Empty if the sample does not report a role.
+    /// Whether the host reported being the primary, in each of its recent responses. Empty if the query does not return
+    /// a role.
     role: HostRoleHistory,
-    /// The host's recent answers to whether it replicates from the primary.
+    /// Whether the host reported replicating from the primary, in each of its recent responses.
     follows: HostRoleHistory,
     /// Why the role could not be read from the last response.
     role_error: Option<String>,
@@ -258,7 +259,7 @@ impl HostStatusSampler {
                     poll.fault = None;
                     poll.record_response(query, &response, committed.as_ref());
                     poll.latest = Some(response.clone());
-                    // If the host has stopped being primary, also commit the last response in which it still was. That
+                    // If the host now reports that it is not primary, also commit its last response as primary. That
                     // response determines when the outage began.
                     let last_as_primary = uncommitted.filter(|last| last.is_primary() && !response.is_primary());
                     last_as_primary
@@ -283,8 +284,8 @@ impl HostStatusSampler {
         }
     }
 
-    /// Adds replication progress to a host's status sample, computed from its earlier samples. Does nothing if the
-    /// cluster still uses a Raft log format that cannot store the progress (below feature level 7).
+    /// Adds replication progress to a host's status sample, computed from the earlier samples. Does nothing if the
+    /// cluster's Raft log format is too old to store the progress (below feature level 7).
     fn annotate(
         &self,
         group: &GroupName,
@@ -306,13 +307,13 @@ impl HostStatusSampler {
         self.query_cache.get(Some(group)).pop().map(|(_, questions)| questions).unwrap_or_default()
     }
 
-    fn primary_and_times(&self, name: &GroupName) -> Option<(MemberName, ReplicationSampleCutoffs)> {
+    fn primary_and_times(&self, name: &GroupName) -> Option<(MemberName, ReplicationSampleCutoffTimes)> {
         self.log.with(|replica| {
             let (state, group) = (&replica.state, replica.state.groups.get(name)?);
             let (last_run_end, last_success) = (state.last_change(name), state.last_success(name));
             Some((
                 group.primary.clone(),
-                ReplicationSampleCutoffs { primary_since: group.primary_since, last_run_end, last_success },
+                ReplicationSampleCutoffTimes { primary_since: group.primary_since, last_run_end, last_success },
             ))
         })
     }
@@ -420,11 +421,11 @@ impl HostStatusSampler {
         (!reports.is_empty()).then_some(reports)
     }
 
-    /// Returns the group and the time of its last change. The caller uses them to detect that the primary was changed
-    /// outside Baton.
+    /// Returns the group and the time of its last change, for detecting that the primary was changed outside Baton.
     ///
     /// Returns `None` while a run is active, because the run records its own role changes. Also returns `None` if the
-    /// cluster's Raft log format has no command to correct the recorded primary (below feature level 4).
+    /// cluster's Raft log format is too old (below feature level 4), because the recorded primary could not be
+    /// corrected anyway.
     fn idle_group(&self, name: &GroupName) -> Option<(state::Group, Moment)> {
         self.log.with(|replica| {
             let can_adopt = replica.state.level.has(GatedClusterFeature::Adopt);
@@ -433,7 +434,7 @@ impl HostStatusSampler {
         })
     }
 
-    /// The primary according to the hosts, if it differs from the recorded one.
+    /// Returns the primary that the hosts report, if it differs from the primary recorded in the Raft log.
     pub fn drift(&self, name: &GroupName) -> Option<PrimaryRoleDrift> {
         let reports = self.host_reports(name, |query, poll| query.identifies_primary().then_some(poll.role))?;
         let (group, touched) = self.idle_group(name)?;

@@ -79,8 +79,8 @@ impl NotificationSender {
         tokio::time::timeout(DELIVERY_TIMEOUT, request).await.unwrap_or_else(|_| Err(timeout_error()))
     }
 
-    /// Sends a test notification to the channel `name`. `notifications` is the text of the leader's notifications file,
-    /// and `local_name` is this coordinator's name.
+    /// Sends a test notification to the channel `name`. `notifications` is the content of `notices.yaml` as sent by the
+    /// leader. `local_name` is this coordinator's name.
     pub async fn test_channel(&self, notifications: &str, name: &str, local_name: &str) -> Result<(), Fault> {
         let file = parse_notices("notices.yaml", notifications).map_err(|faults| {
             let faults: Vec<String> = faults.iter().map(ToString::to_string).collect();
@@ -96,7 +96,8 @@ impl NotificationSender {
         };
         let test = test_notification(&file, name, local_name, Moment(self.clock.now_unix_ms()));
         self.deliver_with_timeout(channel, std::slice::from_ref(&test), true).await?;
-        // Resolve the test notification immediately, so that an incident service does not keep it open.
+        // Send a "resolved" notification immediately after the test, so that a paging service does not keep an incident
+        // open.
         let resolved = AlertNotification { state: NotificationState::Ended, turn: 2, until: Some(test.since), ..test };
         if channel.form.uses_api_key() { self.send(channel, &[resolved]).await } else { Ok(()) }
     }
@@ -188,7 +189,7 @@ fn test_notification(
     AlertNotification {
         watch: file.notices.clone(),
         key: format!("test/{channel}/{local_name}"),
-        // Each test has a unique number, so that receivers do not drop it as a duplicate.
+        // Give each test notification a unique number, so that receivers do not drop it as a duplicate.
         number: now.0,
         turn: 1,
         state: NotificationState::Open,

@@ -1,8 +1,8 @@
-//! Records alerts that persist, and delivers each channel's pending notifications.
+//! Records alerts that stay active long enough, and delivers each channel's pending notifications.
 //!
-//! The Raft log determines which notifications are pending ([`baton_engine::notifications`]). A delivery is recorded
-//! only after it was sent, so the next leader resends unrecorded notifications under the same id. A slow channel does
-//! not block other channels or any other task.
+//! The Raft log determines which notifications are pending ([`baton_engine::notifications`]). A delivery is recorded in
+//! the log only after the notification was sent. If the leader changes in between, the next leader resends the
+//! notification under the same id. A slow channel does not block other channels or any other task.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -41,8 +41,8 @@ use crate::{
 
 /// Interval between checks for pending notifications.
 const DELIVERY_INTERVAL: Duration = Duration::from_secs(1);
-/// Minimum interval between scans for new and resolved alerts. A scan reads every group, so after a slow scan the
-/// notifier waits ten times its duration, up to `MAX_SCAN_INTERVAL`.
+/// Minimum interval between scans for new and resolved alerts. A scan reads every group and can be slow. The notifier
+/// then waits ten times as long as the scan took, up to `MAX_SCAN_INTERVAL`.
 const MIN_SCAN_INTERVAL: Duration = Duration::from_secs(2);
 /// Maximum interval between alert scans. The interval is capped because scans are slow when a coordinator is down, and
 /// that is when alerts are most urgent.
@@ -58,8 +58,8 @@ const FAILURE_THRESHOLD: u32 = 3;
 const MAX_QUORUM_AGE: Duration = Duration::from_secs(15);
 /// Retry delay after a failed liveness ping.
 const PING_RETRY_DELAY: Duration = Duration::from_secs(10);
-/// How long to wait for a peer to send a test notification or report its failure. This covers two delivery timeouts,
-/// because a test may be followed by a notification that resolves it.
+/// How long to wait for a peer coordinator to report the result of a test notification. This allows for two deliveries,
+/// because the test may be followed by a "resolved" notification.
 const PEER_TEST_TIMEOUT: Duration = Duration::from_secs(22);
 
 /// Provides the open alerts, as `baton status` shows them.
@@ -67,8 +67,8 @@ const PEER_TEST_TIMEOUT: Duration = Duration::from_secs(22);
 pub trait AlertSource: Send + Sync {
     async fn alerts(&self) -> Vec<Alert>;
 
-    /// Returns the keys of alerts that must not be resolved yet, because no health probe has reported on their
-    /// components.
+    /// Returns the keys of alerts that must stay open for now, because no health check result has arrived yet for the
+    /// affected components.
     async fn unverified_keys(&self) -> BTreeSet<String>;
 }
 
@@ -159,7 +159,8 @@ impl AlertNotifier {
         Self { log, proposer, sender, local_name, peers: None, term_state: Arc::default() }
     }
 
-    /// Sets the other coordinators. When a channel is tested, each of them sends a test notification too.
+    /// Sets the clients for the other coordinators. They are used to make every coordinator send its own test
+    /// notification when a channel is tested.
     pub fn with_peers(self, peers: PeerClients) -> Self {
         Self { peers: Some(peers), ..self }
     }
@@ -304,8 +305,8 @@ impl AlertNotifier {
         }
     }
 
-    /// Records in the Raft log that a channel accepted these notifications. Returns those that could not be recorded,
-    /// which the caller remembers so that this leader does not resend them.
+    /// Records in the Raft log that a channel accepted these notifications. Returns the notifications that could not be
+    /// recorded. The caller keeps them in memory, so that this leader does not resend them.
     async fn record_delivery(
         &self,
         name: &ChannelName,
@@ -437,7 +438,7 @@ fn scan_delay(took: Duration) -> Duration {
     (took * 10).clamp(MIN_SCAN_INTERVAL, MAX_SCAN_INTERVAL)
 }
 
-/// The error for a coordinator that did not run the test.
+/// Builds the error for a peer coordinator that did not send the requested test notification.
 fn peer_test_error(problem: &str) -> Fault {
     Fault::new(
         "BTN-0250",

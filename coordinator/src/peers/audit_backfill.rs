@@ -1,10 +1,10 @@
 //! Fetches missing lines of this coordinator's audit trail from its peers.
 //!
-//! A Raft snapshot carries only the position and hash of the trail's last line. A new coordinator, or one that was down
-//! for long, therefore has a gap. A fetched line is stored only if the hash chain links it to a hash that this
-//! coordinator already knows.
+//! A Raft snapshot carries only the position and hash of the trail's last line. A coordinator that catches up from a
+//! snapshot, because it is new or was down for long, therefore has a gap. A fetched line is stored only if the hash
+//! chain links it to a hash that this coordinator already knows.
 //!
-//! Only gaps between audit files are filled. A file that was modified is kept as evidence.
+//! Only gaps between audit files are filled. A file that was tampered with is not repaired, but kept as evidence.
 
 use std::{fs, io, path::Path, time::Duration};
 
@@ -33,8 +33,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The initial retry delay for fetching missing audit lines. It doubles after each attempt that leaves a gap.
 const RETRY_MIN: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(600);
-/// A gap in the audit trail is logged once the retry delay has reached this value. Before that, the peers may still be
-/// starting.
+/// Log a warning about a gap in the audit trail once the retry delay has grown to this value. Earlier failures may only
+/// mean that the peers are still starting.
 const WARN_AFTER: Duration = Duration::from_secs(10);
 
 /// A range of audit lines missing from the local files.
@@ -120,8 +120,8 @@ impl AuditTrail {
         find_gaps(directory, head).map_err(|error| io_fault(directory, &error))
     }
 
-    /// Stores the fetched lines that the hash chain verifies, working backwards from the end of the gap. Returns the
-    /// part of the gap that remains.
+    /// Verifies the fetched lines against the hash chain, working backwards from the end of the gap, and stores the
+    /// valid ones. Returns the part of the gap that remains.
     fn fill(&self, gap: &AuditTrailGap, lines: &[String]) -> Result<Option<AuditTrailGap>, Fault> {
         let (mut last, mut start) = (gap.last.clone(), lines.len());
         for line in lines.iter().rev() {

@@ -1,7 +1,8 @@
 //! gRPC clients for the other coordinators in the Raft membership. Each client checks its peer's identity.
 //!
-//! If an address is wrong, the wrong coordinator may respond. That coordinator would count twice, so it could form a
-//! majority alone. It could also make a peer look upgraded when it is not. Such responses are ignored.
+//! If a peer's address is wrong, a different coordinator may respond in its place. Such responses are ignored.
+//! Otherwise, that coordinator would be counted twice and could form a majority alone. It could also make a peer look
+//! upgraded when it is not.
 
 use std::{
     collections::BTreeMap,
@@ -105,7 +106,9 @@ impl PeerClient {
         if !is_expected && !self.warned.swap(true, Ordering::Relaxed) {
             let Self { name, address, .. } = self;
             tracing::warn!(
-                "BTN-0165 expected {name} at {address}, but {responder} responded; the response is ignored. Correct {name}'s address under [members] in its own coordinator.toml, and restart it."
+                "BTN-0165 expected {name} at {address}, but {responder} responded; the response is ignored. \
+                 On {name}, correct its own address under [members] in coordinator.toml, then restart \
+                 {name}."
             );
         }
         is_expected

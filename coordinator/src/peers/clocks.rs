@@ -1,8 +1,8 @@
-//! Determines the cluster's time from the latest reading of each coordinator's clock. It is the latest time that a
-//! majority of the clocks has reached.
+//! Determines the cluster's time from the most recent reading of each coordinator's clock. The cluster's time is the
+//! highest time that a majority of the clocks has reached.
 //!
-//! Each reading is advanced with this machine's monotonic clock, not its wall clock. If the local wall clock jumps, the
-//! peers' readings therefore outvote it immediately.
+//! The time since each reading is measured with this machine's monotonic clock, not its wall clock. A jump of the local
+//! wall clock therefore does not affect the peers' readings, and they outvote it immediately.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,7 +44,8 @@ impl PeerClocks {
         (self.voting_peers, self.voters) = (voting_peers, voters);
     }
 
-    /// Records a peer's response to a request that was sent and answered at these monotonic times.
+    /// Records a peer's wall-clock time. `sent_ms` and `received_ms` are the local monotonic times of the request and
+    /// the response.
     pub fn record(&mut self, peer: &str, wall: Moment, sent_ms: u64, received_ms: u64) {
         let round_trip_ms = received_ms.saturating_sub(sent_ms);
         if round_trip_ms <= ROUND_TRIP_MAX_MS {

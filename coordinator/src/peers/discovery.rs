@@ -1,8 +1,8 @@
 //! Peer discovery. A coordinator announces its node id and address to all reachable peers when its address has changed
 //! or its Raft log is empty.
 //!
-//! Announcements are needed because Raft only calls nodes whose correct address is in its log. They are not trusted:
-//! before acting on one, use [`identify_peer`] to check which peer responds at that address.
+//! Announcements are needed because Raft can only reach a node if the log has that node's current address. Do not trust
+//! an announcement: before acting on it, use [`identify_peer`] to check which peer responds at the announced address.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -63,8 +63,8 @@ impl PeerAnnouncements {
         self.lock().values().filter(|announcement| announcement.at.elapsed() < ANNOUNCEMENT_TTL).cloned().collect()
     }
 
-    /// Returns the address that the named peer last announced. An expired announcement still counts, because a peer
-    /// stops announcing once its address is in the Raft log.
+    /// Returns the address that the named peer last announced, even if that announcement has expired. Expiry is normal,
+    /// because a peer stops announcing once its address is in the Raft log.
     pub fn address_of(&self, name: &str) -> Option<String> {
         self.lock().get(name).map(|announcement| announcement.message.address.clone())
     }
@@ -123,8 +123,8 @@ impl CoordinatorAddressAnnouncer {
             if self.is_registered() {
                 continue;
             }
-            // Also store this coordinator's own announcement. If it is the leader, it then updates its own address in
-            // the same way as a peer's.
+            // Also store this coordinator's own announcement. If this coordinator is the leader, it can then update its
+            // own address in the Raft log, as it does for a peer.
             local.record(&self.node.name, self.announcement());
             let members = self.log.status().members;
             let peers = file.iter().chain(members.iter().map(|(id, member)| (id, &member.node)));

@@ -69,18 +69,18 @@ pub struct ReachabilitySnapshot {
     pub clocks: BTreeMap<String, Moment>,
     /// For each coordinator, the component health that agents have reported to it.
     pub observations: BTreeMap<String, BTreeMap<HostName, Vec<ComponentProbeResult>>>,
-    /// Coordinators that have been running long enough for all agents to connect. Only these can report a host as
-    /// unreachable.
+    /// Coordinators that have been running long enough for all agents to connect. A missing agent connection counts as
+    /// evidence that the host is unreachable only on these coordinators.
     pub warmed_up: BTreeSet<String>,
     /// The expiry time of each coordinator's certificate, if the coordinator reported it.
     pub certificates: BTreeMap<String, Moment>,
-    /// Coordinators whose state differs from this one's at the same log index.
+    /// Coordinators whose replicated state differs from this coordinator's state at the same Raft log index.
     pub diverged: BTreeSet<String>,
     /// For each coordinator, the CAs that it reports as trusted. The first CA signed the coordinator's own certificate.
     pub trusted_cas: BTreeMap<String, Vec<String>>,
     /// For each coordinator with a large clock skew, how many milliseconds its clock is ahead of the majority's time.
     pub clock_skews: BTreeMap<String, i64>,
-    /// The feature level of each cluster member.
+    /// The feature level (Raft log format version) that each coordinator supports.
     pub levels: MemberFeatureLevels,
     /// The number of voting coordinators.
     pub coordinators: usize,
@@ -115,8 +115,8 @@ impl ReachabilitySnapshot {
         self.connected_hosts.iter().map(report).collect()
     }
 
-    /// Returns the latest time that a majority of the coordinators' clocks has reached, so one wrong clock cannot
-    /// change the result. Returns `None` if too few coordinators responded.
+    /// Returns the highest time that a majority of the coordinators' clocks has reached. A single wrong clock therefore
+    /// cannot change the result. Returns `None` if too few coordinators responded.
     pub fn time(&self) -> Option<Moment> {
         let mut clocks: Vec<Moment> = self.clocks.values().copied().collect();
         clocks.sort_unstable();
@@ -128,8 +128,8 @@ impl ReachabilitySnapshot {
         self.time().is_some_and(|time| time >= moment)
     }
 
-    /// Returns the coordinators that have no connection to the host's agent. Returns `None` unless they are a majority,
-    /// which makes the host unreachable.
+    /// If a majority of the coordinators has no connection to the host's agent, the host counts as unreachable, and
+    /// this returns those coordinators. Otherwise returns `None`.
     pub fn unreachable(&self, host: &HostName) -> Option<Vec<String>> {
         let without = self.not_reached_by(host);
         (without.len() > self.coordinators / 2).then_some(without)
@@ -272,8 +272,8 @@ impl ReachabilityPoller {
     async fn has_diverged(&self, reply: &ReachedReply) -> bool {
         let is_ahead = || reply.state_index > self.log.last_log_position().1;
         if is_ahead() {
-            // The peer may be ahead because it follows a newer leader. It has diverged only if this coordinator is
-            // still the leader.
+            // The peer's log index may be higher because the peer follows a newer leader. A higher index proves
+            // divergence only if this coordinator is still the leader.
             return self.log.read_index().await.is_ok() && is_ahead();
         }
         // An older version sends no digest.
@@ -303,7 +303,8 @@ impl ReachabilityPoller {
                     assignment::parse_component_reports("ReachedReply", &observations).ok()?,
                 ))
             });
-            // A coordinator of Baton's first release reports no feature level, so assume the first level.
+            // A coordinator that runs Baton's first release does not report its feature level (Raft log format
+            // version). Assume the lowest level.
             let level = FeatureLevel(reply.level).max(FeatureLevel::FIRST);
             let expiry = certificate_expiry(reply.certificate_ends_unix_s);
             (peer, hosts, Moment(reply.now_unix_ms), observations.collect(), reply.settled, level, expiry)

@@ -1,11 +1,11 @@
 //! The audit trail on this coordinator's disk.
 //!
 //! Audit lines are derived from Raft log entries, and a snapshot purges those entries. The lines are therefore written
-//! to a file before the snapshot is persisted. Newer lines are only in memory, and are recomputed from the log after a
-//! restart. Files are replaced atomically, so that a power cut leaves no partial line.
+//! to a file before the snapshot is persisted. Lines newer than the snapshot are only in memory, and are recomputed
+//! from the log after a restart. Files are replaced atomically, so that a power cut leaves no partial line.
 //!
-//! A coordinator that catches up from a snapshot never sees the entries. It fetches the missing audit lines from its
-//! peers: see [`backfill`].
+//! A coordinator that catches up from a snapshot never sees the purged entries. It fetches the missing audit lines from
+//! its peers: see [`backfill`].
 
 use std::{
     collections::VecDeque,
@@ -137,8 +137,8 @@ impl AuditTrail {
     }
 }
 
-/// Splits audit lines into files, and returns each file's first line number and text. A gap starts a new file, so that
-/// it can be filled later.
+/// Splits audit lines into files, and returns each file's first line number and text. A gap in the line numbers starts
+/// a new file, so that the missing lines can be added later.
 fn split_into_files(lines: &[String]) -> Vec<(u64, String)> {
     let (mut files, mut next): (Vec<(u64, String)>, u64) = (Vec::new(), 1);
     for line in lines {
@@ -297,8 +297,8 @@ pub(crate) mod tests {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let open = || AuditTrail::in_directory(Some(directory.path().join("audit")));
         let lines = lines("no power", 9);
-        // The power is cut before or after the snapshot is persisted. Either way the log is replayed from the latest
-        // snapshot.
+        // Simulate a power cut before or after a snapshot is persisted. In both cases, the entries after the latest
+        // snapshot are replayed, which rebuilds their audit lines.
         for (snapshot, applied) in [(0, 3), (0, 5), (5, 8), (5, 9)] {
             let trail = open();
             add(&trail, &lines[snapshot..applied]);

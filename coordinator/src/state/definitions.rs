@@ -24,8 +24,8 @@ use serde_json::{Map, Value, json};
 
 pub(crate) mod parsed;
 
-/// Parses the files that `baton apply` sends: groups, and the runbooks that they reference by path. `stored` returns
-/// the current version of a group.
+/// Parses the files that `baton apply` sends: group files, and the runbooks that they reference by path. `stored` looks
+/// up the version of a group that is currently applied.
 pub fn read(
     files: &[DefinitionSource],
     stored: impl Fn(&GroupName) -> Option<Arc<Group>>,
@@ -113,8 +113,8 @@ fn texts(definition: &GroupDefinition) -> (&str, Vec<(&RunbookName, &str)>) {
     (&definition.source.text, runbooks.collect())
 }
 
-/// Refuses definitions that would put a host in more groups than its agent accepts, because the agent could then serve
-/// none of them.
+/// Refuses group definitions that would put a host in more groups than its agent's limit. An agent above the limit
+/// could serve none of its groups.
 pub fn check_groups_per_host(new: &[(Group, GroupDefinition)], state: &ReplicatedState) -> Option<Fault> {
     let mut hosts_of: BTreeMap<&GroupName, &BTreeSet<HostName>> =
         state.groups.iter().map(|(name, group)| (name, &group.definition.hosts)).collect();
@@ -229,7 +229,7 @@ pub fn situation_of(group: &state::Group) -> GroupPlanningState {
     }
 }
 
-/// Describes why a member is unavailable. A plan shows this text in its list of failover candidates.
+/// Describes why a group member cannot become primary. The text appears in the list of failover candidates in a plan.
 fn describe_condition(condition: &MemberUnavailability) -> baton_planner::MemberUnavailableReason {
     use baton_planner::MemberUnavailableReason::{Detached, Lost};
     match condition {

@@ -1,18 +1,18 @@
 //! The clock for Raft log entry timestamps. It never goes backwards and never stands still.
 //!
 //! All deadlines, delays and cooldowns in the replicated state depend on this clock. Suppose that the wall clock is an
-//! hour ahead when one entry is written, and is then corrected. Those timers must not stall for an hour, so this clock
-//! keeps advancing from that entry's timestamp. While it is ahead of the wall clock, it advances no faster than real
-//! time.
+//! hour ahead when one entry is written, and is then corrected. The timers must not stall for an hour, so this clock
+//! keeps advancing from that entry's timestamp. It advances no faster than real time until the wall clock has caught
+//! up.
 
 use baton_model::time::Moment;
 
-/// While the wall clock is behind the latest entry, log time runs slower by this factor. Timers then fire late but
-/// never early, and the wall clock catches up.
+/// While the wall clock is behind the latest entry's timestamp, new timestamps advance slower than real time by this
+/// factor. This lets the wall clock catch up. Timers may fire late in the meantime, but never early.
 const SLOWDOWN_FACTOR: u64 = 2;
 
-/// Computes timestamps for Raft log entries. If the latest entry is ahead of the wall clock, this clock counts forward
-/// from that entry's timestamp, starting when it first saw the entry.
+/// Computes timestamps for Raft log entries. If the latest entry is ahead of the wall clock, the result is that entry's
+/// timestamp, advanced according to the time since this clock first saw the entry.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LogEntryClock {
     latest: Moment,
@@ -40,7 +40,7 @@ mod tests {
     const HOUR: u64 = 3_600_000;
 
     #[test]
-    fn log_time_slows_down_after_wall_clock_jumps_back() {
+    fn log_timestamps_advance_slowly_after_wall_clock_jumps_back() {
         let mut log_time = LogEntryClock::default();
         let mut latest = Moment(0);
         let mut at = |wall: u64, monotonic_ms: u64| {

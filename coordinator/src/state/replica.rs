@@ -20,7 +20,7 @@ use crate::{blocking, state::audit_files::AuditTrail};
 mod changes;
 mod digests;
 
-use changes::LastChangeLogIndexes;
+use changes::LastChangeIndexByGroup;
 use digests::RecentStateDigests;
 
 /// This node's copy of the replicated state.
@@ -29,7 +29,7 @@ pub struct StateReplica {
     pub state: ReplicatedState,
     pub audit: Arc<AuditTrail>,
     pub digests: RecentStateDigests,
-    changes: LastChangeLogIndexes,
+    changes: LastChangeIndexByGroup,
     observer: Option<Arc<dyn ApplyObserver>>,
 }
 
@@ -61,8 +61,8 @@ impl StateReplica {
 
     /// Copies one group and some of its runs, so that a view can be built outside the Raft log lock.
     ///
-    /// Up to three runs are copied. One is the unfinished run. Another is the last run that moved the primary role or
-    /// left partial changes. The third is the run that disabled automatic failover.
+    /// Up to three runs are copied: the unfinished run, the run that disabled automatic failover, and the last
+    /// significant run. A run is significant if it moved the primary role or left partial changes.
     pub fn group(&self, name: &GroupName) -> ReplicatedState {
         let group = self.state.groups.get_key_value(name);
         let open = group.and_then(|(_, group)| group.open_run.as_ref());
@@ -87,7 +87,7 @@ impl StateReplica {
         ReplicatedState { index, generation, begun, last_recovery, level, latest, ..ReplicatedState::default() }
     }
 
-    /// The index of the last entry that may have changed this group's views.
+    /// Returns the index of the last Raft log entry that may have changed this group or its runs.
     pub fn last_change_index(&self, group: &GroupName) -> u64 {
         self.changes.last_change(group)
     }
@@ -138,8 +138,8 @@ impl RaftApplication for StateReplica {
         let (state, audit) = (self.state.clone(), self.audit.clone());
         Box::new(move || {
             blocking::run_now(|| {
-                // Persist the audit trail first: once the snapshot is on disk, the entries that its lines are derived
-                // from may be deleted.
+                // Persist the audit trail first. Its lines are derived from Raft log entries, which may be deleted once
+                // the snapshot is on disk.
                 audit.flush();
                 codec::encode_state(&state)
             })
@@ -151,7 +151,7 @@ impl RaftApplication for StateReplica {
         // rarely more than a few.
         self.audit.flush();
         self.state = codec::decode_state(snapshot).map_err(|error| decode_error("the snapshot", &error))?;
-        self.changes = LastChangeLogIndexes::at(self.state.index);
+        self.changes = LastChangeIndexByGroup::at(self.state.index);
         self.audit.request_backfill();
         self.digests = RecentStateDigests::default();
         self.digests.record(&self.state);
@@ -183,7 +183,7 @@ mod tests {
     };
 
     #[test]
-    fn state_copy_for_one_group_omits_its_older_runs() {
+    fn copy_of_one_groups_state_omits_older_runs() {
         let (group, shop) = stored(UNFENCED, "runbook: failover\nsteps:\n  - role.transfer: {}\n");
         let state =
             ReplicatedState { index: 1, groups: [(group.name.clone(), shop)].into(), ..ReplicatedState::default() };

@@ -1,9 +1,9 @@
-//! Monitors groups with automatic failover: polls all coordinators for their view, and starts the runbook when the
-//! failure condition has held long enough.
+//! Monitors groups with automatic failover. It polls all coordinators for the health reports that they have, and starts
+//! the failover runbook when the failure condition has held long enough.
 //!
-//! No single coordinator's view is decisive. [`baton_engine::failure_detection`] decides whether the condition holds,
-//! and the engine decides whether a run may start when it applies the log entry. Only the resulting run sends commands
-//! to agents.
+//! No single coordinator decides that a primary has failed. [`baton_engine::failure_detection`] decides whether the
+//! condition holds. The engine decides whether the run may start, when it applies the Raft log entry. This module sends
+//! no commands to agents; only the run does.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -47,7 +47,8 @@ const POLL_INTERVAL: TimeSpan = TimeSpan(250);
 /// Maximum pause after a poll. The monitor pauses for as long as the poll took, so that a flapping component does not
 /// keep all coordinators busy.
 const MAX_POLL_PAUSE: Duration = Duration::from_millis(50);
-/// Retry delay after a rejected start. It grows linearly with each rejection, up to six times this value.
+/// Retry delay after an attempt to start a failover was rejected. It grows linearly with each rejection, up to six
+/// times this value.
 const RETRY_BACKOFF_STEP: TimeSpan = TimeSpan::from_secs(10);
 /// Retry delay while the failover target is not ready.
 const TARGET_RETRY: TimeSpan = TimeSpan::from_secs(2);
@@ -81,10 +82,10 @@ struct GroupFailureDetector {
     /// `None` if the group is not monitored.
     policy: Option<Arc<MonitoredFailoverPolicy>>,
     detector: FailureDetector,
-    /// The decision already written to the Raft log for this failure. It says why the failover is blocked or, if the
-    /// policy only observes, what a failover would have done.
+    /// The decision already written to the Raft log for this failure. It says why the failover is blocked. If the
+    /// policy is in observe mode, it says what a failover would have done.
     recorded_decision: Option<String>,
-    /// After a rejected start, the earliest time of the next attempt.
+    /// The earliest time of the next attempt to start a failover, after an attempt was rejected.
     retry_at: Moment,
     rejections: u32,
 }
@@ -201,7 +202,8 @@ impl AutomaticFailoverMonitor {
             let with = term_state.watched.iter();
             with.filter_map(|(name, watched)| Some((name.clone(), watched.policy.clone()?))).collect()
         };
-        // Skip polling if automatic failover is suspended for every group: a role transfer in progress needs the CPU.
+        // Skip polling if automatic failover is suspended for every group. It is suspended during a role transfer, for
+        // example, and polling would take CPU time away from that transfer.
         let needs_poll = watched.iter().any(|(name, _)| self.suspension_and_epoch(name).is_some_and(|(busy, _)| !busy));
         let survey =
             if needs_poll { self.reachability.quick_snapshot().await } else { ReachabilitySnapshot::default() };
@@ -262,7 +264,8 @@ impl AutomaticFailoverMonitor {
         })
     }
 
-    /// Handles a failure condition that has held long enough: starts the runbook, or records what would have been done.
+    /// Handles a failure condition that has held long enough. Starts the failover runbook or, in observe mode, only
+    /// records what a failover would have done.
     async fn handle_failure(
         &self,
         name: &GroupName,
@@ -353,7 +356,7 @@ impl AutomaticFailoverMonitor {
     }
 
     /// Delays the next failover attempt after a rejection, because each attempt writes a large plan to the Raft log. If
-    /// the group's failover cooldown is running, the delay ends with the cooldown.
+    /// the group is still in the cooldown period after an earlier failover, the delay lasts until that period ends.
     fn back_off(&self, name: &GroupName) {
         let now = self.now();
         let wall_clock = self.proposer.now();
@@ -411,7 +414,7 @@ impl AutomaticFailoverMonitor {
             return;
         };
         let monitored = monitored_policy(&group);
-        // Without responses from a majority it is too early to decide: a missing response does not mean that the
+        // Do not decide until a majority of the coordinators has responded. A missing response does not mean that the
         // primary is healthy.
         if !checking || survey.connected_hosts.len() <= survey.coordinators / 2 {
             return;
@@ -438,9 +441,9 @@ impl AutomaticFailoverMonitor {
     }
 }
 
-/// Whether automatic failover is suspended for the group: it is paused or disabled, or a run is open. After disaster
-/// recovery it is also suspended until an operator confirms the primary. If failure detection ran during that time, a
-/// failover would start right after the confirmation.
+/// Whether automatic failover is suspended for the group: it is paused or disabled, or a run is unfinished. After
+/// disaster recovery, it is also suspended until an operator confirms the primary. Otherwise, a failure detected before
+/// the confirmation would start a failover right after it.
 fn is_failover_suspended(group: &state::Group) -> bool {
     let automatic = &group.automatic;
     let is_stopped = automatic.paused.is_some() || automatic.limited.is_some();

@@ -1,9 +1,9 @@
 //! Starts scheduled runs on time. Each run is planned again, and starts only if the new plan is equivalent to the plan
 //! that the operator saw when scheduling it.
 //!
-//! If the plan differs, the run never starts. A run is blocked if another run is unfinished, a host is unreachable, or
-//! it would halt after moving the primary role. A blocked run is retried for only 15 minutes, because operators would
-//! not expect a later start. A run that does not start raises an alert.
+//! If the plan differs, the run never starts. A run is blocked if another run is unfinished, if a host is unreachable,
+//! or if the run is predicted to halt after moving the primary role. A blocked run is retried for only 15 minutes,
+//! because operators would not expect a later start. A run that does not start raises an alert.
 //!
 //! The scheduler also schedules the failover drills configured in group files. It does so a week in advance, so that
 //! operators can cancel them.
@@ -52,7 +52,7 @@ const RETRY_DELAY: TimeSpan = TimeSpan::from_secs(10);
 const DRILL_CHECK_TICKS: u64 = 60;
 /// How far in advance a drill is scheduled.
 const DRILL_LEAD_TIME: TimeSpan = TimeSpan::from_secs(7 * 86_400);
-/// How long a missed run stays visible before the next drill replaces it.
+/// How long a scheduled run that failed to start stays visible, before the next failover drill replaces it.
 const MISSED_RUN_RETENTION: TimeSpan = TimeSpan::from_secs(7 * 86_400);
 /// Limit on scheduled runs that start concurrently. Each may query many hosts.
 const MAX_CONCURRENT_STARTS: usize = 16;
@@ -61,8 +61,9 @@ const MAX_START_DELAY: TimeSpan = TimeSpan::from_secs(15 * 60);
 /// The reason recorded when an outdated drill is cancelled.
 const OUTDATED: &str =
     "the drill settings in the group file have changed, or the primary role has moved since the drill was scheduled";
-/// If a scheduled plan has this key, its run starts only if it can finish without halting: see [`require_completion`].
-/// The key is stored among the plan's expression variables, where older coordinators ignore it.
+/// The name of a variable that marks a scheduled plan. A marked run starts only if it is predicted to finish without
+/// halting: see [`require_completion`]. The mark is stored with the variables for the plan's expressions, where older
+/// coordinators ignore it.
 const MUST_COMPLETE_KEY: &str = "must_end";
 
 /// Starts scheduled runs and schedules drills. Cheap to clone.
@@ -207,8 +208,8 @@ impl RunScheduler {
         Ok(())
     }
 
-    /// Checks that the operator who scheduled the run still has permission to start it. Before a failover drill starts,
-    /// this also checks the permission for its failback.
+    /// Checks that the operator who scheduled the run still has permission to start it. For a failover drill, the
+    /// operator must also have permission to run the failback runbook.
     fn check_permission(&self, name: &GroupName, scheduled: &ScheduledRun) -> Result<(), ScheduledRunBlocker> {
         let ChangeActor::Operator(operator) = &scheduled.by.who else { return Ok(()) };
         let refused = self.log.with(|replica| {
@@ -287,7 +288,8 @@ fn due_runs(state: &ReplicatedState, now: Moment) -> Vec<(GroupName, ScheduledRu
     due.map(|(name, scheduled)| (name.clone(), scheduled.clone())).collect()
 }
 
-/// Whether the scheduler may replace or cancel this scheduled run. A missed run stays visible for a while first.
+/// Whether the scheduler may replace or cancel this scheduled run. A run that missed its start time is first kept for
+/// `MISSED_RUN_RETENTION`, so that operators can see it.
 fn is_replaceable(scheduled: &ScheduledRun, now: Moment) -> bool {
     match scheduled.missed {
         Some(_) => now.since(scheduled.at) >= MISSED_RUN_RETENTION,
@@ -355,7 +357,8 @@ pub fn blocking_critical_alert(group: &GroupName, alerts: &[Alert]) -> Option<St
     alerts.iter().find(is_critical).map(|alert| format!("a critical alert must be resolved first: {}", alert.says))
 }
 
-/// Why the failback at the end of a drill would be impossible. In that case the drill does not start.
+/// Returns the reason why a failover drill could not fail back to the original primary, if there is one. Such a drill
+/// does not start.
 pub fn failback_blocker(
     name: &GroupName,
     group: &state::Group,

@@ -29,8 +29,8 @@ pub fn view(
     let revocation_ids = log.with(|replica| replica.state.revocation_ids.clone());
     let levels = &snapshot.levels;
     let quarantined = log.quarantined().borrow().clone();
-    // Do not report any coordinator as too old if the cluster is already at this binary's feature level (Raft log
-    // format version). The level never decreases, so even an unreachable coordinator must support it.
+    // If the cluster already uses this binary's feature level (Raft log format version), report no coordinator as too
+    // old. The cluster's level never decreases, so even an unreachable coordinator must support it.
     let behind =
         |name: &str| if level < FeatureLevel::SUPPORTED { levels.behind(name, FeatureLevel::SUPPORTED) } else { None };
     let is_member = |name: &str| status.members.values().any(|member| member.node.name == name);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use baton_engine::state::{self, Run, RunPhase, run::StepVerdict};
+use baton_engine::state::{self, Run, RunPhase, run::StepStatus};
 use baton_model::{
     action::is_read_only,
     assignment::{AssignedComponent, ComponentHealth, HostRole},
@@ -42,7 +42,7 @@ pub fn mark(components: &mut [ComponentView], definition: &Group, group: &state:
 /// Whether the run is making progress. A run that waits for an operator or a maintenance window does not count, because
 /// it may leave a component down for hours.
 fn is_progressing(run: &Run) -> bool {
-    let waits = run.steps.values().any(|step| matches!(step.verdict, StepVerdict::Waiting | StepVerdict::AwaitsWindow));
+    let waits = run.steps.values().any(|step| matches!(step.verdict, StepStatus::Waiting | StepStatus::AwaitsWindow));
     run.phase == RunPhase::Aborting || (run.phase == RunPhase::Running && !waits)
 }
 
@@ -51,7 +51,7 @@ fn is_stopped_by(run: &Run, view: &ComponentView, watched: &AssignedComponent) -
         view.health == Some(ComponentHealth::Failed) && view.since.is_some_and(|since| since < run.started.when);
     let awaits_start = run.transferred && view.member.is_some() && view.member == run.plan.new;
     let is_fenced =
-        view.exclusive && run.steps.values().any(|step| matches!(step.verdict, StepVerdict::AwaitsLease { .. }));
+        view.exclusive && run.steps.values().any(|step| matches!(step.verdict, StepStatus::AwaitsLease { .. }));
     let mut tasks =
         run.steps.values().flat_map(|step| &step.tasks).filter(|task| task.host == view.host && task.attempt > 0);
     let moves_role = run.plan.kind != RunbookKind::Maintenance;
@@ -70,7 +70,8 @@ fn may_stop(action: &str, params: &Value, watched: &AssignedComponent, moves_rol
         _ => None,
     };
     match action {
-        // While the primary role moves, stopping one service may take other components down too, so any stop counts.
+        // Normally only the component's own service counts. In a run that moves the primary role, stopping any service
+        // counts as intentionally stopping this component, because one service may take others down with it.
         "service.stop" | "service.restart" => moves_role || service.is_none_or(|service| params["name"] == service),
         "process.stop" | "pg.stop" | "pg.follow" | "slony.stop" => true,
         _ => moves_role && !is_read_only(action) && !action.starts_with("file."),

@@ -1,5 +1,5 @@
-//! Shows which hosts a role transfer is waiting for: the components that are not yet stopped on each host of the old
-//! primary, and how long the wait may last.
+//! Shows which hosts of the old primary a role transfer is waiting for. For each host, it shows the components that are
+//! not yet stopped, and how long the wait may last.
 //!
 //! This data is not in the Raft log. Agents report it with their heartbeats, and the leader knows which leases it has
 //! granted. The leader bases its fencing decision on the same data.
@@ -9,14 +9,14 @@ use std::collections::BTreeSet;
 use baton_engine::{
     assign, due,
     level::GatedClusterFeature,
-    state::{self, ReplicatedState, Run, RunPhase, run::StepVerdict},
+    state::{self, ReplicatedState, Run, RunPhase, run::StepStatus},
 };
 use baton_model::{
     assignment::{ComponentHealth, ComponentProbeResult},
     group::Group,
     ids::{ComponentName, GroupName, HostName, StepId},
     time::{Moment, TimeSpan},
-    view::{AvailableRunCommandView, LeaseHolderView, RunView, StepWaitConditionView},
+    view::{AvailableRunCommandView, HostAwaitingFencingView, RunView, StepWaitConditionView},
 };
 
 use super::run_commands;
@@ -29,8 +29,8 @@ pub struct PendingRoleTransfer {
     /// The log index at which the wait began. Agent reports for an older index are ignored.
     index: u64,
     deadline: Moment,
-    /// The safety checks that an operator can still override for unreachable hosts. `None` if overrides are only
-    /// possible at the start of a run.
+    /// The safety checks that an operator can still override, so that the transfer stops waiting for unreachable hosts.
+    /// `None` if this cluster accepts overrides only at the start of a run.
     guards: Option<Vec<String>>,
     /// The `baton` commands that override the safety checks for unreachable hosts.
     commands: Vec<AvailableRunCommandView>,
@@ -40,9 +40,10 @@ pub struct PendingRoleTransfer {
 struct HostAwaitingFencing {
     host: HostName,
     exclusive: Vec<ComponentName>,
-    /// Why the host cannot be fenced by lease expiry. `None` if its agent has acknowledged the lease.
+    /// Why lease expiry is not enough to fence this host. `None` if it is enough, because the host's agent has
+    /// acknowledged the lease.
     fencing_risk: Option<String>,
-    /// The agent's last report of a failed stop since the transfer began waiting.
+    /// The last failure to stop a component that the agent has reported since the transfer began waiting.
     stop_failure: Option<String>,
 }
 
@@ -53,7 +54,7 @@ pub fn pending_transfer(state: &ReplicatedState, run: &Run) -> Option<PendingRol
     }
     let group = state.groups.get(&run.id.group)?;
     let (step, index, since, ended) = run.current_steps().into_iter().find_map(|step| {
-        let StepVerdict::AwaitsLease { index, since, ended } = &run.steps.get(&step)?.verdict else { return None };
+        let StepStatus::AwaitsLease { index, since, ended } = &run.steps.get(&step)?.verdict else { return None };
         Some((step, *index, *since, ended))
     })?;
     let timeout = run.planned_step(&step).map_or(TimeSpan(0), |planned| planned.timeout);
@@ -136,7 +137,7 @@ impl PendingRoleTransfer {
                 until: Some(until.unwrap_or(self.deadline)),
                 command: commands.first().filter(|_| unreachable).map(|offered| offered.command.clone()),
             });
-            holders.push(LeaseHolderView { host: holder.host.clone(), why: reason, until });
+            holders.push(HostAwaitingFencingView { host: holder.host.clone(), why: reason, until });
         }
         if let Some(step) = view.steps.iter_mut().find(|step| step.id == self.step) {
             (step.holders, step.waits) = (holders, waits);

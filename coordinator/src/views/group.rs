@@ -88,12 +88,12 @@ pub fn view(
     let mut components = health::components(name, &definition, sessions);
     expected_down::mark(&mut components, &definition, group, state.open_run(name));
     let automatic = health::automatic(state, group, &definition);
-    // These warnings omit the remedy to stay short. The manual page of the error code has the remedy, and `baton check`
-    // shows the location in the file.
+    // To keep these warnings short, omit how to fix the problem. The manual page for the error code explains that, and
+    // `baton check` shows the location in the file.
     let gaps = definition.fencing_gaps().into_iter().chain(definition.unverifiable_stops());
     let gaps = gaps.map(|gap| format!("{} ({})", gap.message, gap.code));
-    // Also warn about stop commands that cannot be verified. They exist only in groups stored before such commands were
-    // rejected.
+    // Also warn about stop commands whose effect the agent cannot verify. New group files may not contain such
+    // commands, but groups applied earlier still can.
     let unproven = baton_planner::assign::unverifiable_stops(&definition, None).into_iter();
     let unproven = unproven.map(|(text, remedy)| format!("{text}; {remedy}"));
     let at_boot = health::start_at_boot_warnings(name, &group.definition.hosts, sessions);
@@ -156,8 +156,8 @@ pub fn view(
     }
 }
 
-/// Marks role-transfer runbooks as not ready if the group has no usable standby. The regular readiness check runs only
-/// every few minutes, so its result may be outdated.
+/// Marks failover and switchover runbooks as not ready if the group has no usable standby. This is checked again here
+/// because the regular readiness check runs only every few minutes, so its result may be outdated.
 pub fn mark_runbooks_without_target(view: &mut GroupView, group: &Group) {
     let is_usable = |member: &MemberView| {
         let problem = member.replication.as_ref().and_then(|standby| standby.problem);
@@ -237,19 +237,19 @@ pub fn disconnected_since(host: &HostName, sessions: &AgentSessionRegistry, now:
 /// Lists what blocks the next role transfer, and which members cannot become primary. Monitoring tools read this list.
 fn restrictions(automatic: Option<&AutoFailoverView>, group: &Group) -> Vec<String> {
     let conditions = group.standings.iter().map(|(member, condition)| describe_restriction(member, condition));
-    // An automatic failover run disables (disarms) further automatic failovers. Do not list that while the run is still
-    // in progress, because its outcome is not known yet.
+    // When an automatic failover starts, further automatic failovers are disabled. Do not list this restriction while
+    // that failover is still running, because its outcome is not known yet.
     let has_finished = |limited: &&FailoverDisarmedView| group.open_run.as_ref() != Some(&limited.by);
     let limited = automatic.and_then(|automatic| automatic.limited.as_ref()).filter(has_finished);
     let limited = limited.map(|limited| format!("{}, since {}", limited.describe(), limited.since.utc()));
     limited.into_iter().chain(conditions).collect()
 }
 
-/// Returns the command that makes the member a healthy standby again, and whether the command also makes the member
-/// primary.
+/// Returns the `baton` command that brings an unavailable member back into replication, and whether that command also
+/// makes the member primary.
 ///
-/// Runbooks that do not move the primary role are preferred. A runbook that does move it is offered only as `baton
-/// plan`, so that pasting the command does not start a run.
+/// Runbooks that do not move the primary role are preferred. If the runbook does move it, the command is `baton plan`
+/// instead of `baton run`, so that pasting it does not start a run.
 fn rejoin_command(
     name: &GroupName,
     runbooks: &[(&RunbookName, Arc<Runbook>)],
@@ -283,7 +283,8 @@ fn rejoin_arguments(runbook: &Runbook, member: &MemberName, group: &Group) -> Op
             Some("new.name") => (*member != group.primary && !needs_input(None)).then(|| format!(" --to {member}")),
             Some(template) => {
                 let input = template.strip_prefix("input.")?;
-                // For an input of type member, the operator passes the member's name.
+                // `input.X.name` refers to a runbook input whose type is `member`. The operator sets it with `-i
+                // X=NAME`, so remove the suffix.
                 let input = input.strip_suffix(".name").unwrap_or(input);
                 let is_enough = runbook.inputs.contains_key(input) && !needs_input(Some(input));
                 is_enough.then(|| format!(" -i {input}={member}"))

@@ -99,15 +99,16 @@ pub fn outdated_system_warnings(
     hosts.iter().filter_map(|host| sessions.lease_report(host, name)?.0.outdated).collect()
 }
 
-/// Warnings for the primary's hosts that would block an automatic failover if they became unreachable.
+/// Returns a warning for each of the primary's hosts that cannot be fenced by lease expiry. If such a host became
+/// unreachable, it would block an automatic failover.
 pub fn fencing_warnings(name: &GroupName, group: &state::Group, sessions: &AgentSessionRegistry) -> Vec<String> {
     if group.definition.lease.is_none() {
         return Vec::new();
     }
     let reason = |host: &HostName| {
         let report = sessions.last_report(host, name).filter(|report| report.lease_report.epoch == group.epoch);
-        // A missing report is no reason to warn about a connected host, because its agent may have just connected. Warn
-        // only if the Raft log records a specific reason why the host might not fence itself.
+        // Do not warn about a connected host just because it has sent no lease report: its agent may have just
+        // connected. Warn only if the Raft log records a specific reason why the host might not fence itself.
         let is_connected = sessions.session_of(host).is_some();
         let recorded = if is_connected { group.doubted.get(host).cloned() } else { recorded_fencing_risk(group, host) };
         report.and_then(|report| report.lease_report.unable.as_deref().map(format_stop_failure)).or(recorded)
@@ -287,8 +288,8 @@ mod tests {
         assert_eq!(found(&[shared]), "");
     }
 
-    /// An automatic failover run disables (disarms) further automatic failovers before its first step. The status must
-    /// not show this until the run ends.
+    /// An automatic failover run disables further automatic failovers before its first step. The status must not show
+    /// them as disabled ("disarmed") until the run ends.
     #[test]
     fn automatic_failover_is_not_shown_as_disarmed_during_failover() {
         let mut world = RunFixture::start(&group_file(), "steps:\n  - confirm: Is it so\n  - role.transfer: {}\n");

@@ -11,7 +11,8 @@ use baton_planner::window_overlap::check_window_overlap;
 /// Lists the reasons why the run would not start, and the prechecks that currently fail.
 pub fn start_problems(plan: &ExecutionPlan, observed: &[TaskDryRunResult], blockers: &[Fault]) -> Vec<String> {
     let prechecks = plan.stages.iter().filter(|stage| stage.precheck).flat_map(|stage| &stage.steps);
-    // Skip the prechecks that would prevent the run from starting. Those are reported elsewhere, with their remedy.
+    // Omit the prechecks whose failure prevents the run from starting. They are reported separately, together with how
+    // to fix them.
     let prechecks =
         prechecks.filter(|step| step.refusal.is_none() && !matches!(step.condition, StepCondition::Never(_)));
     let failing = prechecks.flat_map(|step| {
@@ -23,8 +24,8 @@ pub fn start_problems(plan: &ExecutionPlan, observed: &[TaskDryRunResult], block
     rejections.chain(failing).collect()
 }
 
-/// Returns the warnings for individual steps of the plan. Then adds a warning if steps run in parallel but their
-/// maintenance windows never overlap. `coordinators` is the number of voters.
+/// Returns the warnings for individual steps of the plan. Also warns if parallel steps have maintenance windows that
+/// never overlap. `coordinators` is the number of voting coordinators.
 pub fn step_warnings(plan: &ExecutionPlan, now: Moment, coordinators: usize) -> Vec<String> {
     let steps = plan.steps().filter(|step| !matches!(step.condition, StepCondition::Never(_)));
     let of_steps = steps

@@ -32,7 +32,8 @@ pub fn group_report(
         kept: within.and_then(|within| outage.meets_objective(within, now)),
     };
     let losses: Option<Vec<TimeSpan>> = transfers.iter().map(|run| run.loss).collect();
-    // Some finished runs may have no summary, because it was evicted or the run predates stored summaries.
+    // Some finished runs have no summary. Either the summary was evicted, or the run finished before Baton began to
+    // store summaries.
     let finished = group.last_run.saturating_sub(u64::from(group.open_run.is_some()));
     let (evicted, until) =
         group.ended.front().map_or((finished, now), |first| (first.number.saturating_sub(1), first.ended));

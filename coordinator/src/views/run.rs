@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use baton_engine::{
     level::FeatureLevel,
     progress::may_have_changed,
-    state::{HistoryEvent, Run, RunPhase, StepState, TaskState, TaskStatus, run::StepVerdict},
+    state::{HistoryEvent, Run, RunPhase, StepState, TaskState, TaskStatus, run::StepStatus},
 };
 use baton_model::{
     history::{self, HistoryLineKind},
@@ -19,8 +19,8 @@ use baton_model::{
 use super::{run_commands::available_commands, waits::RunWaitContext};
 use crate::agents::sessions::AgentSessionRegistry;
 
-/// A normal role transfer takes less than this. A wait for the old primary to be fenced is shown only once it has
-/// lasted this long.
+/// A role transfer normally takes less than this. The run view shows that it is waiting for the old primary to be
+/// fenced only after this time.
 const TYPICAL_TRANSFER_TIME: TimeSpan = TimeSpan::from_secs(3);
 
 pub fn summary(run: &Run, now: Moment) -> RunSummary {
@@ -32,7 +32,7 @@ pub fn summary(run: &Run, now: Moment) -> RunSummary {
         RunPhase::Aborting | RunPhase::RolledBack => run.rollback_cause.clone().unwrap_or_default(),
         RunPhase::Succeeded => String::new(),
     };
-    let awaits_operator = is_continuing(run) && run.steps.values().any(|step| step.verdict == StepVerdict::Waiting);
+    let awaits_operator = is_continuing(run) && run.steps.values().any(|step| step.verdict == StepStatus::Waiting);
     let waiting = !run.phase.is_finished() && (run.phase.is_halted() || awaits_operator);
     RunSummary {
         id: run.id.clone(),
@@ -58,7 +58,7 @@ fn waiting_since(run: &Run) -> Option<Moment> {
         let halt = lines.find(|line| history::classify(&line.what) == HistoryLineKind::Halted);
         return halt.map(|line| line.author.when);
     }
-    let waiting_steps = run.steps.values().filter(|step| step.verdict == StepVerdict::Waiting);
+    let waiting_steps = run.steps.values().filter(|step| step.verdict == StepStatus::Waiting);
     waiting_steps.filter_map(|step| step.began).min()
 }
 
@@ -135,7 +135,7 @@ fn is_continuing(run: &Run) -> bool {
 
 /// Whether the step is waiting for its maintenance window, in a run that has not finished and is not being aborted.
 fn awaits_window(run: &Run, state: &StepState) -> bool {
-    state.verdict == StepVerdict::AwaitsWindow && is_continuing(run)
+    state.verdict == StepStatus::AwaitsWindow && is_continuing(run)
 }
 
 /// Describes what an active run is waiting for: an operator, a maintenance window, or the end of the old primary's
@@ -144,22 +144,22 @@ fn describe_waits(run: &Run, now: Moment) -> String {
     let descriptions = run.current_steps().into_iter().filter_map(|id| {
         let (step, state) = (run.planned_step(&id)?, run.steps.get(&id)?);
         match &state.verdict {
-            StepVerdict::Waiting => {
+            StepStatus::Waiting => {
                 let question = prompt(step, state).unwrap_or_else(|| step.name.clone());
                 Some(format!("step {id} waits for an operator: {question}"))
             }
-            StepVerdict::AwaitsWindow => {
+            StepStatus::AwaitsWindow => {
                 Some(format!("step {id} waits for {}", step.window.as_ref()?.describe_wait(now)))
             }
-            StepVerdict::AwaitsLease { since, .. } if now.since(*since) >= TYPICAL_TRANSFER_TIME => {
+            StepStatus::AwaitsLease { since, .. } if now.since(*since) >= TYPICAL_TRANSFER_TIME => {
                 Some(format!("step {id} waits until the old primary is fenced"))
             }
-            StepVerdict::Open
-            | StepVerdict::Probing { .. }
-            | StepVerdict::AwaitsLease { .. }
-            | StepVerdict::Done { .. }
-            | StepVerdict::Skipped { .. }
-            | StepVerdict::Failed { .. } => None,
+            StepStatus::Open
+            | StepStatus::Probing { .. }
+            | StepStatus::AwaitsLease { .. }
+            | StepStatus::Done { .. }
+            | StepStatus::Skipped { .. }
+            | StepStatus::Failed { .. } => None,
         }
     });
     descriptions.collect::<Vec<_>>().join("; ")
@@ -191,11 +191,11 @@ fn step_view(
 ) -> StepView {
     let note = match &state.verdict {
         verdict if is_abandoned(run, verdict) => String::new(),
-        StepVerdict::Done { note, by } => by.as_ref().map_or(note.clone(), |by| format!("{note} by {}", by.who)),
-        StepVerdict::Skipped { why: reason } | StepVerdict::Failed { why: reason } => reason.clone(),
-        StepVerdict::Probing { .. } => "the coordinators are checking the connections".to_owned(),
-        StepVerdict::AwaitsLease { ended, .. } => awaited_leases(ended),
-        StepVerdict::Open | StepVerdict::Waiting | StepVerdict::AwaitsWindow => String::new(),
+        StepStatus::Done { note, by } => by.as_ref().map_or(note.clone(), |by| format!("{note} by {}", by.who)),
+        StepStatus::Skipped { why: reason } | StepStatus::Failed { why: reason } => reason.clone(),
+        StepStatus::Probing { .. } => "the coordinators are checking the connections".to_owned(),
+        StepStatus::AwaitsLease { ended, .. } => awaited_leases(ended),
+        StepStatus::Open | StepStatus::Waiting | StepStatus::AwaitsWindow => String::new(),
     };
     StepView {
         id: id.clone(),
@@ -227,15 +227,13 @@ fn awaited_leases(ended: &BTreeMap<HostName, String>) -> String {
 
 /// Whether the step was still waiting when its run was aborted. Such a step is no longer shown as waiting, and does not
 /// prompt the operator.
-fn is_abandoned(run: &Run, verdict: &StepVerdict) -> bool {
+fn is_abandoned(run: &Run, verdict: &StepStatus) -> bool {
     let waits = match verdict {
-        StepVerdict::Waiting
-        | StepVerdict::AwaitsWindow
-        | StepVerdict::Probing { .. }
-        | StepVerdict::AwaitsLease { .. } => true,
-        StepVerdict::Open | StepVerdict::Done { .. } | StepVerdict::Skipped { .. } | StepVerdict::Failed { .. } => {
-            false
-        }
+        StepStatus::Waiting
+        | StepStatus::AwaitsWindow
+        | StepStatus::Probing { .. }
+        | StepStatus::AwaitsLease { .. } => true,
+        StepStatus::Open | StepStatus::Done { .. } | StepStatus::Skipped { .. } | StepStatus::Failed { .. } => false,
     };
     waits && !is_continuing(run)
 }
@@ -243,13 +241,13 @@ fn is_abandoned(run: &Run, verdict: &StepVerdict) -> bool {
 fn step_status(run: &Run, state: &StepState) -> StepDisplayState {
     match &state.verdict {
         verdict if is_abandoned(run, verdict) => return StepDisplayState::Pending,
-        StepVerdict::Waiting => return StepDisplayState::Waiting,
-        StepVerdict::AwaitsWindow => return StepDisplayState::Pending,
-        StepVerdict::Probing { .. } | StepVerdict::AwaitsLease { .. } => return StepDisplayState::Running,
-        StepVerdict::Done { .. } => return StepDisplayState::Done,
-        StepVerdict::Skipped { .. } => return StepDisplayState::Skipped,
-        StepVerdict::Failed { .. } => return StepDisplayState::Failed,
-        StepVerdict::Open => {}
+        StepStatus::Waiting => return StepDisplayState::Waiting,
+        StepStatus::AwaitsWindow => return StepDisplayState::Pending,
+        StepStatus::Probing { .. } | StepStatus::AwaitsLease { .. } => return StepDisplayState::Running,
+        StepStatus::Done { .. } => return StepDisplayState::Done,
+        StepStatus::Skipped { .. } => return StepDisplayState::Skipped,
+        StepStatus::Failed { .. } => return StepDisplayState::Failed,
+        StepStatus::Open => {}
     }
     let any = |test: &dyn Fn(&TaskStatus) -> bool| state.tasks.iter().any(|task| test(&task.status));
     if any(&|status| *status == TaskStatus::Ended { outcome: TaskOutcome::Unknown }) {
@@ -267,8 +265,9 @@ fn step_status(run: &Run, state: &StepState) -> StepDisplayState {
     }
 }
 
-/// Returns the reason why a task that is ready to run has not been sent to its agent yet. Returns `None` if the task
-/// may have been sent, or if its host is disconnected, which is reported separately.
+/// Explains why a pending task has not been sent to its agent: the run is halted, or a retry delay has not passed.
+/// Returns `None` if the task may have been sent. Also returns `None` if the host is disconnected, because that is
+/// reported separately.
 fn undispatched_reason(
     run: &Run,
     task: &TaskState,

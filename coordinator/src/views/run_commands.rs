@@ -4,7 +4,7 @@
 use baton_engine::{
     level::FeatureLevel,
     progress::{self, RunBlocker},
-    state::{Run, RunPhase, TaskStatus, run::StepVerdict},
+    state::{Run, RunPhase, TaskStatus, run::StepStatus},
 };
 use baton_model::{
     action::is_read_only,
@@ -55,7 +55,7 @@ pub fn confirm_commands(run: &Run) -> impl Iterator<Item = AvailableRunCommandVi
 
 /// Returns `None` if the step is not waiting for an operator.
 pub fn confirm_command(run: &Run, id: &StepId) -> Option<AvailableRunCommandView> {
-    run.steps.get(id).filter(|step| step.verdict == StepVerdict::Waiting)?;
+    run.steps.get(id).filter(|step| step.verdict == StepStatus::Waiting)?;
     match run.planned_step(id)?.work {
         StepOperation::Approval { .. } => {
             let description = format!("approve the step; the approver must not be {}", run.started.who);

@@ -25,7 +25,8 @@ pub fn group_file() -> String {
     UNFENCED.replace("automatic: { mode: on, any: [db], runbook: failover }\n", "")
 }
 
-/// Plans a runbook with these steps at midnight.
+/// Stores the group with a failover runbook that has these steps, and builds a plan from that runbook. The clock is set
+/// to midnight.
 pub fn planned(group: &str, steps: &str) -> (state::Group, ExecutionPlan) {
     let (definition, group) = stored(group, &format!("runbook: failover\n{steps}"));
     let request = PlanRequest {

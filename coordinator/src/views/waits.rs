@@ -6,7 +6,7 @@
 use baton_engine::{
     due,
     level::FeatureLevel,
-    state::{Run, StepState, TaskState, TaskStatus, run::StepVerdict},
+    state::{Run, StepState, TaskState, TaskStatus, run::StepStatus},
 };
 use baton_model::{
     plan::PlanStep,
@@ -36,7 +36,7 @@ impl RunWaitContext<'_> {
     ) -> Vec<StepWaitConditionView> {
         let is_continuing = !self.run.phase.is_finished() && !self.run.phase.is_abort();
         let step_wait = planned.filter(|_| is_continuing).and_then(|step| match &state.verdict {
-            StepVerdict::Waiting => {
+            StepStatus::Waiting => {
                 let response = run_commands::confirm_command(self.run, &step.id);
                 let what = question.unwrap_or(&step.name).to_owned();
                 Some(StepWaitConditionView {
@@ -45,24 +45,24 @@ impl RunWaitContext<'_> {
                     ..wait(what)
                 })
             }
-            StepVerdict::AwaitsWindow => {
+            StepStatus::AwaitsWindow => {
                 let window = step.window.as_ref()?;
                 let until = window.next_opening(self.now).map(|opening| opening.opens);
                 let AvailableRunCommandView { command, .. } = run_commands::override_command(self.run, "window", "");
                 Some(StepWaitConditionView { until, command: Some(command), ..wait(window.describe_wait(self.now)) })
             }
-            StepVerdict::Open
-            | StepVerdict::Probing { .. }
-            | StepVerdict::AwaitsLease { .. }
-            | StepVerdict::Done { .. }
-            | StepVerdict::Skipped { .. }
-            | StepVerdict::Failed { .. } => None,
+            StepStatus::Open
+            | StepStatus::Probing { .. }
+            | StepStatus::AwaitsLease { .. }
+            | StepStatus::Done { .. }
+            | StepStatus::Skipped { .. }
+            | StepStatus::Failed { .. } => None,
         });
         step_wait.into_iter().chain(state.tasks.iter().filter_map(|task| self.disconnected_wait(task))).collect()
     }
 
-    /// Describes why a task is waiting if its host is disconnected. Such a host can neither receive the task nor
-    /// acknowledge a fencing token.
+    /// If the task's host is disconnected, returns a description of that wait. A disconnected host can neither receive
+    /// the task nor acknowledge a fencing token.
     fn disconnected_wait(&self, task: &TaskState) -> Option<StepWaitConditionView> {
         let awaited = matches!(task.status, TaskStatus::Due { .. } | TaskStatus::Fencing { .. });
         if !awaited || self.sessions.session_of(&task.host).is_some() {

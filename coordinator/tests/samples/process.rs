@@ -173,7 +173,8 @@ async fn coordinator_binary_applies_settings_from_sample_config() {
     let first = session.expect("a session").into_inner().message().await.expect("a message");
     let welcome = pb::Welcome { coordinator: "c1".into(), heartbeat_ms: 700 };
     assert_eq!(first, Some(pb::ToAgent { message: Some(Down::Welcome(welcome)) }));
-    // The agent's configuration names another cluster. That logs a warning, but the agent is still served.
+    // The agent's configuration names a different cluster. The coordinator logs a warning, but still accepts the
+    // agent's session.
     wait_for_log_line(&path("log"), "this coordinator belongs to \"shop\", but the host's agent.toml has \"another\"")
         .await;
 }

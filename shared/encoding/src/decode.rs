@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-/// The remedy for an [`TextDecodingError`].
+/// The advice shown to the user with a [`TextDecodingError`].
 pub const REMEDY: &str = "save the file as UTF-8";
 
 /// The cause and position of a failure to decode a file.

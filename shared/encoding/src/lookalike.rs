@@ -16,7 +16,8 @@ fn is_quote(c: char) -> bool {
     matches!(c, '“' | '”' | '„' | '‟' | '‘' | '’' | '‚' | '‛' | '«' | '»')
 }
 
-/// Finds an invisible character, non-ASCII space or enclosing typographic quote at either end of a value.
+/// Returns a character that was probably pasted by accident at either end of a value. This is an invisible character, a
+/// non-ASCII space, or a typographic quote if such quotes enclose the whole value.
 pub fn find_stray_character(value: &str) -> Option<char> {
     let (first, last) = (value.chars().next()?, value.chars().next_back()?);
     let is_quoted = is_quote(first) && is_quote(last) && value.len() > first.len_utf8();
@@ -24,7 +25,8 @@ pub fn find_stray_character(value: &str) -> Option<char> {
     [first, last].into_iter().find(is_blank).or_else(|| is_quoted.then_some(first))
 }
 
-/// Finds a lookalike character in a message with `{:?}`-formatted values, and returns a hint on how to fix it.
+/// Searches an error message for an invisible or lookalike character, and returns a hint on how to fix it. The values
+/// in the message must be formatted with `{:?}`.
 pub fn hint_for_message(message: &str) -> Option<String> {
     let escaped = message.split("\\u{").skip(1).filter_map(|rest| {
         let (digits, _) = rest.split_once('}')?;

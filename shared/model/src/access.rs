@@ -35,7 +35,8 @@ pub struct OperatorPermissions {
     /// The runbooks that the operator may start and control. Default: all runbooks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub runbooks: Option<Vec<WildcardNamePattern>>,
-    /// Set to false for a script, which then cannot answer prompts, approve runs or accept data loss.
+    /// Whether this operator is a person. Set to false for a script: it then cannot answer prompts, approve runs or
+    /// accept data loss.
     #[serde(default = "default_true", skip_serializing_if = "is_true")]
     pub person: bool,
     /// The name of another certificate that belongs to the same person. This prevents the person from starting a run
@@ -126,7 +127,8 @@ impl JsonSchema for WildcardNamePattern {
 }
 
 impl AccessRules {
-    /// The operator's permissions, or `None` if only the certificate applies.
+    /// Returns the operator's permissions. Returns `None` if this file does not restrict the operator, so that the role
+    /// in the certificate applies.
     pub fn permissions_of(&self, operator: &str) -> Option<OperatorPermissions> {
         let unrestricted =
             |role| OperatorPermissions { role, groups: None, hosts: None, runbooks: None, person: true, same_as: None };

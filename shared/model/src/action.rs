@@ -87,8 +87,8 @@ pub struct ActionCatalogueEntry {
     pub schema: Schema,
 }
 
-/// Whether an action can change the host. Only read-only actions may be used to sample replication status or to compare
-/// host configurations.
+/// Whether an action can change the host or is read-only. Only read-only actions may be used to poll replication status
+/// or to compare host configurations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ActionEffect {
     ReadOnly,
@@ -187,8 +187,8 @@ actions! {
     WaitPause(wait::WaitPauseParams) = "wait.pause", TimeSpan::from_secs(3600), ReadOnly, "Changes nothing: waits for a fixed time.";
 }
 
-/// Whether an action can lose commits that the old primary acknowledged. Such an action is only allowed in a forced
-/// runbook, and an operator must accept the data loss.
+/// Whether an action can lose commits that the old primary acknowledged. Such an action is allowed only in a runbook of
+/// kind `forced`, and an operator must accept the data loss.
 pub fn loses_data(name: &str) -> bool {
     ["mssql.ag.force_failover", "pg.force_promote"].contains(&name)
 }

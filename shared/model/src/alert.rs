@@ -37,7 +37,7 @@ pub use debounce::reminder_interval;
 
 /// Maximum number of names listed in a message; the rest are counted.
 const NAMED_MAX: usize = 4;
-/// A warning's alert key is built from this many words at the start of its message.
+/// How many words from the start of a warning's message are used to build its alert key.
 const KEY_WORDS: usize = 5;
 
 /// The text that every split-brain alert message starts with.
@@ -82,8 +82,8 @@ pub fn group_alerts(group: &GroupView) -> Vec<Alert> {
     sort_alerts(collect_group_alerts(group))
 }
 
-/// Returns the keys of alerts that must not be resolved yet, because the health of their components has not been
-/// observed.
+/// Returns the keys of alerts that must stay open for now, because no health check or replication status has yet
+/// confirmed that the problem is gone.
 pub fn unverified_keys(group: &GroupView) -> impl Iterator<Item = String> {
     let keys = component::unverified_keys(group).chain(replication::unverified_keys(group));
     keys.map(|key| format!("{}/{key}", group.name))
@@ -178,8 +178,8 @@ fn collect_group_alerts(group: &GroupView) -> Vec<Alert> {
     found.extend(schedule::missed(group));
     found.extend(warnings(group));
     if let Some(unconfirmed) = recovery::unconfirmed_primary(group) {
-        // While the primary is unconfirmed after disaster recovery, remove the commands that the other alerts suggest.
-        // They would start runs or rely on the recorded primary, which may be wrong.
+        // After disaster recovery, the recorded primary may be wrong until an operator confirms it. Until then, remove
+        // the commands that the other alerts suggest, because they would start runs or rely on the recorded primary.
         found.iter_mut().for_each(|alert| alert.command = None);
         found.push(unconfirmed);
     }
@@ -257,8 +257,8 @@ fn automatic_failover_alerts(group: &GroupView) -> Vec<Alert> {
             Alert::for_group(group, "automatic/paused", AlertSeverity::Warning, message).with_since(Some(paused.when));
         alert.with_command(format!("baton auto resume {}", group.name))
     });
-    // An automatic failover run disables (disarms) further automatic failovers. Do not alert about that while the run
-    // is still in progress.
+    // When an automatic failover starts, further automatic failovers are disabled. Do not alert about that while the
+    // failover is still running.
     let is_running = |by: &RunId| group.open_run.as_ref().is_some_and(|run| run.id == *by);
     let limited = automatic.limited.as_ref().filter(|limited| !is_running(&limited.by)).map(|limited| {
         let message = format!("limited: {}", limited.describe());
@@ -267,9 +267,9 @@ fn automatic_failover_alerts(group: &GroupView) -> Vec<Alert> {
             .with_since(Some(limited.since))
             .with_command(rearm)
     });
-    // Alert about a blocked automatic failover only while it is still needed: the primary is unchanged, and a component
-    // that triggers failover is still unhealthy. Older coordinators do not report which components trigger failover, so
-    // assume that all do.
+    // Alert about a blocked automatic failover only while the failover is still needed. That is the case if the primary
+    // has not changed and a component that triggers failover is still unhealthy. Older coordinators do not report which
+    // components trigger failover, so assume that all do.
     let is_relevant = |view: &&ComponentView| {
         let is_watched = automatic.watches.is_empty() || automatic.watches.contains(&view.component);
         // Consider the components on the primary's hosts, and those on shared hosts, which belong to no member.
@@ -279,7 +279,7 @@ fn automatic_failover_alerts(group: &GroupView) -> Vec<Alert> {
     let missed = automatic.judged.last().filter(|judged| {
         !healthy && judged.at > group.primary_since && judged.what.starts_with(FailoverDecisionView::BLOCKED_PREFIX)
     });
-    // Ignore a missed failover if a later automatic failover run has already handled the failure.
+    // Do not alert about a blocked failover if a later automatic failover has already handled the failure.
     let missed = missed.filter(|judged| automatic.limited.as_ref().is_none_or(|limited| limited.since < judged.at));
     let missed = missed.map(|judged| {
         let alert = Alert::for_group(
@@ -322,8 +322,8 @@ fn member_alerts(group: &GroupView) -> Vec<Alert> {
     found
 }
 
-/// Alerts for uncategorized warnings. The key is built from the first words of the message, excluding numbers because
-/// they change.
+/// Converts the group's free-text warnings into alerts. Each alert key is built from the first words of the message,
+/// excluding numbers because they change.
 fn warnings(group: &GroupView) -> Vec<Alert> {
     let mut keys = BTreeSet::new();
     let mut found = Vec::new();

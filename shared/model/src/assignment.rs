@@ -16,8 +16,8 @@ use crate::{
 
 /// Maximum number of groups per host.
 pub const GROUPS_MAX: usize = 256;
-/// Maximum number of agent interventions (actions that an agent took on its own) per message. The agent sends the
-/// oldest first, and the rest once those are stored.
+/// Maximum number of agent interventions (actions that an agent took on its own) in one message. The agent sends the
+/// oldest ones first. It sends the rest after the coordinator has stored those.
 pub const INTERVENTIONS_MAX: usize = 64;
 /// Maximum length of the text in which an agent describes a component's state or an action that it took on its own.
 pub const DESCRIPTION_BYTES_MAX: usize = 1024;
@@ -44,12 +44,12 @@ pub struct RoleAssignment {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member: Option<MemberName>,
     pub part: HostRole,
-    /// True if the host is giving up the primary role because of a forced failover. A component that is still running
-    /// after `stop_within` is then killed. Older agents ignore this field.
+    /// True if the host is giving up the primary role because of a forced failover. In that case, the agent kills any
+    /// component that is still running after the lease's `stop_within` timeout. Older agents ignore this field.
     #[serde(default, skip_serializing_if = "is_false")]
     pub forced: bool,
-    /// The group's lease settings, if any. Standbys receive them too, because in a group with a lease they must also
-    /// reject stale commands from the coordinators.
+    /// The group's lease settings, if any. Standbys receive them too: if the group uses a lease, a standby's agent must
+    /// also reject coordinator commands that are too old.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<Lease>,
     pub components: Vec<AssignedComponent>,
@@ -66,7 +66,7 @@ pub enum HostRole {
     Yielding,
     /// The host belongs to a standby member. It must not run primary-only services.
     Standby,
-    /// The host belongs to no member.
+    /// The host is shared by the whole group, and does not belong to any member.
     Shared,
 }
 
@@ -95,8 +95,9 @@ pub struct AssignedComponent {
 
 /// Serializes a component probe so that all agent versions can parse it.
 ///
-/// A command probe's `stopped` expression is written beside the probe instead of inside it, because older agents reject
-/// unknown keys inside a probe. Those agents ignore the expression and use the exit code.
+/// A command probe's `stopped` expression is written as a sibling field of the probe instead of inside it, because
+/// older agents reject unknown keys inside a probe. Older agents ignore the sibling field and use only the command's
+/// exit code.
 mod asked {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -153,9 +154,10 @@ pub struct ComponentProbeResult {
 pub enum ComponentHealth {
     /// The probe succeeds.
     Healthy,
-    /// The probe failed `checks` times in a row, or the process died.
+    /// The process died, or the probe failed as many times in a row as the component's `checks` setting specifies.
     Failed,
-    /// The probe has failed fewer than `checks` times, has not run yet, or cannot run.
+    /// The probe has not run yet, cannot run, or has not yet failed often enough (see the component's `checks`
+    /// setting).
     Unknown,
     /// Stopped as expected: the component may run only on the primary, and this host is not primary.
     Stopped,
@@ -184,8 +186,8 @@ pub struct LeaseReport {
     pub index: u64,
     /// Remaining lease time; zero if the host holds no lease.
     pub lease_left: TimeSpan,
-    /// True if the agent has confirmed that all primary-only services are stopped, as the host's role requires. The
-    /// check must have happened after the agent received that role.
+    /// True if the host's role forbids primary-only services, and the agent has confirmed that they are all stopped.
+    /// Only a check made after the agent received that role counts.
     pub quiet: bool,
     /// Why this agent would be unable to stop its primary-only services when its lease expires. If set, the host cannot
     /// be assumed fenced when it is unreachable. Older agents do not send this.
@@ -196,8 +198,8 @@ pub struct LeaseReport {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub starts_at_boot: Option<String>,
     /// True if the agent has not yet checked whether it can stop its primary-only services. This happens just after the
-    /// agent starts, or after such a service is added. If the host becomes unreachable meanwhile, the previous check's
-    /// result is used. Older agents do not send this.
+    /// agent starts, or after such a service is added. If the host becomes unreachable before the check is done, the
+    /// leader uses the result of the previous check. Older agents do not send this.
     #[serde(default, skip_serializing_if = "is_false")]
     pub untried: bool,
     /// Software on this host that is older than the agent supports. Not sent by older agents.
@@ -242,7 +244,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn probe_stopped_condition_is_serialized_separately_for_older_agents() {
+    fn stopped_expression_is_serialized_outside_probe_for_older_agents() {
         let command = json!({ "argv": ["/bin/ask"], "environment": {}, "user": null, "directory": null });
         let written = json!({
             "component": "writes", "probe": { "Ok": { "command": command } }, "stopped": "exit_code == 3",

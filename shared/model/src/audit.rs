@@ -23,7 +23,8 @@ pub struct AuditRecord {
     pub what: String,
     /// The index of the corresponding Raft log entry.
     pub entry: u64,
-    /// Digest of that Raft log entry and all earlier ones, including host reports.
+    /// A digest that covers the Raft log up to and including the entry `entry`. It also covers entries that have no
+    /// audit record, such as host reports.
     pub log: Digest,
     /// The digest of the previous record.
     pub before: Digest,
@@ -56,7 +57,7 @@ impl fmt::Display for AuditChainHead {
     }
 }
 
-/// A string that cannot be parsed as an audit head.
+/// The error for a string that is not a valid [`AuditChainHead`] (`LINE:DIGEST`).
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "invalid audit head {0:?}: expected a number, ':' and 64 hexadecimal digits, as printed by \"baton audit head\""
@@ -77,7 +78,8 @@ impl FromStr for AuditChainHead {
     }
 }
 
-/// The fields that chain a record to its predecessor. The record's digest also covers all other fields.
+/// The fields of an audit record that link it to the previous record. Only these are parsed, but the record's digest
+/// covers all of its fields.
 #[derive(Deserialize)]
 struct AuditChainLink {
     line: u64,
@@ -89,7 +91,8 @@ pub fn record_number(line: &str) -> Option<u64> {
     serde_json::from_str(line).ok().map(|link: AuditChainLink| link.line)
 }
 
-/// Why an audit trail is corrupt or does not match the saved head.
+/// Why an audit trail failed verification: it is corrupt, or it does not match a line number and digest that were saved
+/// earlier.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AuditTrailError {
     #[error("the text after line {after} is not an audit record")]
@@ -145,7 +148,7 @@ impl AuditTrailVerifier {
         found
     }
 
-    /// Completes verification and returns the first line number and the head.
+    /// Completes verification. Returns the number of the first line, and the number and digest of the last line.
     pub fn finish(self) -> Result<(u64, AuditChainHead), AuditTrailError> {
         let (Some(first), Some(last)) = (self.first, self.last) else { return Err(AuditTrailError::Empty) };
         match self.trusted {

@@ -20,14 +20,14 @@ pub struct BackupManifest {
     pub entry: u64,
     pub generation: u64,
     pub groups: usize,
-    /// The cluster's feature level (Raft log format version) when the backup was made. An older Baton release may not
-    /// support it. `version` names the release that wrote the backup.
+    /// The cluster's feature level (Raft log format version) when the backup was made. A Baton release that does not
+    /// support this level cannot restore the backup. See `version` for the release that wrote it.
     pub level: u32,
     pub version: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub audit: Option<audit::AuditChainHead>,
-    /// The ids that identify each coordinator's disk and Raft log history at the time of the backup. A cluster restored
-    /// from the backup uses them to recognize and refuse the old coordinators.
+    /// One id for each coordinator at the time of the backup. The id identifies that coordinator's Raft log. A cluster
+    /// restored from the backup uses these ids to recognize and refuse the old coordinators.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub coordinators: Vec<String>,
 }

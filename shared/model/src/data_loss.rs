@@ -4,10 +4,10 @@
 //! *unknown*, and ranks as worse than any number.
 //!
 //! The rules for SQL Server follow Microsoft's documentation on monitoring availability groups and on forced failover.
-//! The loss is the time between the target's last commit and the primary's last commit. Both times come from the
-//! primary's clock. To tell an idle primary from a lagging target, the target's hardened LSN is compared with the
-//! primary's end of log. The `is_failover_ready` flag rules out data loss only if the target was up when the primary
-//! failed.
+//! The target is the replica that would become primary. The loss is the time between the target's last commit and the
+//! primary's last commit. Both times come from the primary's clock. To tell an idle primary from a lagging target, the
+//! target's hardened LSN is compared with the primary's end of log. The `is_failover_ready` flag rules out data loss
+//! only if the target was up when the primary failed.
 //!
 //! The database with the largest loss determines the result, because a forced failover moves all databases. The
 //! `server` module has the rules for PostgreSQL.
@@ -40,8 +40,8 @@ pub(crate) use sqlserver::parse_timestamp_ms as server_time_ms;
 pub struct TimestampedHostSample {
     pub seen: Moment,
     pub data: Value,
-    /// The replication progress derived from earlier samples. Empty unless this is a replication sample. Also empty if
-    /// the cluster's Raft log format is too old to store it (below feature level 7).
+    /// The replication progress, computed by comparing this sample with earlier ones. Empty if this sample is not about
+    /// replication, or if the cluster's Raft log format is too old to store the progress.
     #[serde(default, skip_serializing_if = "ReplicationProgress::is_empty")]
     pub progress: ReplicationProgress,
 }
@@ -69,8 +69,8 @@ impl TimestampedHostSample {
     }
 }
 
-/// Limits a replication status sample to [`SAMPLE_BYTES_MAX`] by dropping its rows about other replicas. If the sample
-/// is still too large, returns its size as the error.
+/// If a replication status sample exceeds [`SAMPLE_BYTES_MAX`], drops the rows that describe replicas on other hosts.
+/// If the sample is still too large, returns its size as the error.
 pub fn limit_sample_size(mut data: Value) -> Result<Value, usize> {
     if data.to_string().len() > SAMPLE_BYTES_MAX
         && let Some(rows) = data.get_mut("databases").and_then(Value::as_array_mut)
@@ -96,8 +96,8 @@ pub struct DataLossAcceptance {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct HostSamples {
     pub latest: TimestampedHostSample,
-    /// The last sample from the time when this host was primary. Set only if it no longer is. This sample is kept
-    /// because a primary that has lost quorum still responds, but no longer reports its log position.
+    /// The last sample in which this host was primary. Set only if the host is no longer primary. It is kept because a
+    /// primary that has lost quorum still responds, but its newer samples lack the log position.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub as_primary: Option<TimestampedHostSample>,
 }
@@ -245,8 +245,8 @@ pub enum EstimatedLoss {
     NothingIfReady {
         seen: Moment,
     },
-    /// An upper bound on the loss. `commits` is how far the target was behind when the primary was last sampled.
-    /// Everything that the primary committed after that sample may be lost too.
+    /// An upper bound on the loss. `commits` is the target's replication lag, in time, when the primary was last
+    /// sampled. `since` is the age of that sample. Everything that the primary committed after it may be lost too.
     AtMost {
         commits: TimeSpan,
         since: TimeSpan,
@@ -384,8 +384,8 @@ impl DataLossEstimate {
                 (EstimatedLoss::NothingIfReady { .. }, EstimatedLoss::AtMost { .. }) => {
                     worse.push(format!("{}: the target is no longer ready for a failover", now.name));
                 }
-                // A live primary keeps committing while the operator reads the estimate. That alone must not require a
-                // new confirmation.
+                // A running primary keeps committing while the operator reads the estimate. Tolerate some growth, so
+                // that the operator does not have to accept the data loss again for that reason alone.
                 (EstimatedLoss::AtMost { commits: before, .. }, EstimatedLoss::AtMost { commits, .. })
                     if commits.0 > before.0.saturating_add(LOSS_GROWTH_TOLERANCE.0) =>
                 {

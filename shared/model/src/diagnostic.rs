@@ -31,9 +31,9 @@ pub mod code {
     pub const LIMIT: &str = "BTN-0011";
     /// The group has automatic failover, but nothing fences the old primary.
     pub const UNFENCED: &str = "BTN-0012";
-    /// A component defines `stop` but is not exclusive.
+    /// A component defines a `stop` action that is never used, because the component is not primary-only (`exclusive`).
     pub const UNUSED_STOP: &str = "BTN-0013";
-    /// A runbook that cannot be planned, or not for every member, host or input.
+    /// No plan can be built from the runbook, either at all or for some member, host or input.
     pub const UNPLANNABLE: &str = "BTN-0014";
     /// A field is accessed on a value that may be null.
     pub const MAY_BE_NULL: &str = "BTN-0015";

@@ -80,7 +80,7 @@ impl RunResultCounts {
     }
 }
 
-/// The maximum time span of commits lost by moving the role; `None` if unknown.
+/// Returns the maximum time span of commits that a run lost by moving the primary role, or `None` if that is unknown.
 pub fn loss(kind: RunbookKind, accepted: Option<&DataLossAcceptance>) -> Option<TimeSpan> {
     match (kind, accepted) {
         // Planned and maintenance runs cannot contain an action that loses data.

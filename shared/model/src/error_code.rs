@@ -47,12 +47,13 @@ pub const NO_LEADER: &str = "BTN-0804";
 /// A set of error codes that callers treat alike.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ErrorCodeClass {
-    /// A YAML file is invalid, whatever the cluster's state is.
+    /// A YAML file is invalid in itself, regardless of the cluster's state.
     InvalidFile,
     /// The request is malformed: an invalid name or an unknown verb.
     InvalidRequest,
     NotFound,
-    /// The certificate's kind or role, or the access file, does not allow the call.
+    /// The caller lacks permission for this call, because of its certificate's kind or role, or because of the access
+    /// file.
     PermissionDenied,
     /// Any problem with certificates, identities or local configuration.
     Identity,
@@ -60,8 +61,8 @@ pub enum ErrorCodeClass {
     RejectedByHost,
     /// The host rejects the action, and no earlier step of a run could change that.
     PermanentlyRejectedByHost,
-    /// The query failed because of its own settings, such as its CA file, login or parameters, and not because of the
-    /// server. This includes queries that were cancelled or would have side effects.
+    /// A query failed because of its own settings, such as its CA file, login or parameters, and not because of a
+    /// server problem. Queries that were cancelled, or rejected for having side effects, also belong here.
     InvalidQuery,
     /// A run cannot start, and the cause already has its own alert.
     AlertedSeparately,

@@ -34,8 +34,8 @@ pub use template::{RenderedTemplateValue, StringTemplate, TemplatePart, escape, 
 /// The root variables available to an expression, by name.
 pub type ExpressionScope = BTreeMap<String, Value>;
 
-/// Maximum length of an expression, in bytes. Longer logic should be split up with a step's `register` or a group
-/// variable.
+/// Maximum length of an expression, in bytes. Authors should split a longer expression, and keep intermediate results
+/// in a group variable or in a step's `register` variable.
 pub const EXPRESSION_BYTES_MAX: usize = 2048;
 /// Maximum nesting of brackets and `? :`. In a debug build the CEL parser uses about 170 KiB of stack per level, and
 /// threads have 2 MiB.
@@ -48,8 +48,8 @@ const TREE_DEPTH_MAX: usize = 24;
 const LOOPS_MAX: usize = 2;
 /// Maximum size of a result, as JSON.
 pub const RESULT_BYTES_MAX: usize = 64 * 1024;
-/// Name of the internal function that is wrapped around the collection of each loop, so that maps are iterated in key
-/// order.
+/// Name of the internal CEL function that sorts a map's keys. The collection of every loop is wrapped in a call to it,
+/// so that maps are iterated in key order.
 const ORDERED: &str = "__ordered";
 
 /// The CEL standard library, built once and shared by all evaluations.
@@ -79,9 +79,9 @@ pub enum ExpressionError {
 
 /// The cause of an [`ExpressionError`].
 ///
-/// The engine stores this text in the replicated state as the reason why a run halted, so all coordinators must produce
-/// the same text. To reword a message, add a new variant. Use it only from a new feature level, that is, once every
-/// coordinator has been upgraded.
+/// The engine stores these messages in the replicated state as the reason why a run halted, so all coordinators must
+/// produce identical text. Do not reword an existing message. Add a new variant instead, and use it only once the
+/// cluster's feature level shows that every coordinator has been upgraded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ExpressionErrorReason {
     #[error("use {expected:?} instead of {found:?}")]

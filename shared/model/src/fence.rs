@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 /// seen so far. It never relies on the order in which messages arrive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct FencingToken {
-    /// The cluster generation. Only disaster recovery increments it, after which agents reject all tasks from the
-    /// coordinators of the old cluster.
+    /// The cluster generation, which only disaster recovery increments. After a recovery, the higher generation makes
+    /// agents reject all tasks from the coordinators of the old cluster.
     pub generation: u64,
     /// The Raft term of the sending leader.
     pub term: u64,

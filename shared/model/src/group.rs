@@ -1,7 +1,8 @@
-//! A group: the hosts that fail over together, and their policies. A parsed group is fully validated, except for the
-//! names of its runbooks.
+//! A group: the hosts that fail over together, and their policies. Parsing validates everything in a group except its
+//! references to runbooks.
 //!
-//! Only the group file names site-specific hosts, so that a product's runbooks can be reused unchanged.
+//! Site-specific host names appear only in the group file, so that the same runbooks can be reused unchanged at every
+//! site.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -30,7 +31,7 @@ pub use automatic::{
     AutomaticFailoverSetting, FailoverCondition, FailoverPolicy, FailoverPolicyMode, RawAutomaticFailoverSetting,
     SplitBrainAcceptance,
 };
-pub use comparison::{DriftReportingMode, HostComparison};
+pub use comparison::{ConfigDriftCheckDefinition, DriftReportingMode};
 pub use component::{COMPONENTS_MAX, CommandProbe, ComponentProbe, MonitoredComponent, ServiceProbe, jitter};
 pub use drills::DrillSchedule;
 pub use fencing::GroupConfigIssue;
@@ -54,14 +55,15 @@ pub struct Group {
     pub name: GroupName,
     #[serde(default)]
     pub description: String,
-    /// The product whose runbooks the group uses, e.g. `horizon-daas`.
+    /// The name of the software product that this group's runbooks were written for, e.g. `horizon-daas`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub product: Option<String>,
     /// The members that can hold the primary role. At least one is required.
     pub members: BTreeMap<MemberName, GroupMember>,
     /// The initial primary. Once the group is defined, the coordinators track the primary.
     pub primary: MemberName,
-    /// Shared hosts that belong to no member, by host role.
+    /// Hosts that the whole group shares and that belong to no member, listed by host role (their function, such as
+    /// `database`).
     #[serde(default)]
     pub roles: BTreeMap<HostRole, HostNameList>,
     /// Every host of the group.
@@ -76,12 +78,13 @@ pub struct Group {
     /// The components to monitor.
     #[serde(default)]
     pub components: BTreeMap<ComponentName, MonitoredComponent>,
-    /// Queries run regularly on hosts, so that their last results are available after a host fails.
+    /// Status queries that Baton runs regularly on hosts, such as replication status. The last results remain available
+    /// after a host fails.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub samples: BTreeMap<SampleName, HostSampleDefinition>,
     /// Settings that should match on all hosts, so that configuration drift is detected before a failover.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub alike: BTreeMap<SampleName, HostComparison>,
+    pub alike: BTreeMap<SampleName, ConfigDriftCheckDefinition>,
     /// How often Baton checks that the runbooks are ready to run. Default: every 15m.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ready: Option<RunbookReadinessCheckSchedule>,
@@ -100,8 +103,8 @@ pub struct Group {
     /// The automatic failover policy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub automatic: Option<AutomaticFailoverSetting>,
-    /// The primary's lease. If the coordinators do not renew it within this time, the primary stops its primary-only
-    /// (`exclusive`) components.
+    /// The primary's lease. If the coordinators do not renew the lease before it expires, the primary stops its
+    /// primary-only (`exclusive`) components.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<Lease>,
 }
@@ -174,9 +177,9 @@ impl fmt::Display for HostNameList {
 }
 
 impl Group {
-    /// Returns the component whose health probes measure downtime. This is the component named in `objective`, if any.
-    /// Otherwise it is the first component that runs on the members' hosts. Components without `alert_when` are
-    /// preferred, and then primary-only (`exclusive`) ones.
+    /// Returns the component whose health is used to measure downtime. This is `objective.served_by`, if set. Otherwise
+    /// it is chosen from the components that do not run on shared hosts. Components without `alert_when` come first,
+    /// then primary-only (`exclusive`) ones, then name order decides.
     pub fn served_by(&self) -> Option<&ComponentName> {
         let of_members = self.components.iter().filter(|(_, component)| !self.roles.contains_key(&component.on));
         let default = of_members

@@ -6,7 +6,7 @@
 /// The kind of event that a line of a run's history or the audit trail describes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HistoryLineKind<'a> {
-    /// The run halted, or halted while it was being aborted.
+    /// The run halted, either during its normal steps or while it was being aborted.
     Halted,
     /// The run succeeded, was aborted or was rolled back.
     Finished,
@@ -20,8 +20,8 @@ pub enum HistoryLineKind<'a> {
 }
 
 pub fn classify(line: &str) -> HistoryLineKind<'_> {
-    // The prefix is optional, because older clusters (below feature level 4) write a run's last history line without
-    // it.
+    // The line that ends a run may lack this prefix, because older clusters (below feature level 4) write only the
+    // result.
     let result = ["run finished: ", "the run is over: "].iter().find_map(|prefix| line.strip_prefix(prefix));
     if line.starts_with("halted: ") || line.starts_with("abort halted: ") {
         HistoryLineKind::Halted

@@ -175,8 +175,8 @@ impl JsonSchema for RunId {
     }
 }
 
-/// Identifies a step within its plan: `p1` (a precheck), `4`, `4.2` (second step of a `together` block), `5[edb]` (one
-/// iteration of a `for`), `4/undo` (its undo).
+/// Identifies a step within its plan. Examples: `p1` is a precheck, `4` is an ordinary step, `4.2` is the second step
+/// of a parallel (`together`) block, `5[edb]` is one iteration of a `for` loop, and `4/undo` undoes step 4.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct StepId(pub String);

@@ -160,13 +160,13 @@ pub fn check_files(files: &[(String, String)]) -> Vec<ConfigDiagnostic> {
 }
 
 /// Finds configurations that could cause split brain in otherwise valid groups. This is separate from [`check_files`],
-/// because it is an error only for new groups, and only the coordinators know which are new.
+/// because such a configuration is an error only in a new group, and only the coordinators know which groups are new.
 pub fn check_fencing(files: &[(String, String)]) -> Vec<ConfigDiagnostic> {
     collect_group_issues(files, Group::fencing_gaps)
 }
 
-/// Finds components that no agent could verify as stopped, in otherwise valid groups. This is never an error: agents
-/// report such components as unknown.
+/// Finds components for which an agent could never verify that they have stopped. Only otherwise valid groups are
+/// checked. The result is only a warning, because agents report the state of such components as unknown.
 pub fn check_stop_verification(files: &[(String, String)]) -> Vec<ConfigDiagnostic> {
     collect_group_issues(files, Group::unverifiable_stops)
 }
@@ -197,8 +197,8 @@ pub fn check_warnings(files: &[(String, String)]) -> Vec<ConfigDiagnostic> {
     sort_and_limit(warnings)
 }
 
-/// Warns about misleading values, such as `3.10` (parsed as 3.1) or an invalid address. Unlike the warnings of
-/// [`check_warnings`], coordinators also return these when files are applied.
+/// Warns about misleading values, such as `3.10` (parsed as 3.1) or an invalid address. Coordinators also return these
+/// warnings when files are applied, which they do not do for [`check_warnings`].
 pub fn check_values(files: &[(String, String)]) -> Vec<ConfigDiagnostic> {
     let warnings = files.iter().flat_map(|(path, text)| {
         let (uses, faults) = match detect_file_kind(path, text) {
@@ -283,8 +283,8 @@ fn check_unattended_runbook(
     diagnostics.append(&mut faults.list);
 }
 
-/// Checks the inputs and the role transfer of a runbook that runs unattended. `subject` starts the message, e.g.
-/// "automatic failover runs".
+/// Checks that an unattended runbook has no required input and that it transfers the primary role. `subject` starts the
+/// error message, e.g. "automatic failover runs".
 fn check_inputs_and_transfer(
     subject: &str,
     name: &str,
@@ -377,7 +377,7 @@ fn check_vars(
     diagnostics: &mut Vec<ConfigDiagnostic>,
 ) {
     let mut faults = DiagnosticSink::new(path);
-    // Do not report an unknown variable if the group has runbooks but is checked without them. The group's connections
+    // If the group's runbooks are not among the checked files, do not report unknown variables. The group's connections
     // may use variables that those runbooks define.
     let defaults = runbook.map(|runbook| runbook.vars.keys()).into_iter().flatten();
     let known: Vec<&str> = group.vars.keys().chain(defaults).map(String::as_str).collect();

@@ -86,7 +86,8 @@ pub struct NotificationChannel {
     /// The webhook's payload format.
     #[serde(default, skip_serializing_if = "WebhookFormat::is_plain")]
     pub form: WebhookFormat,
-    /// A custom webhook body, instead of `form`. ${notice.says} and the other notification fields are substituted.
+    /// A custom webhook body, used instead of the format selected by `form`. It may contain notification fields, such
+    /// as ${notice.says} for the message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub body: Option<Value>,
     /// The webhook signing key, as in Standard Webhooks. For pagerduty, the integration key; for opsgenie, the API key.

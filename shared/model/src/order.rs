@@ -1,4 +1,4 @@
-//! Task orders: the commands that a coordinator sends to an agent.
+//! The commands that a coordinator sends to an agent to run a task. They are called task orders.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn downtime_objective_is_undecided_when_measurement_is_too_imprecise() {
+    fn rto_compliance_is_unknown_when_outage_measurement_is_too_imprecise() {
         let outage = |to: Option<u64>| Outage { from: Moment(10_000), to: to.map(Moment), within: TimeSpan(5_000) };
         let meets = |to, now| outage(to).meets_objective(TimeSpan(20_000), Moment(now));
         assert_eq!((meets(Some(30_000), 99_000), meets(Some(35_001), 99_000)), (Some(true), Some(false)));

@@ -165,7 +165,8 @@ pub struct TaskReport {
     pub fault: Option<Fault>,
     #[serde(default, skip_serializing_if = "TaskOutput::is_empty")]
     pub output: TaskOutput,
-    /// The value that `register` passes to later steps; at most [`DATA_BYTES_MAX`] as JSON.
+    /// The task's structured result, at most [`DATA_BYTES_MAX`] as JSON. Later steps can read it if the step sets
+    /// `register`.
     #[serde(default, skip_serializing_if = "Value::is_null")]
     pub data: Value,
     /// Files on the host that can be fetched on demand (lost rows, full output).
@@ -206,10 +207,10 @@ mod tests {
         assert_eq!(last, once);
     }
 
-    /// BTN-0844 means that the host's policy does not allow this PostgreSQL server. It is a refusal too, although the
-    /// other refusal codes are BTN-04xx.
+    /// BTN-0844 means that the host's policy does not allow this PostgreSQL server. It counts as a refusal, even though
+    /// it is outside the BTN-04xx range of the other refusal codes.
     #[test]
-    fn error_code_determines_whether_request_counts_as_refused() {
+    fn faults_are_classified_as_refusals_by_error_code() {
         for (code, refusal, permanent) in [
             ("BTN-0403", true, true),
             ("BTN-0420", true, true),

@@ -1,7 +1,7 @@
 //! Masks passwords in command lines, scripts and file diffs, based on the keywords that precede them.
 //!
-//! This module does not know the actual secret values, unlike the agent's redactor. It therefore prefers masking too
-//! much to masking too little.
+//! Unlike the agent's secret redaction, this module does not know the actual secret values and has to guess. When in
+//! doubt, it masks the text.
 
 use std::{borrow::Cow, sync::LazyLock};
 
@@ -17,8 +17,8 @@ const NAMES: &str =
 /// Matches a password key such as `password=` in file content. Capture group 1 is the key and everything up to its
 /// value.
 ///
-/// The word `pass` matches only before a separator, so nginx's `proxy_pass http://…` does not match. A `[secret NAME]`
-/// placeholder is not treated as a key.
+/// The word `pass` matches only before `=`, `:` or `>`, so nginx's `proxy_pass http://…` does not match. A `[secret
+/// NAME]` placeholder is not treated as a key.
 static NAMED: LazyLock<Regex> = LazyLock::new(|| {
     let rest = r#"["']?[ \t]*"#;
     let name = format!(r#"(?:(?:{NAMES})[\w.-]*{rest}[=:>]*|(?:\b|_)pass{rest}[=:>]+)[ \t]*["']?"#);
@@ -127,7 +127,7 @@ pub fn mask_file_content(text: &str) -> String {
         return text.to_owned();
     }
     let mut masked = String::with_capacity(text.len());
-    let mut continuation = PasswordLineContinuation::Nothing;
+    let mut continuation = MultilinePasswordState::Nothing;
     for whole in text.split_inclusive('\n') {
         let line = whole.trim_end_matches(['\n', '\r']);
         if continuation.covers(line) {
@@ -139,7 +139,7 @@ pub fn mask_file_content(text: &str) -> String {
             match NAMED.captures_iter(&line).find_map(|found| found.get(1)) {
                 Some(named) => {
                     let value = &line[named.end()..];
-                    continuation = PasswordLineContinuation::of(&line, named.as_str(), value.trim());
+                    continuation = MultilinePasswordState::of(&line, named.as_str(), value.trim());
                     masked.push_str(&line[..named.end()]);
                     masked.push_str(if value.trim().is_empty() { value } else { HIDDEN });
                 }
@@ -157,7 +157,7 @@ fn indent(line: &str) -> usize {
 
 /// How a password value continues on the lines after its key.
 #[derive(Debug, Clone, Copy)]
-enum PasswordLineContinuation {
+enum MultilinePasswordState {
     Nothing,
     /// The value continues on the next line, and on further lines as long as each ends in a backslash.
     Continued,
@@ -167,7 +167,7 @@ enum PasswordLineContinuation {
     Until(&'static str),
 }
 
-impl PasswordLineContinuation {
+impl MultilinePasswordState {
     fn of(line: &str, named: &str, value: &str) -> Self {
         if line.contains("-----BEGIN") {
             return Self::Until("-----END");

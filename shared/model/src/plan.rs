@@ -24,7 +24,8 @@ pub use skipped::{SkippedHostTasks, SkippedTask};
 pub use stdin::PlannedCommandStdin;
 pub use window::{MaintenanceWindowOccurrence, OPENINGS_MAX, StepMaintenanceWindow};
 
-/// The kind of a runbook. Each kind has its own commands, so a planned operation can never become a forced failover.
+/// The kind of a runbook. Each kind is started with its own `baton` commands, so a planned switchover can never become
+/// a forced failover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum RunbookKind {
@@ -36,8 +37,8 @@ pub enum RunbookKind {
     Maintenance,
 }
 
-/// The execution plan shown to the operator before a run. The plan's digest is compared at start, so that exactly the
-/// plan that was shown runs.
+/// The execution plan shown to the operator before a run. When the run starts, the plan's digest is checked, to ensure
+/// that the run executes exactly the plan that was shown.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ExecutionPlan {
     pub group: GroupName,
@@ -83,16 +84,16 @@ impl ExecutionPlan {
     pub fn losing_hosts(&self) -> BTreeSet<HostName> {
         self.tasks().filter(|task| loses_data(&task.action)).map(|task| task.host.clone()).collect()
     }
-    /// Whether the plan always marks `member` as a valid standby again before it transfers the primary role. Steps with
-    /// a `when` condition do not count.
+    /// Whether the plan has an unconditional step that marks `member` as a valid standby again, before the primary role
+    /// is transferred. Steps with a `when` condition do not count.
     pub fn rejoins_before_transfer(&self, member: &MemberName) -> bool {
         let before = self.steps().take_while(|step| !matches!(step.work, StepOperation::Transfer { .. }));
         before
             .filter(|step| step.condition == StepCondition::Always)
             .any(|step| matches!(&step.work, StepOperation::Rejoin { member: back } if back == member))
     }
-    /// Returns the steps after the primary role transfer that always run and that halt the run if they fail. Empty if
-    /// the plan has no transfer.
+    /// Returns the steps that could halt the run after the primary role transfer. These are the later steps that have
+    /// no condition and no `on_failure: continue`. Empty if the plan has no transfer.
     pub fn halting_after_transfer(&self) -> impl Iterator<Item = &PlanStep> {
         let first_after = self.transfer_stage().map_or(self.stages.len(), |transfer| transfer + 1);
         let steps = self.stages.iter().skip(first_after).flat_map(|stage| &stage.steps);
@@ -146,21 +147,23 @@ pub struct PlanStep {
     /// as `item`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub item: Option<Value>,
-    /// The maintenance window that must be open before this step, and therefore its whole stage, can start.
+    /// The maintenance window that must be open before this step can start. The steps that run in parallel with it wait
+    /// too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub window: Option<StepMaintenanceWindow>,
-    /// Set for a precheck that must pass before the run is created.
+    /// Set if this step is a precheck that must pass before the run is created.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refusal: Option<BlockingPrecheck>,
     /// The tasks that `abort` runs to undo this step, if the role has not been transferred yet.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub undo: Vec<PlannedTask>,
-    /// Set if the runbook declares that this step destroys the data of the member it runs on. Older coordinators (below
-    /// feature level 7) do not support this field.
+    /// Set if the runbook declares that this step destroys the data of the member it runs on. Not used until the
+    /// cluster reaches feature level 7, because older coordinators do not support this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overwrite: Option<DataOverwriteDeclaration>,
-    /// Whether the step relies on changes made by earlier steps. A dry run makes no changes, so it is harmless if such
-    /// a step fails there. Older coordinators (below feature level 7) do not support this field.
+    /// Whether the step relies on changes made by earlier steps. A dry run does not make those changes, so this step is
+    /// allowed to fail in a dry run. Not used until the cluster reaches feature level 7, because older coordinators do
+    /// not support this field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub depends_on_earlier_steps: bool,
 }
@@ -188,7 +191,8 @@ pub struct DataOverwriteDeclaration {
 pub struct BlockingPrecheck {
     /// How to make the precheck pass.
     pub remedy: String,
-    /// The name used to override this check for one run.
+    /// The name that an operator passes to `--override` to bypass this check for one run. Without a name, the check
+    /// cannot be overridden.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub guard: Option<String>,
 }
@@ -214,18 +218,19 @@ pub enum StepOperation {
     Detach { member: MemberName, because: PlanDisplayText },
     /// Re-enables automatic failover for the group.
     Rearm,
-    /// Verifies that the endpoints are unreachable: at least `from` coordinators must try to connect, and none may
-    /// succeed.
+    /// Verifies that the endpoints are unreachable. `from` is the minimum number of coordinators that must try to
+    /// connect. Every attempt must fail.
     ProveUnreachable {
         /// The endpoints that must be unreachable, each as `HOST:PORT`.
         endpoints: Vec<String>,
         from: u32,
-        /// The name used to override this check for one run.
+        /// The name that an operator passes to `--override` to bypass this check for one run. Without a name, the check
+        /// cannot be overridden.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         guard: Option<String>,
     },
-    /// Waits for an operator's confirmation. Like a step name, the text is a template: registered results are
-    /// substituted when the step starts.
+    /// Waits for an operator's confirmation. The text is a template, and may refer to the results of earlier steps.
+    /// They are substituted when the step starts.
     Confirm { text: String },
     /// Waits for approval by a second operator.
     Approval { text: String },
@@ -234,7 +239,8 @@ pub enum StepOperation {
 /// User-facing text in a plan.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PlanDisplayText {
-    /// The resolved text. If `deferred`, it still contains `${…}` references to the results of earlier steps.
+    /// The text, with its templates resolved. If the `deferred` field is true, it still contains `${…}` references to
+    /// the results of earlier steps.
     pub text: String,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deferred: bool,
@@ -252,8 +258,8 @@ impl PlanDisplayText {
 pub struct PlannedTask {
     pub host: HostName,
     pub action: String,
-    /// The resolved parameters, except for secrets. If `deferred`, they still contain `${…}` references to the results
-    /// of earlier steps.
+    /// The parameters, with everything resolved except secrets. If the `deferred` field is true, they still contain
+    /// `${…}` references to the results of earlier steps.
     pub params: Value,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deferred: bool,
@@ -281,7 +287,8 @@ pub struct RetryPolicy {
 pub enum StepFailurePolicy {
     Halt,
     Continue,
-    // Rolls the run back if the step definitely failed before the role transfer. Otherwise halts.
+    // Rolls the run back if the step failed before the role transfer. Halts the run instead if the transfer has
+    // happened, or if the step's outcome is unknown.
     Rollback,
 }
 

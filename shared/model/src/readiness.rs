@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{error_code::ErrorCodeClass, outcome::Fault, time::Moment};
 
-/// Whether this cause of a failed runbook readiness check already has its own alert.
+/// Whether this error, found by a runbook readiness check, is already reported by a separate alert.
 pub fn has_own_alert(because: &Fault) -> bool {
     ErrorCodeClass::AlertedSeparately.contains(&because.code)
 }
@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn not_ready_reasons_differing_only_in_measurements_count_as_same() {
+    fn reasons_for_not_being_ready_are_compared_ignoring_measured_values() {
         let full = |host: &str, left: &str| RunbookReadiness::NotReady {
             because: Fault::new("BTN-0260", format!("on {host} is needed: 5 GiB, and {left} GiB are free"), ""),
         };

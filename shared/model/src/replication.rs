@@ -1,8 +1,9 @@
-//! Replication health: one technology-independent status per host, and one assessment per standby.
+//! Replication health: one technology-independent status per host, and one assessment per standby of whether it is
+//! ready for promotion.
 //!
 //! A [`ReplicationStatusSource`] converts the result of a periodic status query (a sample) into a
-//! [`ReplicationStatus`]. [`assess`] compares the standbys with the primary. The status output, alerts, metrics,
-//! data-loss estimate and checks before a run all use that assessment.
+//! [`ReplicationStatus`]. [`assess`] compares the standbys with the primary. Its assessment is used by the status
+//! output, alerts, metrics, the data-loss estimate, and the checks before a run.
 
 mod assessment;
 mod availability_group;

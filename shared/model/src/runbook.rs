@@ -1,4 +1,4 @@
-//! A parsed and validated runbook, independent of any group. The planner binds it to a group.
+//! A parsed and validated runbook, independent of any group. The planner combines it with a group to build a plan.
 //!
 //! Templates remain strings here; [`crate::expression::render`] resolves them.
 
@@ -45,15 +45,16 @@ pub struct Runbook {
     /// they would be typed on the command line.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tried_with: BTreeMap<String, String>,
-    /// Eligibility rules for the new primary. `candidate` is the member being checked.
+    /// Rules that a member must satisfy to become the new primary. In their expressions, the variable `candidate` is
+    /// the member being checked.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub target: Vec<RunbookPrecondition>,
     /// Preconditions for the run as a whole.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub require: Vec<RunbookPrecondition>,
     /// Read-only checks that run before the steps.
-    pub prechecks: Vec<RunbookStepGroup>,
-    pub steps: Vec<RunbookStepGroup>,
+    pub prechecks: Vec<SingleOrParallelSteps>,
+    pub steps: Vec<SingleOrParallelSteps>,
     /// The digest of the source text.
     pub digest: Digest,
 }
@@ -61,7 +62,7 @@ pub struct Runbook {
 impl Runbook {
     /// Every step, prechecks first, in the order they are written.
     pub fn all_steps(&self) -> impl Iterator<Item = &StepDefinition> {
-        self.prechecks.iter().chain(&self.steps).flat_map(RunbookStepGroup::steps)
+        self.prechecks.iter().chain(&self.steps).flat_map(SingleOrParallelSteps::steps)
     }
 
     /// Returns the names of the safety checks (guards) that this runbook defines. An operator can override each for one
@@ -87,8 +88,9 @@ impl Runbook {
         self.all_steps().any(|step| matches!(step.work, StepOperationDefinition::Transfer { .. }))
     }
 
-    /// Whether the runbook always marks the new primary as a valid standby again (`role.rejoined`) before
-    /// `role.transfer`. Such a runbook may promote a member that is not a valid standby when the run starts.
+    /// Whether the runbook has an unconditional `role.rejoined` step for the new primary before its `role.transfer`
+    /// step. That step marks the member as a valid standby again. Such a runbook may therefore promote a member that is
+    /// not a valid standby when the run starts.
     pub fn rejoins_target(&self) -> bool {
         let before = self.all_steps().take_while(|step| !matches!(step.work, StepOperationDefinition::Transfer { .. }));
         let rejoins = |work: &StepOperationDefinition| matches!(work, StepOperationDefinition::Rejoined { member } if member.replace(' ', "") == "${new.name}");
@@ -101,12 +103,13 @@ pub const BUILT_IN_GUARDS: [&str; 3] = ["window", "detached", "lease"];
 /// The name of the built-in safety check that blocks a run if the primary was changed outside Baton. A runbook may
 /// define its own check with the same name.
 pub const MOVED_GUARD: &str = "moved";
-/// The name of the safety check with which coordinators block a transfer of the primary role to a standby that is not
-/// ready.
+/// The name of the safety check that blocks moving the primary role to a standby that is not ready. The coordinators
+/// perform this check.
 pub const STANDBY_GUARD: &str = "standby";
-/// The built-in runbook that performs the steps which a run skipped on unreachable hosts.
+/// The name of the built-in runbook that executes the steps that an earlier run skipped because a host was unreachable.
 pub const CATCH_UP: &str = "catch-up";
-/// The built-in runbook that records a role change made outside Baton. Every group has it, with or without a file.
+/// The name of the built-in runbook that records a change of primary made outside Baton. Every group has this runbook,
+/// even if it has no file for it.
 pub const ADOPT: &str = "adopt";
 
 /// A precondition that the planner checks before a run.
@@ -127,16 +130,16 @@ pub struct RunbookPrecondition {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[expect(clippy::large_enum_variant, reason = "a runbook has tens of them, nearly all of the large kind")]
-pub enum RunbookStepGroup {
+pub enum SingleOrParallelSteps {
     One(StepDefinition),
     Together(Vec<StepDefinition>),
 }
 
-impl RunbookStepGroup {
+impl SingleOrParallelSteps {
     pub fn steps(&self) -> &[StepDefinition] {
         match self {
-            RunbookStepGroup::One(step) => std::slice::from_ref(step),
-            RunbookStepGroup::Together(steps) => steps,
+            SingleOrParallelSteps::One(step) => std::slice::from_ref(step),
+            SingleOrParallelSteps::Together(steps) => steps,
         }
     }
 }
@@ -151,8 +154,8 @@ pub struct StepDefinition {
     pub work: StepOperationDefinition,
     /// The condition under which the step runs: an expression written without `${}`.
     pub when: Option<String>,
-    /// The list to repeat the step over, or a single `${…}` template that evaluates to a list. Each iteration sees its
-    /// element as `item`.
+    /// The list that the step loops over, or a single `${…}` template that evaluates to a list. In each iteration, the
+    /// variable `item` holds the current element.
     pub for_each: Option<Value>,
     /// The maximum number of hosts that run the step concurrently. Default: all.
     pub parallel: Option<u32>,
@@ -166,21 +169,22 @@ pub struct StepDefinition {
     pub register: Option<String>,
     pub keep: Option<String>,
     pub window: Option<String>,
-    /// Set on a precheck whose failure prevents the run from starting. The text tells the operator what to do, and may
-    /// contain templates.
+    /// If set, this step is a precheck that must pass before the run can start. The text tells the operator what to do
+    /// if it fails, and may contain templates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refuse: Option<String>,
-    /// The name by which an operator can override the step for one run.
+    /// If this step is a safety check, the name that an operator passes to `--override` to bypass it for one run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub guard: Option<String>,
     /// Whether this precheck is expected to pass only when the runbook is actually needed, for example during an
     /// outage.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub holds_later: bool,
-    /// An expression, without `${}`: true if the step destroys the data of the member on which it runs.
+    /// A condition that is true if the step destroys the data of the member on which it runs. It is an expression
+    /// written without `${}`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overwrites_data: Option<String>,
-    /// Where earlier steps saved the overwritten data. May contain templates.
+    /// Where earlier steps saved a copy of the data that this step destroys. May contain templates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub saved_to: Option<String>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -194,10 +198,11 @@ pub struct StepDefinition {
 #[serde(rename_all = "snake_case")]
 pub enum StepOperationDefinition {
     Action(ActionDefinition),
-    /// Transfers the primary role: the point of no return. `detach_old` defaults to true for forced runbooks.
+    /// Transfers the primary role. The run cannot be rolled back after this step. `detach_old` marks the old primary as
+    /// no longer a valid standby, and defaults to true for forced runbooks.
     Transfer {
         detach_old: Option<bool>,
-        /// The reason for detaching the old primary. May contain templates.
+        /// The reason why the old primary is no longer a valid standby, if `detach_old` applies. May contain templates.
         because: Option<String>,
     },
     /// Marks the member (a name or template) as a healthy standby again.
@@ -236,8 +241,8 @@ pub struct ActionDefinition {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum HostSelector {
-    /// `ROLE`: all hosts that have this host role, whether shared or in any member. See
-    /// [`crate::group::Group::hosts_with_role`].
+    /// `ROLE`: all hosts that have this host role, such as `database`. This includes the hosts of every member, and
+    /// shared hosts that belong to no member. See [`crate::group::Group::hosts_with_role`].
     Role(HostRole),
     /// `old.ROLE`: hosts of the member that is primary when the run starts.
     Old(HostRole),

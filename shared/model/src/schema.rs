@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 use crate::{
     access::AccessRules,
     action::{self, sql::Connection},
-    group::{ComponentProbe, Group, HostComparison, HostSampleDefinition, MonitoredComponent},
+    group::{ComponentProbe, ConfigDriftCheckDefinition, Group, HostSampleDefinition, MonitoredComponent},
     notifications::NotificationConfig,
     runbook::{
         MarkMemberDetachedParams, MarkMemberRejoinedParams, RearmFailoverParams, RoleTransferParams, RunbookFile,
@@ -32,7 +32,7 @@ types! {
     notices_types = NotificationConfig;
     connection_types = Connection;
     sample_types = HostSampleDefinition;
-    comparison_types = HostComparison;
+    comparison_types = ConfigDriftCheckDefinition;
     component_types = MonitoredComponent;
     probe_types = ComponentProbe;
     runbook_types = RunbookFile;
@@ -87,8 +87,8 @@ pub fn group_schema() -> Value {
         });
     }
     let probe = published(probe_types(), &mut definitions, "probe");
-    // Let a SQL probe refer to its connection by name. The probe's query schema is an `anyOf` of the real schema and a
-    // template, so patch the first alternative.
+    // Let a SQL probe refer to its connection by name. The schema of the probe's query is an `anyOf` with two
+    // alternatives: the query object and a `${…}` template. Patch the first one.
     let query = definitions.get_mut("probe.Query");
     if let Some(connection) = query.and_then(|query| query.pointer_mut("/anyOf/0/properties/connection")) {
         *connection = allow_connection_name(connection);
@@ -251,7 +251,7 @@ fn nullable(schema: Value) -> Value {
 }
 
 /// Returns a type's JSON Schema, extended to allow `${…}` templates as values. Its subschemas are moved to
-/// `definitions` and prefixed with `owner`, because two actions may have types of the same name.
+/// `definitions`. Their names are prefixed with `owner`, because two actions may have types of the same name.
 fn published(schema: &Value, definitions: &mut Map<String, Value>, owner: &str) -> Value {
     let mut schema = schema.clone();
     if let Some(fields) = schema.as_object_mut() {

@@ -45,8 +45,8 @@ pub struct PlanView {
     pub digest: Digest,
     /// One sentence on how the run affects the primary role.
     pub consequence: String,
-    /// Risks of data loss that come from the group's current state, such as a target member that is not ready. If there
-    /// are any, the run needs `--accept-data-loss`, even if no action in it is declared to lose data.
+    /// Risks of data loss that come from the group's current state, such as a failover target that is not ready. If the
+    /// list is not empty, the run needs `--accept-data-loss`, even if none of its actions is declared to lose data.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub data_at_risk: Vec<String>,
     /// The data-loss estimate, if the run can lose data.
@@ -100,8 +100,8 @@ pub struct RunSummary {
     /// When the run started waiting for an operator.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Moment>,
-    /// Whether this unfinished run has transferred the primary role or may have modified a host. False for a finished
-    /// run.
+    /// Whether the run has changed anything so far: it has transferred the primary role, or may have modified a host.
+    /// Always false once the run has finished.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub changed: bool,
     /// The run is waiting for a maintenance window and resumes automatically when it opens.
@@ -194,12 +194,12 @@ pub struct StepView {
     pub waits: Vec<StepWaitConditionView>,
     /// Hosts of the old primary that block the transfer of the primary role, because they may still be serving clients.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub holders: Vec<LeaseHolderView>,
+    pub holders: Vec<HostAwaitingFencingView>,
     /// The time at which the step stops waiting for the old primary's hosts and halts the run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gives_up: Option<Moment>,
-    /// The safety checks that `baton override` can currently bypass for this waiting step. `None` if the cluster does
-    /// not yet support overrides after a run has started.
+    /// The safety checks that an operator can now bypass with `baton override`, so that this step stops waiting. `None`
+    /// if this cluster accepts overrides only at the start of a run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub guards: Option<Vec<String>>,
     /// The prompt of a `confirm` or `approval` step.
@@ -237,12 +237,13 @@ pub struct StepWaitConditionView {
 
 /// A host of the old primary that may still be serving clients.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LeaseHolderView {
+pub struct HostAwaitingFencingView {
     pub host: HostName,
     /// Why the host may still be serving clients: a component is not confirmed stopped, or the host is unreachable.
     pub why: String,
-    /// The latest time at which the host's lease on the primary role expires. `None` if the lease has already expired.
-    /// Also `None` if expiry is not enough, because the agent must confirm that its components have stopped.
+    /// The time by which the host's primary lease is certain to have expired. `None` if it has already expired. Also
+    /// `None` if the transfer cannot rely on lease expiry, and needs the agent to confirm that its components have
+    /// stopped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<Moment>,
 }
@@ -336,8 +337,8 @@ pub struct ClusterView {
     pub term: u64,
     pub generation: u64,
     pub applied: u64,
-    /// The feature level: the version of the Raft log format and behavior that all coordinators support. Leaders that
-    /// run an older Baton version omit this field.
+    /// The cluster's feature level: the version of the Raft log format and behavior that all coordinators support.
+    /// Absent if the leader runs an older Baton version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub level: Option<u32>,
     pub members: Vec<CoordinatorView>,
@@ -356,16 +357,16 @@ pub struct ClusterView {
     /// Revocation times by identity, such as `agent/db1`. Certificates issued before that time are rejected.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub revoked: BTreeMap<String, Moment>,
-    /// Connected hosts whose agents have seen newer cluster state than the leader has. The value describes how the
-    /// agent's state is newer.
+    /// Connected hosts whose agents have seen a newer cluster state than the leader has. Each value describes the
+    /// difference.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub hosts_ahead: BTreeMap<HostName, String>,
     /// Why this cluster, which was restored from a backup, has not yet taken over from the original cluster. `None` if
     /// no takeover is pending.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore_pending: Option<String>,
-    /// The ID of the latest certificate revocation, by identity. For these identities, a certificate is accepted only
-    /// if it contains the ID, and the time in `revoked` is ignored.
+    /// The ID of the latest certificate revocation for each identity. If an identity is listed here, its certificate is
+    /// accepted only if it contains this ID. The identity's time in `revoked` is then ignored.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub revocation_ids: BTreeMap<String, String>,
 }
@@ -381,8 +382,7 @@ pub struct CoordinatorView {
     /// The highest Raft log index known to be replicated to this coordinator.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub matched: Option<u64>,
-    /// Why this coordinator may prevent the cluster from upgrading its Raft log format and behavior (the feature
-    /// level).
+    /// Why this coordinator may prevent the cluster from upgrading to a newer feature level (Raft log format version).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub behind: Option<FeatureLevelUpgradeBlocker>,
     /// Whether the coordinator failed to respond to the status request.
@@ -391,8 +391,8 @@ pub struct CoordinatorView {
     /// Set if the coordinator is running but its peers exclude it from the Raft cluster (quarantine).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub apart: Option<QuarantineReason>,
-    /// Whether the coordinator's disk was reverted to an earlier state. If so, its peers also exclude it from the Raft
-    /// cluster, and `apart` has the reason `disk`.
+    /// Whether the coordinator's disk was reverted to an earlier state. If so, its peers quarantine it, and the `apart`
+    /// field is set to `disk`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub rolled_back: bool,
     /// Whether the coordinator's replicated state differs from the leader's at the same Raft log index.
@@ -431,7 +431,7 @@ pub struct MembershipChangeView {
     pub cluster: ClusterView,
 }
 
-/// Why a running coordinator is quarantined by its peers.
+/// Why a running coordinator is quarantined, that is, excluded from the Raft cluster by its peers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum QuarantineReason {
@@ -496,8 +496,8 @@ pub struct AppliedGroupChange {
     pub change: String,
     pub revision: u64,
     pub runbooks: Vec<RunbookName>,
-    /// Problems that did not prevent the apply. These are validation errors that the previous group definition also
-    /// had, and names that are very similar to names in another group.
+    /// Problems that did not prevent the group file from being applied. One kind is a validation error that the
+    /// previous version of the file also had. The other is a name that is very similar to a name in another group.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }

@@ -6,7 +6,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The only modules that may use OS-specific APIs. Where Linux and Windows differ, each has its own file.
+/// The only modules that may use OS-specific APIs. Where Linux and Windows differ, a module has a separate file for
+/// each OS.
 const PLATFORM_MODULES: [&str; 8] = [
     "shared/platform/src/atomic_file",
     "shared/platform/src/private_files",

@@ -9,7 +9,7 @@ use baton_model::{
     ids::{ComponentName, HostRole, MemberName},
     lint, parse,
     plan::{RunbookKind, StepFailurePolicy, UnreachableHostPolicy},
-    runbook::{HostSelector, Runbook, RunbookStepGroup, StepDefinition, StepOperationDefinition},
+    runbook::{HostSelector, Runbook, SingleOrParallelSteps, StepDefinition, StepOperationDefinition},
     time::TimeSpan,
 };
 use serde_json::{Value, json};
@@ -90,11 +90,11 @@ fn sample_runbook_parses_to_expected_values() {
     assert_eq!((target.expect.as_str(), target.guard.as_deref()), ("candidate.site == old.site", Some("other-site")));
     assert_eq!((require.guard.as_deref(), require.because.as_str()), (None, "only hosts of ${group.name}"));
     assert_eq!(runbook.guards().into_iter().collect::<Vec<_>>(), ["alive", "other-site"]);
-    let RunbookStepGroup::One(gone) = &runbook.prechecks[3] else { panic!("one step") };
+    let SingleOrParallelSteps::One(gone) = &runbook.prechecks[3] else { panic!("one step") };
     let params = json!({ "tcp": ["${host.address}:5041"], "from": 2 });
     assert_eq!((&gone.work, gone.on.len()), (&StepOperationDefinition::Unreachable { params }, 1));
 
-    let RunbookStepGroup::One(stop) = &runbook.steps[0] else { panic!("one step") };
+    let SingleOrParallelSteps::One(stop) = &runbook.steps[0] else { panic!("one step") };
     assert_eq!(stop.name, "Stop ${vars.service}");
     assert_eq!(stop.on, [HostSelector::Role(role("pom"))]);
     assert_eq!(
@@ -109,7 +109,7 @@ fn sample_runbook_parses_to_expected_values() {
     let StepOperationDefinition::Action(action) = &stop.work else { panic!("an action") };
     assert_eq!((action.name.as_str(), &action.params), ("service.stop", &json!({ "name": "${vars.service}" })));
 
-    let RunbookStepGroup::Together(together) = &runbook.steps[1] else { panic!("together") };
+    let SingleOrParallelSteps::Together(together) = &runbook.steps[1] else { panic!("together") };
     assert_eq!(together[0].for_each, Some(json!("${vars.databases}")));
     assert_eq!(together[0].register.as_deref(), Some("done"));
     assert_eq!(together[0].name, "exec.run checkpoint");
@@ -119,7 +119,7 @@ fn sample_runbook_parses_to_expected_values() {
     );
     assert_eq!(together[1].when.as_deref(), Some("'witness' in group && input.mode == 'full'"));
 
-    let works: Vec<&StepDefinition> = runbook.steps[2..].iter().flat_map(RunbookStepGroup::steps).collect();
+    let works: Vec<&StepDefinition> = runbook.steps[2..].iter().flat_map(SingleOrParallelSteps::steps).collect();
     assert_eq!(works[0].work, StepOperationDefinition::Transfer { detach_old: None, because: None });
     assert_eq!((works[1].on_failure, works[1].keep.as_deref()), (StepFailurePolicy::Continue, Some("moved")));
     assert_eq!(works[3].work, StepOperationDefinition::Rejoined { member: "${old.name}".to_owned() });

@@ -116,8 +116,8 @@ fn automatic_failover_without_fencing_is_reported() {
     }
     let fenced = unfenced.replace("name: db } }", "name: db } }, exclusive: true") + "lease: 15s\n";
     assert_eq!(errors_and_fencing_gaps(&fenced), fine);
-    // Move the only fenced component to the `page` host, which member b has and member a lacks. Fencing then has
-    // nothing to stop on member a.
+    // Move the only primary-only component to the host role `page`. Member b has a host with that role, but member a
+    // has none. Fencing then has nothing to stop on member a.
     let elsewhere = fenced.replace("on: database", "on: page");
     let (_, gaps) = errors_and_fencing_gaps(&elsewhere);
     assert!(gaps.contains("no component is exclusive on a; set exclusive: true"), "{gaps}");
@@ -132,7 +132,7 @@ fn automatic_failover_without_fencing_is_reported() {
 }
 
 #[test]
-fn unused_stop_action_on_non_exclusive_component_is_reported() {
+fn stop_action_is_reported_as_unused_unless_component_is_primary_only() {
     let component = "components:\n  web:\n    on: database\n    probe: { tcp: { host: 127.0.0.1, port: 80 } }\n    \
                      stop: { service.stop: { name: web } }\n";
     let (errors, gaps) = errors_and_fencing_gaps(component);

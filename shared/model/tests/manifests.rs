@@ -164,9 +164,10 @@ fn pure_crates_have_no_io_dependencies() {
     }
 }
 
-/// Depending only on pure crates lets `cargo model` build the model checker without compiling any database driver.
+/// The model checker must depend only on crates without I/O, so that `cargo model` can build it without compiling any
+/// database driver.
 #[test]
-fn model_checker_depends_only_on_workspace_crates_without_io() {
+fn model_checker_uses_no_workspace_crate_that_does_io() {
     let packages = WorkspacePackage::all();
     let exploration = packages.iter().find(|package| package.name() == "baton-exploration").expect("it is a member");
     let mut ours = exploration.dependencies("[dependencies]");

@@ -11,7 +11,7 @@ use baton_model::{
     parse,
 };
 
-/// Returns the directory of the sample files that users copy to support their own product.
+/// Returns the directory of the sample group and runbooks that users copy as a starting point for their own software.
 fn custom_product_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/samples/your-product")
 }
@@ -74,7 +74,8 @@ fn shipped_groups_and_runbooks_produce_no_warnings() {
     assert!(warnings.is_empty(), "{warnings:#?}");
 }
 
-/// The documentation promises that the custom product sample is shorter than 130 lines, so that it is quick to read.
+/// The sample that users copy for their own software must be quick to read. The documentation promises that it is
+/// shorter than 130 lines.
 #[test]
 fn custom_product_sample_has_fewer_than_130_lines() {
     let begins = custom_product_dir().display().to_string();

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::random::RandomSource;
 
-/// Backoff limits. The delay before retry n is chosen at random from 0 to `min(max, first * 2^n)`.
+/// The limits of the retry delay. The delay before retry n is chosen at random from 0 to `min(max, first * 2^n)`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BackoffOptions {
     /// The upper bound of the first delay.

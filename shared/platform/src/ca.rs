@@ -103,9 +103,9 @@ pub enum CaError {
         source: std::io::Error,
     },
     /// The enrollment invitation token is malformed, or was issued for another kind of identity.
-    #[error("BTN-0326 invalid invitation: {0}. Copy the entire line that was printed on the CA host")]
+    #[error("BTN-0326 invalid invitation: {0}. Copy the entire line that \"baton ca invite\" printed on the CA host")]
     Invitation(String),
-    /// An invitation that has expired, or a host whose clock is wrong.
+    /// The invitation is not valid at this time. Either it has expired, or this host's clock is wrong.
     #[error(
         "BTN-0326 the invitation is valid from {begins} to {ends}, but this host's clock shows {now}. \
          Correct the clock if it is wrong; otherwise create a new invitation"

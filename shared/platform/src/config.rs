@@ -129,8 +129,8 @@ pub fn parse<T: DeserializeOwned>(text: &str, path: &Path) -> Result<T, ConfigEr
     ConfigSource::new(path, text).parse()
 }
 
-/// Test helper: finds configuration structs that lack `deny_unknown_fields`. Returns the name of each table in `sample`
-/// to which an unknown key can be added without an error. A test should expect only free-form maps in the result.
+/// Test helper: finds configuration structs that lack `deny_unknown_fields`. Returns the names of the TOML tables in
+/// `sample` that accept an unknown key. Only tables that are meant to allow arbitrary keys should be in the result.
 pub fn tables_accepting_unknown_keys<T: DeserializeOwned>(sample: &str) -> Vec<String> {
     let root = table_of(sample);
     let name = |path: Vec<String>| if path.is_empty() { "(the file)".into() } else { path.join(".") };
@@ -164,8 +164,8 @@ fn table_of(sample: &str) -> toml::Value {
     toml::Value::Table(toml::from_str(sample).expect("the sample is TOML"))
 }
 
-/// Adds an unknown key to one table of the valid sample `root` at a time. Returns each table's path with the parse
-/// error, or with `None` if the key was accepted.
+/// Tests which TOML tables reject unknown keys. For each table in the valid configuration `root`, adds an unknown key
+/// and parses the result. Returns each table's path and the parse error, or `None` if the key was accepted.
 fn probe_unknown_keys<T: DeserializeOwned>(root: &toml::Value) -> Vec<(Vec<String>, Option<String>)> {
     root.clone().try_into::<T>().map(drop).unwrap_or_else(|error| panic!("the sample is not valid: {error}"));
     let mut paths = vec![Vec::new()];

@@ -38,7 +38,8 @@ pub trait Dialer: Send + Sync + 'static {
     /// Makes one connection attempt. The caller is responsible for timeouts and retries.
     async fn dial(&self, address: &HostPort) -> io::Result<BoxedByteStream>;
 
-    /// Checks whether the address accepts connections. Each resolved address gets the full timeout.
+    /// Checks whether the host accepts connections. If its name resolves to several IP addresses, each of them gets the
+    /// full timeout.
     async fn reach(&self, address: &HostPort, time_limit: Duration) -> Result<BoxedByteStream, DialError> {
         let tried =
             timeout(time_limit, self.dial(address)).await.unwrap_or_else(|_| Err(addresses::timeout_error(time_limit)));

@@ -80,8 +80,8 @@ pub fn read_invitation(typed: Option<String>) -> io::Result<String> {
 pub fn read_pasted_invitation(input: &mut impl BufRead, mut ask: impl FnMut()) -> io::Result<String> {
     let mut text = String::new();
     while !text.contains('@') && input.read_line(&mut text)? > 0 {}
-    // The token ends with `@` and the coordinators' addresses, which may also span several lines. Keep reading until
-    // the token decodes.
+    // The token's last part, after the `@`, lists the coordinators' addresses. That part may also span several lines,
+    // so keep reading until the token can be decoded.
     while EnrollmentInvitation::decode(&text).is_err() {
         ask();
         let known = text.len();
@@ -92,11 +92,11 @@ pub fn read_pasted_invitation(input: &mut impl BufRead, mut ask: impl FnMut()) -
     Ok(text)
 }
 
-/// Returns the default directory for a program's certificate and key: `identity`, next to the configuration file
-/// `config`. The file need not exist yet.
+/// Returns the default directory for a program's certificate and key. It is named `identity` and is next to the
+/// configuration file `config`, which need not exist yet.
 ///
-/// If that directory holds the certificate of another kind of program, the name is prefixed with `kind`, as in
-/// `agent-identity`.
+/// An agent and a coordinator cannot share this directory. If it already holds the certificate of another kind of
+/// program, `kind` is added to the name, as in `agent-identity`.
 pub fn default_identity_dir(config: &Path, kind: &str) -> PathBuf {
     let usual = config.with_file_name("identity");
     match TlsMaterial::read_certificate(&usual) {
@@ -217,8 +217,8 @@ pub async fn run_renewal_loop(
 /// The state that the certificate renewal loop keeps between iterations.
 #[derive(Default)]
 struct CertificateRenewalState {
-    /// The certificate request in progress. Every retry sends this same request, because the CA's eventual response
-    /// will match only this request's key.
+    /// The certificate request in progress. Retries resend it instead of generating a new key, because the certificate
+    /// that the CA eventually returns is for this request's key.
     pending: Option<KeyAwaitingCertificate>,
     /// The CA rotations last reported by the coordinators.
     rotations: Vec<CaRotation>,
@@ -269,8 +269,8 @@ async fn renew(
         if run_blocking(follow).await? {
             tracing::info!("updated the trusted CAs from a signed rotation record");
             tls.reload();
-            // Drop the pending certificate request. It was built with the previous list of trusted CAs, and installing
-            // its certificate would write that list back.
+            // Drop the pending certificate request, because it holds the previous list of trusted CAs. Installing its
+            // certificate would overwrite the updated list with the old one.
             state.pending = None;
             return Ok(true);
         }

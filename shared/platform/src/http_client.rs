@@ -28,8 +28,8 @@ impl HttpResponse {
         self.response.status()
     }
 
-    /// Reads up to `limit` bytes of the body. A broken connection ends the body, because simple health endpoints often
-    /// reset the connection or declare a wrong length.
+    /// Reads up to `limit` bytes of the body. If the connection breaks, returns what was read so far. This is not an
+    /// error, because simple health endpoints often reset the connection or send a wrong `Content-Length`.
     pub async fn read_body(mut self, limit: usize) -> Vec<u8> {
         let mut body = Vec::new();
         while body.len() < limit
@@ -42,7 +42,8 @@ impl HttpResponse {
     }
 }
 
-/// The spelling of header names in a request. HTTP ignores it, but hand-written servers may not.
+/// The capitalization of header names in a request. HTTP header names are case-insensitive, but hand-written servers
+/// may expect one form.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HeaderCase {
     Lower,
@@ -51,7 +52,7 @@ pub enum HeaderCase {
 
 /// Sends a request over an open connection. The caller sets the timeout.
 pub async fn send(stream: BoxedByteStream, request: Request<Vec<u8>>, case: HeaderCase) -> io::Result<HttpResponse> {
-    let stream = ReadAfterWriteStream { stream, has_written: false, reader: None };
+    let stream = WriteFirstStream { stream, has_written: false, reader: None };
     let (mut sender, connection) = http1::Builder::new()
         // Tolerate servers that follow HTTP loosely, such as health check scripts. Browsers do the same.
         .title_case_headers(case == HeaderCase::Title)
@@ -76,7 +77,8 @@ pub async fn tunnel(stream: BoxedByteStream, to: &HostPort) -> io::Result<BoxedB
     Ok(Box::new(TokioIo::new(hyper::upgrade::on(&mut reply.response).await.map_err(root_cause)?)))
 }
 
-/// Keeps only the innermost cause, which is informative, unlike hyper's "connection error".
+/// Converts a hyper error to its innermost cause. hyper's own message, "connection error", does not say what went
+/// wrong.
 fn root_cause(error: hyper::Error) -> io::Error {
     if error.is_parse() {
         return io::Error::other("the response is not valid HTTP");
@@ -86,13 +88,13 @@ fn root_cause(error: hyper::Error) -> io::Error {
 
 /// A stream that blocks reads until the first write. A health check script under xinetd responds as soon as the
 /// connection opens, but hyper rejects a response that arrives before the request is sent.
-struct ReadAfterWriteStream {
+struct WriteFirstStream {
     stream: BoxedByteStream,
     has_written: bool,
     reader: Option<Waker>,
 }
 
-impl AsyncRead for ReadAfterWriteStream {
+impl AsyncRead for WriteFirstStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         if !self.has_written {
             self.reader = Some(cx.waker().clone());
@@ -102,7 +104,7 @@ impl AsyncRead for ReadAfterWriteStream {
     }
 }
 
-impl AsyncWrite for ReadAfterWriteStream {
+impl AsyncWrite for WriteFirstStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.has_written = true;
         if let Some(reader) = self.reader.take() {

@@ -34,7 +34,7 @@ pub enum Identity {
     Operator {
         /// The operator's name, which the audit trail records as the author of changes.
         name: IdentityName,
-        /// The maximum permissions that the certificate grants.
+        /// The operator's role, which limits what the holder of this certificate may do.
         role: OperatorRole,
     },
     /// An invitation, which only allows requesting one certificate: `baton://invited/agent/HOST`.

@@ -49,7 +49,8 @@ impl TcpConnectionListener {
 fn address_in_use_message(address: SocketAddr) -> String {
     format!(
         "BTN-0822 address {address} is already in use by another process on this host. Configure another \
-         port for one of them; a coordinator and an agent on the same host need separate ports."
+         port for this program or for that process. A coordinator and an agent on the same host need \
+         separate ports."
     )
 }
 

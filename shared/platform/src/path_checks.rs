@@ -21,8 +21,8 @@ use crate::{
 /// The timeout for checking one path, because access to a hung network share may never return.
 const FILE_SYSTEM_TIMEOUT: Duration = Duration::from_secs(2);
 const NOT_RESPONDING: &str = "its file system is not responding";
-/// The number of bytes written to test a data directory. This is roughly what a program writes to an empty one at
-/// startup.
+/// The number of bytes written to test a data directory. An agent or coordinator writes about this much when it starts
+/// with an empty data directory.
 const WRITE_TEST_BYTES: u64 = 1 << 20;
 
 /// How a configured path is used.
@@ -50,9 +50,11 @@ pub struct ConfiguredPath {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnwritableDirectory {
     pub reason: String,
-    /// Whether the program is certain to fail at startup: the directory exists, but the data file is missing and cannot
-    /// be created. In other cases startup may still succeed. An existing data file may be writable, and the service
-    /// manager may create a missing directory.
+    /// True if the program is certain to fail at startup: the directory exists, but the data file is missing and cannot
+    /// be created.
+    ///
+    /// Otherwise startup may still succeed. An existing data file may be writable even if the directory is not. If the
+    /// directory is missing, the service manager may create it.
     pub prevents_start: bool,
 }
 

@@ -24,8 +24,8 @@ impl RandomSource {
         Self::from_generator(StdRng::seed_from_u64(seed))
     }
 
-    /// Creates an independent random source, seeded from this one. Give each component its own, so that the numbers it
-    /// gets do not depend on how many the other components use.
+    /// Creates an independent random source, seeded from this one. Give each component its own source, so that one
+    /// component's random numbers do not depend on how many the others have drawn.
     pub fn fork(&self) -> Self {
         Self::from_seed_bytes(self.bytes())
     }

@@ -1,4 +1,4 @@
-//! Secrets, resolved by name only in the process that uses them.
+//! Secrets such as passwords. They are passed around by name, and only the process that uses a secret reads its value.
 //!
 //! A secret value never appears in logs, network messages, output, plans or errors. This module never prints, stores or
 //! compares one.

@@ -14,15 +14,15 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 tokio::task_local! {
-    /// The current task's supervisor and name. Child tasks inherit both.
+    /// The supervisor and the name of the current task. Child tasks inherit both.
     static CURRENT: (TaskSupervisor, &'static str);
 }
 
 /// The failure of a supervised background task.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "BTN-0232 background task \"{task}\" {cause}. Restart the process if its service manager does not. This is a bug in \
-     Baton: report it with the log."
+    "BTN-0232 background task \"{task}\" {cause}. Restart the process, unless its service manager restarts \
+     it automatically. This is a bug in Baton: report it with the log."
 )]
 pub struct BackgroundTaskFailure {
     pub task: &'static str,

@@ -1,9 +1,10 @@
-//! Mutual TLS 1.3 between the processes of one installation, with certificates from its CA.
+//! Mutual TLS 1.3 between the processes of one Baton installation, with certificates from its private CA.
 //!
-//! No option weakens this: no TLS 1.2, no anonymous clients, no system certificate store.
+//! There is no option to allow TLS 1.2, anonymous clients or the system certificate store.
 //!
-//! An identity directory ([`TlsMaterial`]) is loaded into a [`ReloadableTlsIdentity`]. Servers wrap any [`crate::listen::ConnectionListener`]
-//! in [`IncomingTlsConnections`]; clients wrap any [`crate::dial::Dialer`] in a [`MtlsConnector`].
+//! A process loads its certificate, key and trusted CAs ([`TlsMaterial`]) from a directory into a
+//! [`ReloadableTlsIdentity`]. Servers wrap a [`crate::listen::ConnectionListener`] in [`IncomingTlsConnections`].
+//! Clients wrap a [`crate::dial::Dialer`] in a [`MtlsConnector`].
 
 mod connector;
 mod credentials;
@@ -21,7 +22,7 @@ pub use incoming::{AcceptedStream, IncomingTlsConnections, TlsAcceptOptions, Tls
 pub use material::TlsMaterial;
 pub(crate) use material::{fingerprint, verify_against_ca};
 pub use reloadable::{CertificateReloadOutcome, RELOAD_PERIOD_DEFAULT, ReloadableTlsIdentity};
-pub use trusted::CertificateValidityCheckedStream;
+pub use trusted::StreamBoundToCertificate;
 
 /// Why an identity directory cannot be used, or a connection cannot be made.
 #[derive(Debug, thiserror::Error)]

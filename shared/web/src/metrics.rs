@@ -1,7 +1,8 @@
 //! Writes metrics in the Prometheus text format 0.0.4.
 //!
-//! Baton uses no metrics library, because that would duplicate values that are already tracked elsewhere. Each metric
-//! appears once per response. Labels never hold run, step or user names, because their cardinality is unbounded.
+//! Baton uses no metrics library, because a library would keep a second copy of values that Baton already tracks. Each
+//! metric appears once per response. Run, step and user names are never used as labels, because they would create an
+//! unbounded number of series.
 
 use std::fmt::{Display, Write as _};
 

@@ -5,15 +5,16 @@ use std::time::Duration;
 use async_trait::async_trait;
 use serde::Serialize;
 
-/// How long a host may still be reported as primary after a quorum of coordinators last confirmed it. This covers
-/// several agent heartbeats, so that one lost heartbeat does not take the host out of service.
+/// How long a host may still be reported as primary after a quorum of coordinators last confirmed its role. The period
+/// spans several agent heartbeats, so that a load balancer does not drop the host after one lost heartbeat.
 pub const UNCONFIRMED_MAX: Duration = Duration::from_secs(15);
 
 /// One host's role in a group, as returned by the HTTP health check endpoints.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct HostRoleStatus {
     pub group: String,
-    /// True if the host belongs to the group's primary member and, if the group uses a lease, the lease is valid.
+    /// True if the host is part of the group member that is currently primary. If the group uses a lease, the host's
+    /// lease must also be valid.
     pub primary: bool,
     /// The name of the group member that this host belongs to, if any.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -35,7 +35,7 @@ struct FakeHostRoleProvider {
     unhealthy: AtomicBool,
     read_only: AtomicBool,
     metrics_enabled: AtomicBool,
-    /// Holds `true` while role lookups may proceed. A test sets it to `false` to make lookups block.
+    /// Lets a test make role lookups block. Lookups proceed while its value is `true`, and wait while it is `false`.
     gate: RoleLookupBlocker,
     lookups: AtomicUsize,
     concurrent: AtomicUsize,

@@ -105,8 +105,8 @@ pub struct LeaderAnnouncement {
     pub term: LeaderTerm,
     pub marks: Vec<(RunId, u64)>,
     pub floors: Vec<(GroupName, u64)>,
-    /// The ID of the coordinator cluster. Empty if the leader runs an older Baton version that has no cluster IDs, or
-    /// if such a version created the cluster.
+    /// The ID of the coordinator cluster. It is empty if the leader runs an older Baton version without cluster IDs. It
+    /// is also empty if the cluster was created by such a version.
     pub cluster_id: String,
 }
 
@@ -146,26 +146,26 @@ pub fn parse_leader_announcement(message: pb::Reign) -> Result<LeaderAnnouncemen
 /// Tells an agent the new fencing token of a run. The agent then rejects any of that run's tasks that arrive with an
 /// older token.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AdvanceFenceRequest {
+pub struct AdvanceFencingTokenRequest {
     pub request: u64,
     pub run: RunId,
     pub fence: FencingToken,
 }
 
-pub fn raise(raised: &AdvanceFenceRequest) -> pb::Raise {
+pub fn raise(raised: &AdvanceFencingTokenRequest) -> pb::Raise {
     pb::Raise { request: raised.request, fence: Some(fence(raised.fence)), run: raised.run.to_string() }
 }
 
-pub fn parse_raise(message: pb::Raise) -> Result<AdvanceFenceRequest, MalformedMessage> {
+pub fn parse_raise(message: pb::Raise) -> Result<AdvanceFencingTokenRequest, MalformedMessage> {
     const NAME: &str = "Raise";
-    Ok(AdvanceFenceRequest {
+    Ok(AdvanceFencingTokenRequest {
         request: message.request,
         run: message.run.parse().map_err(|error| malformed(NAME, "run", error))?,
         fence: parse_fence(NAME, message.fence)?,
     })
 }
 
-/// An agent's response to a [`LeaderAnnouncement`] or an [`AdvanceFenceRequest`].
+/// An agent's response to a [`LeaderAnnouncement`] or an [`AdvanceFencingTokenRequest`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FenceAcknowledgement {
     pub request: u64,
@@ -314,7 +314,7 @@ mod tests {
             cluster_id: "0f".repeat(16),
         };
         assert_eq!(parse_leader_announcement(leader_announcement(&announcement)), Ok(announcement));
-        let raised = AdvanceFenceRequest { request: 8, run: task.run.clone(), fence };
+        let raised = AdvanceFencingTokenRequest { request: 8, run: task.run.clone(), fence };
         assert_eq!(parse_raise(raise(&raised)), Ok(raised));
         let response =
             FenceAcknowledgement { request: 8, term: fence.leader_term(), index: 3, open_tasks: vec![task.clone()] };

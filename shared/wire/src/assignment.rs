@@ -1,6 +1,7 @@
-//! Converts the messages about role assignments, component states and leases between protobuf and model types.
+//! Converts messages about role assignments, leases and the states of components (the managed services) between
+//! protobuf and model types.
 //!
-//! These messages only carry state, and never make an agent run a task. Parsing is strict and limits list lengths,
+//! These messages only report state, and never make an agent run a task. Parsing is strict and limits list lengths,
 //! because the sender may run a different Baton version.
 
 use baton_encoding::truncate_bytes;
@@ -17,7 +18,8 @@ use baton_proto::v1::{self as pb, to_agent};
 
 use crate::agent::{MalformedMessage, malformed, parse_json, to_json};
 
-/// Maximum number of components in one message: enough for all groups of one host.
+/// The maximum number of component states in one message. It is enough for all the components on one host, across all
+/// groups.
 pub const COMPONENT_REPORTS_MAX: usize = 4096;
 /// The number of component states that an agent reports per message. Any remaining states follow in the next message.
 pub const COMPONENT_REPORT_BATCH_SIZE: usize = 512;
@@ -107,7 +109,7 @@ pub fn parse_probed(message: &pb::Probed) -> Result<Vec<ComponentProbeResult>, M
     parse_component_reports("Probed", &message.seen)
 }
 
-/// Encodes the component states that one coordinator forwards to another.
+/// Encodes the health probe results of components, so that one coordinator can forward them to another.
 pub fn encode_component_reports(seen: &[ComponentProbeResult]) -> Vec<u8> {
     to_json(&seen)
 }

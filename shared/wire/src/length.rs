@@ -1,7 +1,7 @@
 //! Message size limits, shared by sender and receiver.
 //!
-//! The sender checks the size first, so that it can report what was too large. A receiver can only close the
-//! connection. The sender would then reconnect and send the same message again, forever.
+//! The sender checks the size before sending, so that it can report what was too large. Without that check, the
+//! receiver could only close the connection. The sender would then reconnect and resend the same message forever.
 
 use baton_model::outcome::Fault;
 use baton_proto::v1::{ApplyRequest, to_agent};
@@ -14,11 +14,11 @@ pub const RESPONSE_BYTES_MAX: usize = 64 << 20;
 pub const FROM_AGENT_BYTES_MAX: usize = 16 << 20;
 /// Size limit for a message from a coordinator to an agent.
 pub const TO_AGENT_BYTES_MAX: usize = 4 << 20;
-/// Size limit for the component reports that one coordinator forwards to another.
+/// Size limit for a message in which one coordinator forwards health probe results to another.
 pub const COMPONENT_REPORTS_BYTES_MAX: usize = 64 << 20;
 
-/// The bytes reserved in each message for small fields such as names and numbers. The size checks add this instead of
-/// measuring those fields.
+/// The space allowed in each message for small fields such as names and numbers. Size checks add this fixed amount
+/// instead of measuring those fields.
 const OVERHEAD_BYTES: usize = 64 << 10;
 
 /// Checks that the files of one `baton apply` fit within the request size limit.

@@ -1,6 +1,6 @@
 //! Benchmarks commits and linearizable reads on three Raft nodes over mutual TLS.
 //!
-//! The results are compared with etcd and with the raw disk. Baton and etcd are measured in turns.
+//! The results are compared with etcd and with the raw disk. Measurements alternate between Baton and etcd.
 
 use std::{path::Path, time::Duration};
 
@@ -30,10 +30,10 @@ const LOADS: [(KvOperation, usize); 5] = [
 /// Options that set how long the commit benchmark runs.
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub struct CommitBenchmarkOptions {
-    /// Number of measurement windows per workload and cluster
+    /// Number of times to measure each workload on each cluster
     #[arg(long, default_value_t = 7)]
     pub windows: usize,
-    /// Length of one measurement window, in milliseconds
+    /// Duration of one measurement, in milliseconds
     #[arg(long, default_value_t = 2000)]
     pub window_ms: u64,
 }

@@ -1,4 +1,5 @@
-//! Measures the raw disk: repeatedly appends 4 KiB and syncs it, which is the best case for a log.
+//! Measures raw disk performance by repeatedly appending 4 KiB to a file and syncing it. This is the best that a
+//! write-ahead log could achieve.
 
 use std::{
     fs::File,

@@ -122,8 +122,10 @@ fn measure(options: &FailoverBenchmarkOptions, binaries: &BatonBinaries) -> Resu
     Ok(rows)
 }
 
-/// Injects one failure into the primary, and waits until the group has failed over and is healthy again. Waits for
-/// `settle_time` first, because Baton ignores failures for a short time after the previous failover.
+/// Injects one failure into the primary, and waits until the group has failed over and is healthy again.
+///
+/// Before injecting it, waits for `settle_time`, because Baton ignores failures for a short time after the previous
+/// failover.
 fn round(
     environment: &mut NetworkNamespaceLab,
     failure: PrimaryFailure,
@@ -165,8 +167,8 @@ fn round(
     })
 }
 
-/// Returns the time at which the latest failover run was committed. The timestamp is comparable with local ones,
-/// because the coordinators run on this machine.
+/// Returns the time at which the coordinators committed the decision to start the latest failover. It can be compared
+/// with local timestamps, because the coordinators run on this machine.
 fn failover_commit_ms(environment: &NetworkNamespaceLab) -> Result<u64> {
     let runs = environment.cluster.json(&["runs", group::GROUP])?;
     let runs = runs.as_array().context("a list of runs")?;

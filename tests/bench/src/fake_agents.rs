@@ -100,7 +100,8 @@ impl FakeAgentPool {
                     address: address.clone(),
                     counters: self.sender.clone(),
                     connecting: self.connecting.clone(),
-                    // Spread the heartbeats evenly over their period.
+                    // Give each agent a different offset, so that heartbeats are spread evenly over the heartbeat
+                    // interval.
                     offset: number as f64 / identities.len() as f64,
                 };
                 let stop = self.stop.clone();

@@ -23,7 +23,7 @@ const PROFILE: &str = "dist-agent";
 
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub struct AgentFootprintBenchmarkOptions {
-    /// Milliseconds to observe the idle agent
+    /// How long to measure the idle agent, in milliseconds
     #[arg(long, default_value_t = 15_000)]
     pub watch_ms: u64,
 }

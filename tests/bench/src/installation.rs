@@ -136,7 +136,7 @@ impl BenchmarkOperatorClient {
 
 /// Locates the Baton binaries that `cargo bench-all` built together with the benchmark binary.
 pub fn binaries() -> Result<BatonBinaries> {
-    // The `baton-lab` binary is required, because it cleans up leftover processes if the benchmark is killed.
+    // Require the `baton-lab` binary. If the benchmark is killed, `baton-lab` stops the processes that it left running.
     ensure!(
         horizon::find_lab_binary().is_some(),
         "baton-lab was not found next to this binary: run the benchmark with \"cargo bench-all\""

@@ -36,8 +36,8 @@ pub async fn run(options: LeaderLossBenchmarkOptions, directory: &Path, report: 
         let mut others = Vec::new();
         for number in (0..3).filter(|number| *number != leader) {
             let mut client = service.client(number);
-            // Send one write so that the client is connected before the measurement. The follower is expected to reject
-            // it.
+            // Send one write to this follower, only to open the connection before the measurement starts. The write is
+            // expected to be rejected.
             let _ = send_request(&mut client, KvOperation::Put, 0).await;
             others.push(client);
         }

@@ -68,7 +68,7 @@ enum Benchmark {
     Agent(footprint::AgentFootprintBenchmarkOptions),
     /// Time from a component crash or host failure to the failover decision and the first write
     Failover(failover::FailoverBenchmarkOptions),
-    /// Cost of probing a thousand components, for the agent and the leader
+    /// CPU and memory cost of health probes for a thousand components, on the agent and the leader
     Probing(probing::HealthProbeBenchmarkOptions),
     /// Latency of status, plan and apply with many groups, hosts and steps
     Size(size::ScaleBenchmarkOptions),
@@ -93,8 +93,8 @@ fn main() -> ExitCode {
 }
 
 fn run_main() -> Result<()> {
-    // Handle the `stamp` subcommand before clap parses the arguments. The step latency benchmark runs it in every step,
-    // so a slow start would inflate that benchmark's results.
+    // Handle the `stamp` subcommand, which records timestamps, before clap parses the arguments. The step latency
+    // benchmark runs it in every step, so any startup delay would be counted as latency.
     let mut args = std::env::args_os().skip(1);
     if args.next().is_some_and(|arg| arg == "stamp")
         && let Some(path) = args.next()
@@ -131,7 +131,7 @@ async fn perform(arguments: BenchArgs) -> Result<()> {
     } else {
         print!("{}", report.table());
     }
-    // Return the error only now, after printing the results collected before it. They took a long time to measure.
+    // Return any error only after the results so far have been printed, because they took a long time to measure.
     result
 }
 

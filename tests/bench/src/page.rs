@@ -48,8 +48,8 @@ pub async fn run(options: WebPageBenchmarkOptions, directory: &Path, report: &mu
     let pool = FakeAgentPool::new();
     pool.join(&identities, &installation.addresses)?;
     pool.wait("all sessions", TIMEOUT, |counters| counters.welcomed == HOSTS * 3).await?;
-    // Define the groups only after all three coordinators have responded. Until the cluster knows that they all support
-    // the newer configuration keys, it rejects files that use them.
+    // Define the groups only after all three coordinators have responded. The group files use newer configuration keys,
+    // and the cluster rejects those until it knows that every coordinator supports them.
     define(&installation)?;
 
     let log = root.join("web.log");
@@ -132,7 +132,7 @@ fn define(installation: &BenchInstallation) -> Result<()> {
     Ok(())
 }
 
-/// Builds a group file. It turns off the periodic check of whether each runbook could run, because that check would
+/// Builds a group's YAML file. The file disables the periodic runbook readiness checks, because their load would
 /// distort the measurement.
 fn group_yaml(number: usize, hosts: &[String]) -> Result<String> {
     let mut text = format!(

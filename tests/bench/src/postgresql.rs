@@ -2,10 +2,10 @@
 //! minimal script, and with Patroni, repmgr and pg_auto_failover if they are installed.
 //!
 //! Each tool has its own pair of real servers on this machine. The tools take turns, so that background load affects
-//! them all alike. Downtime starts at the last acknowledged write before the outage. It ends when a write that was
-//! started after that succeeds.
+//! them all alike. Downtime is measured from the last acknowledged write before the outage until the next newly started
+//! write succeeds.
 //!
-//! The benchmark fails if Baton loses a write. If another tool loses writes, they are only counted.
+//! The benchmark fails if Baton loses a write. Writes that other tools lose are only counted.
 
 use std::{
     collections::BTreeMap,
@@ -269,8 +269,8 @@ async fn measure_event(contender: &mut dyn FailoverTool, event: OutageEvent) -> 
     let primary = primary(&servers).await.context("no server accepts writes after the failover")?;
     let lost = writer.lost(primary).await?.len();
     drop(writer);
-    // The old primary needs to rejoin as a standby only after a failover. The tool may instead have restarted it as the
-    // primary.
+    // Rejoin the old primary as a standby only if a failover really happened. The tool may have restarted it as the
+    // primary instead.
     if event != OutageEvent::Switchover && primary != old {
         contender.rejoin_old_primary(event, old, primary)?;
     }
@@ -305,8 +305,8 @@ async fn wait_until_healthy(contender: &dyn FailoverTool, servers: &[PostgresSer
     primary(servers).await
 }
 
-/// Polls until the condition is true. An error from the condition is ignored, unless the last poll before the timeout
-/// returns it.
+/// Polls until the condition is true. If the condition returns an error, polling continues. On timeout, the error from
+/// the last poll is returned, if there was one.
 async fn until(timeout: Duration, description: &str, condition: impl AsyncFn() -> Result<bool>) -> Result<()> {
     let end = Instant::now() + timeout;
     loop {

@@ -71,8 +71,8 @@ async fn measure(
     installation: &mut BenchInstallation,
     report: &mut BenchmarkReport,
 ) -> Result<()> {
-    // Let the process probes look for the coordinator, which is running anyway. They cannot look for this benchmark,
-    // because they ignore the agent's parent processes.
+    // Make the process probes check for the coordinator process, which is running anyway. This benchmark's own process
+    // cannot be the target, because probes ignore the agent's parent processes.
     let program = &binaries.coordinator;
     let port = spawn_listener(installation.environment.address(10, 0))?;
     let probe = match kind {

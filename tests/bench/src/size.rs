@@ -24,8 +24,8 @@ use crate::{
 
 const NAME: &str = "size";
 const HOSTS_PER_MEMBER: usize = 10;
-/// How long the leader's CPU usage is measured. In this time, the leader can check for 200 groups whether their
-/// runbooks could run.
+/// How long the leader's CPU usage is measured. This is long enough for the leader to run the runbook readiness checks
+/// of 200 groups.
 const READINESS_CHECK_WINDOW: Duration = Duration::from_secs(60);
 const METRICS_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -125,11 +125,11 @@ async fn measure(
     }
     let leader_index = installation.cluster.leader()?;
     let leader = installation.coordinator_pid(leader_index)?;
-    // Measure the leader's background CPU usage, with no requests and no connected hosts. Most of it goes to periodic
-    // checks of whether each runbook could run.
+    // Measure the leader's background CPU usage, with no requests and no connected hosts. Most of it is spent on the
+    // periodic runbook readiness checks.
     //
-    // Do this before scraping the metrics. After a scrape, the leader keeps refreshing them for three minutes, which
-    // would add to the load.
+    // Measure before scraping the metrics. A scrape makes the leader refresh its metrics for the next three minutes,
+    // which would add to the load.
     let readiness_cpu = usage::load(leader, READINESS_CHECK_WINDOW).await? * 100.0;
     report.rows.push(row("leader CPU during readiness checks", readiness_cpu, "% of a core"));
     let scraped = scrape(installation, leader_index, rounds);

@@ -22,8 +22,8 @@ impl AgentLogExcerpt {
         self.0.len()
     }
 
-    /// Returns the components that the agent has begun to stop, but has neither stopped nor given up on. Ignores the
-    /// log from before the agent's last restart.
+    /// Returns the components that the agent is still stopping: a stop has begun, and has neither completed nor been
+    /// abandoned. Only the log since the agent's last restart is considered.
     pub fn being_stopped(&self, group: &str) -> BTreeSet<&str> {
         let since = self.0.rfind("agent started host=").map_or(&self.0[..], |at| &self.0[at..]);
         let begins = format!("stopping component group={group} component=");
@@ -53,9 +53,10 @@ impl AgentLogExcerpt {
         self.0.matches(&lease_stop_message(group, component)).count()
     }
 
-    /// Whether a lease expiry made the agent stop the component, or begin to, after `step` finished on this host.
+    /// Whether the agent began or completed a stop of the component, because its lease expired, after `step` finished
+    /// on this host.
     ///
-    /// `step` must be a step that checks that the component is running, so earlier stops can be ignored.
+    /// Pass a `step` that verifies that the component is running. Any stop before that step is then irrelevant.
     pub fn was_stopped_after(&self, group: &str, component: &str, run: &str, step: &str) -> bool {
         let stopped = format!("recorder: stopped {component}: the lease of {group} expired in epoch ");
         let stops = self.0.rfind(&lease_stop_message(group, component)).max(self.0.rfind(&stopped));
@@ -113,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn lease_expiry_stop_is_ignored_if_logged_before_health_check_finished() {
+    fn component_stopped_before_health_check_does_not_count_as_stopped_afterwards() {
         let begins = "WARN stopping component group=dm component=rest reason=\"the lease of dm expired in epoch 1\"\n";
         let stopped = "WARN baton_agent::fencing::supervisor::recorder: stopped rest: the lease of dm expired in epoch 1 (stopped dmrest)\n";
         let checked =

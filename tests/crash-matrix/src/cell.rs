@@ -22,8 +22,8 @@ pub struct CrashTestCase {
 }
 
 impl CrashTestCase {
-    /// Returns why this test case has nothing to kill: it targets the database, but no step of the runbook uses one.
-    /// Returns `None` for all other test cases.
+    /// Returns the reason why this test case has no process to kill, if so. That happens when it should kill a database
+    /// server but the runbook uses none.
     pub fn no_victim_reason(&self) -> Option<&'static str> {
         self.runbook.no_database.filter(|_| self.party == ProcessToCrash::Database)
     }
@@ -78,10 +78,10 @@ impl CrashTestPhaseDurations {
 /// The result of one crash test case.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct CrashTestVerdict {
-    /// The number of steps at which a process was killed.
+    /// The number of runbook steps at which a process was killed.
     ///
-    /// Of these kills, `late` counts those that came after the step's task had finished. `steps` is the total number of
-    /// steps that ran on an agent or prompted the operator.
+    /// The field `late` counts the kills that came after the step's task had already finished. The field `steps` counts
+    /// all steps that ran on an agent or prompted the operator.
     pub struck: usize,
     pub late: usize,
     pub steps: usize,
@@ -94,12 +94,12 @@ pub struct CrashTestVerdict {
     pub seconds: f64,
     /// The total duration of all attempts, split by phase.
     pub spent: CrashTestPhaseDurations,
-    /// The runbooks that ran earlier in this test environment, if it was reused. They ran with the same kind of
-    /// injected crash.
+    /// The runbooks that ran earlier in this test environment, if it was reused. The same kind of crash was injected
+    /// into those runs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub behind: Vec<String>,
-    /// How many times this test case was attempted. `seconds` and `spent` cover all attempts, and `before` covers the
-    /// earlier ones. The other fields describe only the last attempt.
+    /// How many times this test case was attempted. The fields `seconds` and `spent` are totals over all attempts. The
+    /// field `before` describes the earlier attempts. All other fields describe only the last attempt.
     pub tries: usize,
     /// Descriptions of the mistimed kills in earlier attempts. A kill is mistimed if it missed the point in the step
     /// that it was meant to hit.

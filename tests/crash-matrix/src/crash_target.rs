@@ -31,13 +31,13 @@ pub enum CrashTiming {
     Before,
     /// Kill the process once the agent has recorded in its journal that the task is starting to make changes.
     During,
-    /// Kill the process when the agent knows the task's outcome but has not yet journaled or reported it. At a
-    /// confirmation step, kill it once the operator's confirmation is accepted.
+    /// Kill the process after the task has finished, but before the agent has journaled or reported the outcome. At a
+    /// step that prompts the operator, kill it after the confirmation is accepted.
     After,
     /// Kill the process as for `During`, and kill it again as soon as it has restarted or been replaced.
     Again,
-    /// Crash SQL Server while it executes selected statements. It dies either before the statement takes effect, or
-    /// after that but before responding. This timing applies only to the database server, so it is not in
+    /// Crash SQL Server while it executes selected statements. It dies either before a statement takes effect, or
+    /// between the effect and the response. This timing applies only to the database server, so it is not in
     /// [`Self::ALL`].
     Statement,
 }
@@ -57,8 +57,9 @@ impl ProcessToCrash {
         }
     }
 
-    /// Whether killing this kind of process can cut an agent off from the coordinators for longer than the agent's
-    /// timeout. That happens if all coordinators are down, or if the agent keeps being killed before it can reconnect.
+    /// Whether killing this kind of process can disconnect an agent from the coordinators for longer than the agent's
+    /// timeout. This can happen when all coordinators are killed. It can also happen when the agent is killed
+    /// repeatedly before it reconnects.
     pub fn can_isolate_agents(self) -> bool {
         matches!(self, Self::Agent | Self::Everything)
     }
@@ -69,8 +70,8 @@ impl ProcessToCrash {
         matches!(self, Self::Leader | Self::Follower | Self::CommandLine)
     }
 
-    /// Whether the run can continue while this kind of process is down. If so, one run can test every [`CrashTiming`],
-    /// each with its own instance of the process.
+    /// Whether a run continues while this kind of process is down. If so, a single run can test all [`CrashTiming`]
+    /// values, by starting a separate copy of the process for each.
     pub fn has_no_dependents(self) -> bool {
         matches!(self, Self::CommandLine)
     }

@@ -1,5 +1,5 @@
-//! A run observer for tests that inject their own fault at every step. It calls one callback when each step is first
-//! dispatched, and another to fix the cause of a halt.
+//! Watches a run for tests that inject their own fault at every step. One callback is called when a step is first sent
+//! to an agent. Another is called when the run halts, and must fix the cause.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use crate::{drive::RunObserver, log_events::ClusterLogEvent};
 
 /// Identifies the first time that a coordinator sent a step to an agent: which coordinator, step and host.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct FirstStepDispatch {
+pub struct FirstDispatchOfStep {
     pub coordinator: usize,
     pub step: String,
     pub host: String,
@@ -29,14 +29,14 @@ impl<A, M> StepDispatchObserver<A, M> {
     }
 }
 
-impl<W: ?Sized, A: AsyncFnMut(&mut W, &FirstStepDispatch), M: AsyncFnMut(&mut W, &str)> RunObserver<W>
+impl<W: ?Sized, A: AsyncFnMut(&mut W, &FirstDispatchOfStep), M: AsyncFnMut(&mut W, &str)> RunObserver<W>
     for StepDispatchObserver<A, M>
 {
     async fn on_event(&mut self, world: &mut W, news: &ClusterLogEvent) -> Result<()> {
         let ClusterLogEvent::Ordered { coordinator, task } = news else { return Ok(()) };
         if self.steps.insert(task.step.clone()) {
             let order =
-                FirstStepDispatch { coordinator: *coordinator, step: task.step.clone(), host: task.host.clone() };
+                FirstDispatchOfStep { coordinator: *coordinator, step: task.step.clone(), host: task.host.clone() };
             (self.on_order)(world, &order).await;
         }
         Ok(())

@@ -69,8 +69,8 @@ impl<W: ?Sized> RunObserver<W> for NoopObserver {}
 /// The steps and halts recorded during a run.
 #[derive(Debug, Clone, Default)]
 pub struct RunExecutionTrace {
-    /// The IDs of the steps that a coordinator sent to an agent. Likewise, `begun` holds the steps that started,
-    /// `ended` those that finished, and `asked` those that prompted the operator.
+    /// The IDs of the steps that a coordinator sent to an agent. The next three fields hold the IDs of the steps that
+    /// started, that finished, and that prompted the operator.
     pub ordered: BTreeSet<String>,
     pub begun: BTreeSet<String>,
     pub ended: BTreeSet<String>,
@@ -188,8 +188,8 @@ impl RunPollSchedule {
         (self.last, self.last_poll, self.interval) = (now, now, (self.interval * 2).min(POLL_INTERVAL_MAX));
     }
 
-    /// Whether to poll the run's status now: either the current interval has passed without activity, or the last poll
-    /// was `POLL_INTERVAL_MAX` ago.
+    /// Whether to poll the run's status now. A poll is due when nothing has happened for the current interval. Even
+    /// during activity, it is due `POLL_INTERVAL_MAX` after the last poll.
     fn is_due(&self, now: Instant) -> bool {
         now >= self.last + self.interval || now >= self.last_poll + POLL_INTERVAL_MAX
     }
@@ -256,7 +256,7 @@ fn halt_reason(view: &Value) -> String {
     format!("{} {}", view["why"].as_str().unwrap_or_default(), faults.collect::<Vec<_>>().join("; "))
 }
 
-/// Returns the number of steps in a run view.
+/// Returns the number of steps in a run, given the JSON output of `baton show`.
 pub fn step_count(view: &Value) -> usize {
     view["steps"].as_array().map_or(0, Vec::len)
 }
@@ -286,7 +286,7 @@ mod tests {
         let mut schedule = RunPollSchedule::from(started);
         let mut polled = Vec::new();
         for ms in 0..4_000 {
-            // The run is active for one second, and idle before and after.
+            // Simulate log activity during the third second only.
             if (2_000..3_000).contains(&ms) && ms % 50 == 0 {
                 schedule.record_activity(at(ms));
             }

@@ -1,9 +1,9 @@
 //! The state of the managed systems after a run. It is a set of named values, called facts, that can be compared
 //! between runs.
 //!
-//! A crash test passes only if its facts match those of a run without faults. They are observed from outside, because
-//! Baton's own record of the run is not proof. The only exceptions are listed as [`AllowedEndStateDifference`] values,
-//! each with a reason.
+//! A crash test passes only if its facts match those of a run without faults. [`AllowedEndStateDifference`] lists the
+//! exceptions, each with a reason. The facts are read from the managed systems, because Baton's own record does not
+//! prove what happened.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,17 +28,16 @@ pub struct AllowedEndStateDifference {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EndStateToleranceRule {
-    /// The value is a count that may exceed the baseline run's count, but not fall below it.
+    /// The value is a count. It may be higher than in the run without faults, but not lower.
     AtLeast,
-    /// The value is a count. It may be higher than in the run without faults, but not lower. The named fact gives the
-    /// maximum excess.
+    /// The value is a count. It may be higher than in the run without faults, but not lower. The string names another
+    /// recorded value, which is the largest allowed increase.
     MoreBy(&'static str),
-    /// The value is not compared. It is recorded only so that a `MoreBy` rule can use it as its limit.
+    /// The value is not compared. It is recorded only as the largest allowed increase for a `MoreBy` rule.
     NotCompared,
     /// The value must equal the baseline value or one of the listed values.
     Or(&'static [&'static str]),
-    /// If the run without faults recorded the value in the field `of`, the crash test may record the value in the field
-    /// `is`.
+    /// The value may be `is` where the run without faults had the value `of`.
     Instead { of: &'static str, is: &'static str },
 }
 
@@ -88,8 +87,9 @@ impl ObservedEndState {
         self.0.len()
     }
 
-    /// Describes each fact that differs from `expected`, unless one of the `tolerances` allows the difference.
-    /// Tolerances treat a missing fact as 0. Without a tolerance, a missing fact differs from 0.
+    /// Describes each recorded value that differs from `expected`, unless one of the `tolerances` allows the
+    /// difference. A missing value counts as 0 only when a tolerance is applied. Otherwise a missing value and 0 are
+    /// different.
     pub fn differences(&self, expected: &Self, tolerances: &[AllowedEndStateDifference]) -> Vec<String> {
         let names: BTreeSet<&String> = self.0.keys().chain(expected.0.keys()).collect();
         let differs = |name: &&String| {

@@ -1,8 +1,8 @@
 //! A test environment that is ready to run one runbook. After the run, it can be prepared for the next runbook and
 //! reused.
 //!
-//! Reuse it only if it ended in the same state as a run without faults. Otherwise the next run would start from a
-//! different state than the fault-free run that it is compared with.
+//! Each crash test is compared with a run without faults, so both must start from the same state. An environment is
+//! therefore reused only if it ended exactly as the run without faults did.
 
 use std::{fs::Permissions, os::unix::fs::PermissionsExt as _, time::Instant};
 

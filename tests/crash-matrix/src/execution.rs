@@ -1,8 +1,8 @@
-//! Runs one runbook in one test environment, and kills the target process at every step. Produces a verdict for each
+//! Runs one runbook in one test environment, and kills the target process at every step. Produces a result for each
 //! test case that the run covers.
 //!
-//! A failed run is never retried. A run is retried only if its kills came at the wrong moments, because it then tested
-//! less than intended.
+//! A run that fails a check is never repeated. A run is repeated only if its kills missed the intended moments, because
+//! it then tested less than it should have.
 
 use std::{
     collections::BTreeMap,
@@ -56,8 +56,8 @@ pub async fn run_baseline(
         let mismatches = expected.iter().filter(|(fact, wanted)| state.get(fact) != Some(wanted.as_str()));
         let mismatches =
             mismatches.map(|(fact, wanted)| format!("{fact}: got {:?}, expected {wanted:?}", state.get(fact)));
-        // Also wait until the state stops changing between polls, because every crash test of this runbook is compared
-        // with it.
+        // Besides the expected values, require two consecutive polls to return the same state. This state becomes the
+        // reference for every crash test of this runbook, so it must be final.
         let moves = state.differences(&std::mem::replace(&mut before, state.clone()), &[]);
         mismatches.chain(moves.into_iter().map(|change| format!("the state is still changing: {change}"))).collect()
     })
@@ -75,7 +75,7 @@ pub async fn run_baseline(
     Ok(CompletedRunWithEnvironment { outcome, world: Some(world) })
 }
 
-/// Observes a run without injecting faults. It only keeps the environment's simulated background work going.
+/// A run observer that injects no faults. It only drives simulated background activity, such as scheduled jobs.
 struct CrashFreeRunObserver;
 
 impl RunObserver<DynRunbookFixture> for CrashFreeRunObserver {
@@ -84,9 +84,9 @@ impl RunObserver<DynRunbookFixture> for CrashFreeRunObserver {
     }
 }
 
-/// Executes a crash test run. The first attempt reuses the environment `world`, if one is given.
+/// Executes one run with injected crashes. If `world` holds a test environment, the first attempt reuses it.
 ///
-/// `wanted` returns the result of the fault-free run to compare with, and blocks until that is available. The logs of
+/// The callback `wanted` returns the result of the run without faults, and blocks until it is available. The logs of
 /// attempts that did not pass are saved in the directory `logs`.
 pub async fn execute(
     test_run: &CrashTestRun,
@@ -196,8 +196,8 @@ async fn run_with_crashes(
     verdicts: &mut [CrashTestVerdict],
     spent: &mut CrashTestPhaseDurations,
 ) -> Result<bool> {
-    // Speed up leader elections. Do not do so if the group uses a lease and the kills can cut agents off from the
-    // coordinators. A delayed election could then let the lease expire, which makes the agent stop a component.
+    // Speed up leader elections, unless the group uses a lease and the kills can disconnect agents from the
+    // coordinators. In that case, a delayed election could let the lease expire, and the agent would stop a component.
     if !(world.has_lease() && test_run.party.can_isolate_agents()) {
         world.process_handles().0.set_timing_config(FAST_ELECTION_CONFIG)?;
     }
@@ -243,7 +243,8 @@ async fn run_with_crashes(
     }
     let tolerances = world.tolerances(test_run.party);
     let end = wait_until_stable(world, |state| state.differences(&wanted.end_state, tolerances)).await?;
-    // Exclude the time spent waiting for the baseline run from the stabilization time.
+    // Compute how long the environment took to stabilize. Do not count the time spent waiting for the result of the run
+    // without faults.
     spent.rest = begun.elapsed().as_secs_f64() - spent.run - waited;
     fail_all(verdicts, &end.mismatches);
     verdicts.iter_mut().for_each(|verdict| verdict.facts = end.observed.fact_count());
@@ -263,8 +264,8 @@ struct StabilizedEndState {
     mismatches: Vec<String>,
 }
 
-/// Polls the test environment's state until it has no mismatches, the mismatches stop changing, or `STABILIZE_TIMEOUT`
-/// has passed.
+/// Polls the test environment until it reaches the expected state. Gives up if the differences from that state stay the
+/// same for `STALL_TIMEOUT`, or once `STABILIZE_TIMEOUT` has passed.
 async fn wait_until_stable(
     world: &mut DynRunbookFixture,
     mut mismatches: impl FnMut(&ObservedEndState) -> Vec<String>,
@@ -297,8 +298,8 @@ fn start_fixture_run(world: &DynRunbookFixture) -> Result<String> {
     start_run(world.cluster(), &args.iter().map(String::as_str).collect::<Vec<_>>())
 }
 
-/// Starts the run while testing CLI crashes. Launches the CLI and kills it, a little later each time, until one attempt
-/// lives long enough to start the run.
+/// Starts the run in a test that kills the CLI. Launches the CLI repeatedly, and lets it live a little longer each time
+/// before killing it. Stops when one attempt has managed to start the run.
 fn start_run_with_cli_crashes(world: &DynRunbookFixture) -> Result<String> {
     let cluster = world.cluster();
     let newest = || poll_until(SHORT_TIMEOUT, "list of runs", || command::newest_run(cluster, world.group()));
@@ -314,7 +315,8 @@ fn start_run_with_cli_crashes(world: &DynRunbookFixture) -> Result<String> {
             Some(run) if Some(&run) != before.as_ref() => return Ok(run),
             _ => {}
         }
-        // Give up if the CLI failed without being killed, because killing it later would not produce a run either.
+        // Give up if the CLI failed by itself before it was killed. Letting it live longer would not start a run
+        // either.
         if let Some(stderr) = failed {
             bail!("baton {}: {stderr}", args.join(" "));
         }
@@ -382,7 +384,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn run_covering_several_crash_tests_retries_only_those_with_mistimed_kills() {
+    async fn only_mistimed_kills_are_retried_when_tests_share_a_run() {
         let mut tried = Vec::new();
         let verdicts = retry_mistimed_kills(&CrashTiming::ALL, async |number, moments| {
             tried.push(moments.clone());

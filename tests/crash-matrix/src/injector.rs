@@ -1,5 +1,5 @@
-//! Kills one kind of process at one moment of every step of a run, and restarts it as an init system or administrator
-//! would.
+//! Kills a chosen kind of process at the same point in every step of a run. Then restarts it, as an init system or
+//! administrator would.
 //!
 //! Only processes of this test environment are signalled. Coordinators, agents and servers are found in the
 //! environment's process registry, and the CLI is a child of this process.
@@ -45,7 +45,8 @@ pub struct CrashInjector {
     watcher: Option<Child>,
 }
 
-/// The event that shows that a killed process is recovering. It triggers the second kill.
+/// A log event showing that a killed process is recovering. In tests that kill during recovery, this event triggers the
+/// second kill.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum ProcessRecoveryEvent {
     LeaderElected,
@@ -93,9 +94,8 @@ impl CrashInjector {
 
     /// Cleans up after the run by restarting a database server that is still down.
     ///
-    /// An agent that loses contact with the coordinators stops its components. If the kills could have caused that,
-    /// those components are restarted too. This applies only to a component that was stopped after the run last checked
-    /// it.
+    /// The kills may also have disconnected an agent from the coordinators, which makes the agent stop its components.
+    /// Such a component is restarted too, but only if it was stopped after the last runbook step that checks it.
     pub async fn finish(&mut self, world: &mut DynRunbookFixture, view: &Value) -> Result<()> {
         if let Some(down) = self.down_database.take() {
             world.start_database(&down.machine).await?;
@@ -173,9 +173,10 @@ impl CrashInjector {
         Ok(())
     }
 
-    /// Schedules a second kill for when the event `recovery` appears in the logs. If that kill is already scheduled,
-    /// the process had not yet recovered from the previous step. The kill that just happened then counts as a kill
-    /// during recovery.
+    /// Schedules a second kill for when the event `recovery` appears in the logs.
+    ///
+    /// That kill may still be scheduled from the previous step, which means that the process had not recovered yet. In
+    /// that case, the kill that just happened is counted as a kill during recovery.
     fn await_recovery(&mut self, recovery: Option<ProcessRecoveryEvent>) {
         let Some(recovery) = recovery else { return };
         match self.awaited.contains(&recovery) {
@@ -205,8 +206,8 @@ impl CrashInjector {
         }
     }
 
-    /// Restarts the killed database server. If a second kill is due, kills the server again immediately, and it stays
-    /// down for another `DATABASE_DOWNTIME`.
+    /// Restarts the killed database server. If the test also kills during recovery, kills the server again immediately.
+    /// It then stays down for another `DATABASE_DOWNTIME`.
     async fn restart_database(&mut self, world: &mut DynRunbookFixture) -> Result<()> {
         let Some(down) = self.down_database.take() else { return Ok(()) };
         world.start_database(&down.machine).await?;
@@ -383,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn kill_of_still_recovering_process_counts_as_second_kill() {
+    fn killing_process_again_before_it_recovers_counts_as_second_kill() {
         let mut injector = CrashInjector::new(ProcessToCrash::Follower, CrashTiming::Again, "pom-1", 1);
         injector.await_recovery(Some(ProcessRecoveryEvent::Listening(2)));
         assert_eq!((injector.kills.again, injector.awaited.len()), (0, 1));

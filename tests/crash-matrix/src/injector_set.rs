@@ -1,5 +1,5 @@
-//! Runs several crash injectors in one run, each killing at a different point in the steps. A run has more than one
-//! only if it can continue while the killed process is down, as with the CLI.
+//! Runs several crash injectors in one run. Each kills its process at a different point in a step. Several injectors
+//! are used only for a process that the run can continue without, such as the CLI.
 
 use anyhow::Result;
 use serde_json::Value;

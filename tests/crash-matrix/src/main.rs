@@ -39,7 +39,8 @@ struct CrashMatrixCliArgs {
     /// Run only shard K of N of the selection, to split it across machines or sessions
     #[arg(long, visible_alias = "part", value_name = "K/N")]
     slice: Option<CrashMatrixShard>,
-    /// Run only the shard that CI would run. The shard is selected by CRASHES_SLICE, or else by the git commit count
+    /// Run only the shard that CI would run. The CRASHES_SLICE environment variable selects the shard. If it is unset,
+    /// the number of git commits does
     #[arg(long, conflicts_with_all = ["only", "parties", "moments", "slice"])]
     turn: bool,
     /// Number of concurrent test environments (default: based on machine load)

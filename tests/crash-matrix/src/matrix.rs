@@ -15,8 +15,9 @@ use crate::{
 /// The environment variable that overrides which crash-matrix shard runs. By default, the commit count selects the
 /// shard.
 pub const SLICE_VARIABLE: &str = "CRASHES_SLICE";
-/// How many shards the CI rotation moves forward with each commit. A large step makes consecutive commits test
-/// different products. It is coprime with the number of shards, so every shard gets its turn.
+/// CI runs one shard of the crash matrix per commit. This is how far the shard number advances with each commit. A
+/// large step makes consecutive commits test different products. The step is coprime with the number of shards, so
+/// every shard is eventually run.
 const STRIDE: u64 = 37;
 
 /// Returns all crash test cases, ordered by runbook, process to kill and crash moment. Cases that have no process to
@@ -108,8 +109,8 @@ pub fn rotation_length() -> usize {
     all().len()
 }
 
-/// Returns the shard that CI runs at position `number` in its rotation, with the shard's test cases. If that shard has
-/// no process to kill, the next one is returned.
+/// Returns the shard that CI runs for the rotation counter `number`, and the shard's test cases. Shards in which no
+/// test case has a process to kill are skipped.
 pub fn rotation_shard(number: u64) -> (CrashMatrixShard, Vec<CrashTestCase>) {
     let (cells, total) = (all(), rotation_length());
     let first = (number.wrapping_mul(STRIDE) % total as u64) as usize;
@@ -214,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn each_per_commit_shard_contains_exactly_one_test_case() {
+    fn shard_chosen_for_each_git_commit_has_exactly_one_test_case() {
         for number in 0..rotation_length() as u64 {
             let (_, cells) = rotation_shard(number);
             let runbooks: BTreeSet<_> = cells.iter().map(|cell| cell.runbook).collect();

@@ -83,8 +83,8 @@ pub trait RunbookFixture: ClusterEnvironment {
         Ok(())
     }
 
-    /// Turns the final state of this runbook into the initial state of the runbook `next`, so that the test environment
-    /// can be reused. Performs the same setup that a fresh environment would get.
+    /// Prepares this test environment for the runbook `next`, after the current runbook has finished. Performs the same
+    /// setup for `next` that a new environment would get.
     async fn prepare_next(&mut self, next: &'static str) -> Result<()>;
 
     /// Simulates background activity during the run.
@@ -96,15 +96,15 @@ pub trait RunbookFixture: ClusterEnvironment {
     /// this repeatedly until the result matches the expected state.
     async fn end_state(&mut self) -> Result<ObservedEndState>;
 
-    /// Returns the values that a run without faults must end with. That run is the reference for the crash tests, so it
-    /// must be verified first.
+    /// Returns the values expected at the end of a run without faults. That run is the reference for the crash tests,
+    /// so it is first checked against these values.
     fn expected(&self) -> Vec<(&'static str, String)>;
 
     /// Restarts the components that agents stopped after losing contact with the coordinators. Called after the run,
     /// and acts as an administrator would.
     ///
-    /// Implementations may restart a component only if it was stopped after the run last checked it. They must not
-    /// repair anything else.
+    /// Implementations may restart a component only if it was stopped after the last runbook step that checks it. They
+    /// must not repair anything else.
     async fn restart_fenced_components(&mut self, _run: &str, _view: &Value) -> Result<()> {
         Ok(())
     }
@@ -127,8 +127,8 @@ pub struct ShippedRunbook {
     pub name: &'static str,
     /// The reason why no step of this runbook uses a database server, or `None` if a step does.
     pub no_database: Option<&'static str>,
-    /// The name of a runbook of the same product whose final state is a valid initial state for this one. The two can
-    /// then share a test environment.
+    /// The name of a runbook that this one can follow in the same test environment. It belongs to the same product, and
+    /// its final state is a valid initial state for this one.
     after: Option<&'static str>,
 }
 

@@ -22,16 +22,16 @@ enum CrashTestResultRecord {
     Cell { commit: String, cell: String, verdict: CrashTestVerdict },
 }
 
-/// Only the git commit from a line of the results file. It is parsed before the rest of the line, whose format may
-/// differ between commits.
+/// A line of the results file, parsed only for its git commit. The commit is checked first, because the format of the
+/// rest of the line may differ between commits.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-enum ResultRecordGitCommit {
+enum GitCommitOfTestResult {
     Undisturbed { commit: String },
     Cell { commit: String },
 }
 
-impl ResultRecordGitCommit {
+impl GitCommitOfTestResult {
     fn tag(&self) -> &str {
         match self {
             Self::Undisturbed { commit } | Self::Cell { commit } => commit,
@@ -59,7 +59,7 @@ impl CrashTestResultStore {
             // Ignore a last line without a newline, because it was only partly written.
             for line in text.split_inclusive('\n').filter(|line| line.ends_with('\n')) {
                 let context = || format!("parse {}", path.display());
-                let commit: ResultRecordGitCommit = serde_json::from_str(line).with_context(context)?;
+                let commit: GitCommitOfTestResult = serde_json::from_str(line).with_context(context)?;
                 // Parse the whole line only if it is from this commit, because other commits may use a different
                 // format.
                 if commit.tag() == results.commit {

@@ -35,8 +35,8 @@ pub fn mistimed_kills(
     if killed == 0 {
         missed.push("no process was killed at any step".to_owned());
     }
-    // For a database server, it is acceptable if every kill is late. The server must first be restarted after the
-    // previous step's kill, and many tasks finish during that restart.
+    // Report a problem if every kill came after the task had finished, unless the target is a database server. That
+    // server must be restarted before it can be killed again, and many tasks finish during the restart.
     if late > 0 && late == killed && party != ProcessToCrash::Database {
         missed.push("every kill came after the task had finished".to_owned());
     }
@@ -62,8 +62,8 @@ pub fn baseline_deviations(
     baseline: &CrashFreeBaselineRun,
 ) -> Vec<String> {
     let mut deviations = Vec::new();
-    // A kill is triggered by the log line for a step's start. Check that each such line from the fault-free run also
-    // appeared in this run.
+    // Check that every step that logged its start in the run without faults also did so in this run. Kills are
+    // triggered by those log lines.
     let (begun, expected) = (normalize_step_names(&trace.begun), normalize_step_names(&baseline.begun));
     let missing: Vec<_> = expected.difference(&begun).collect();
     if party.touches_no_host() && !missing.is_empty() {
@@ -73,8 +73,8 @@ pub fn baseline_deviations(
     // dispatch.
     let (ordered, expected) =
         (normalize_step_names(&(&trace.ordered | &trace.begun)), normalize_step_names(&baseline.ordered));
-    // After a database crash, the run may dispatch fewer steps than the baseline: a runbook may skip the steps that
-    // need the database's response.
+    // If a database server was killed, the run may send fewer steps to agents than the run without faults. A runbook
+    // may skip steps that need a response from that server.
     let is_right = if party == ProcessToCrash::Database { ordered.is_subset(&expected) } else { ordered == expected };
     if !is_right {
         deviations.push(format!("dispatched steps {ordered:?}, baseline {expected:?}"));
@@ -173,14 +173,14 @@ mod tests {
             let mut other = trace();
             fault(&mut other);
             assert_eq!(deviations(ProcessToCrash::Leader, &other), 1, "{number}");
-            // The first deviation, a step with no logged start, is allowed if the agent was killed. The kill may have
-            // lost that log line.
+            // The first case (number 0) is a step whose start was not logged. That is allowed if the agent was killed,
+            // because the kill may have lost the log line.
             assert_eq!(deviations(ProcessToCrash::Agent, &other), usize::from(number > 0), "{number}");
         }
     }
 
     #[test]
-    fn step_logged_only_by_agent_still_counts_as_dispatched() {
+    fn step_counts_as_dispatched_even_if_only_agent_logged_it() {
         let unlogged = RunExecutionTrace { ordered: steps_of(&["1"]), ..trace() };
         assert_eq!(baseline_deviations(ProcessToCrash::Leader, &unlogged, &baseline()), Vec::<String>::new());
         let skipped = RunExecutionTrace { begun: steps_of(&["1"]), ..unlogged };

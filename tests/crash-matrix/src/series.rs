@@ -4,9 +4,9 @@
 //! Setting up an environment often takes as long as a run. Where possible, a runbook therefore starts from the state
 //! that the previous runbook left.
 //!
-//! A run kills its target process at every step, usually at the same point in each: before, during or after. It can
-//! test all of these points at once only if the target is the CLI. Any other process stalls the run while it is down,
-//! so the kills within a step would not be independent.
+//! A run kills its target process at every step, usually at one point: before, during or after the step. If the target
+//! is the CLI, one run can test all these points. Killing any other process stalls the run, so several kills within a
+//! step would affect each other.
 
 use crate::{
     cell::CrashTestCase,
@@ -19,8 +19,8 @@ use crate::{
 pub struct CrashTestRun {
     pub runbook: ShippedRunbook,
     pub party: ProcessToCrash,
-    /// The points in each step at which this run kills its target. Usually there is one. If there are several, each has
-    /// its own instance of the target process.
+    /// The points in each step at which this run kills its target. Usually there is one. If there are several, a
+    /// separate copy of the target process is started for each.
     pub moments: Vec<CrashTiming>,
 }
 
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn only_tests_that_kill_the_cli_share_one_run() {
+    fn crash_tests_share_a_run_only_if_they_kill_the_cli() {
         let cells = with_victims();
         let trials: Vec<CrashTestRun> = of_cells(&cells).into_iter().flatten().collect();
         let served: Vec<CrashTestCase> = trials.iter().flat_map(CrashTestRun::cells).collect();
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn consecutive_runbooks_share_environment_when_same_process_is_killed() {
+    fn crash_tests_of_consecutive_runbooks_share_environment_if_killing_same_process() {
         let all = of_cells(&with_victims());
         for series in &all {
             for pair in series.windows(2) {
@@ -114,8 +114,9 @@ mod tests {
         let first = all.iter().find(|series| series[0].party == ProcessToCrash::Leader).unwrap();
         let names: Vec<&str> = first.iter().map(|test_run| test_run.runbook.name).collect();
         assert_eq!(names, ["stop", "start", "switchover", "resume-data-movement"]);
-        // The runbooks form nine series. Each is repeated for five kinds of process at every crash timing, plus once
-        // for the CLI, which tests all timings in one run.
+        // The runbooks form nine sequences that can each share a test environment. Each sequence runs once for every
+        // combination of five process kinds and all crash timings. It runs once more for the CLI, where one run covers
+        // all timings.
         assert_eq!(all.len(), 9 * (5 * CrashTiming::ALL.len() + 1) + 1, "one more series has the statement crashes");
     }
 
@@ -134,7 +135,7 @@ mod tests {
         let all = of_runbooks(RUNBOOKS.to_vec());
         let lengths: Vec<usize> = all.iter().map(Vec::len).collect();
         assert_eq!((all.len(), lengths.iter().sum::<usize>()), (9, RUNBOOKS.len()));
-        // Check that each runbook has at most one successor, because only one runbook could reuse its test environment.
+        // Check that at most one runbook follows each runbook, because a test environment can be passed on to only one.
         for runbook in RUNBOOKS {
             assert!(RUNBOOKS.iter().filter(|other| other.follows(&runbook)).count() <= 1, "{}", runbook.id());
         }

@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn rerun_command_selects_only_the_failed_test_case() {
+    fn suggested_rerun_command_selects_only_the_failed_test_case() {
         let cells: Vec<CrashTestCase> =
             matrix::all().into_iter().filter(|cell| cell.no_victim_reason().is_none()).collect();
         let red = CrashTestVerdict { red: vec!["it halts".to_owned()], ..CrashTestVerdict::default() };

@@ -29,12 +29,14 @@ use crate::{
 
 /// A worker's unit of work: a series of runs that execute one after another, in one test environment where possible.
 enum CrashTestWorkItem {
-    /// Fault-free baseline runs, which are queued before the crash tests of the same runbooks.
+    /// Runs without faults, which crash tests are compared with. They are queued before the crash tests of the same
+    /// runbooks.
     Baselines(Vec<ShippedRunbook>),
     CrashRuns(Vec<CrashTestRun>),
 }
 
-/// The results of the fault-free baseline runs. Each crash test waits for its baseline before comparing final states.
+/// The results of the runs without faults. Each crash test waits here for its runbook's result, and then compares the
+/// final states.
 #[derive(Default)]
 struct BaselineRunStore {
     known: Mutex<BTreeMap<ShippedRunbook, Result<CrashFreeBaselineRun, String>>>,
@@ -186,7 +188,8 @@ impl CrashTestWorkerContext<'_> {
             let baseline = || self.baselines.wait(&trial.runbook);
             let ended = if let Some(error) = self.baselines.failure(&trial.runbook) {
                 // Skip this crash test, because the fault-free run that it would be compared with has failed. Running
-                // it would waste minutes. Discard the test environment, which was prepared for this runbook only.
+                // the test would waste minutes. Also discard the test environment, which was prepared for the skipped
+                // runbook.
                 world = None;
                 Err(error)
             } else {

@@ -1,4 +1,4 @@
-//! Runs the part of the crash matrix that is selected for this commit, as CI does. Set `CRASHES_SLICE` to run another
+//! Runs the shard of the crash tests that CI selects for the current git commit. Set `CRASHES_SLICE` to run another
 //! shard.
 
 use std::process::Command;

@@ -1,5 +1,5 @@
-//! Makes gRPC calls directly, for cases that the `baton` command cannot produce. Examples are using an agent's
-//! certificate, or calling a service that is not meant for operators.
+//! Makes gRPC calls directly, for requests that the `baton` command cannot send. For example, a test may authenticate
+//! with an agent's certificate, or call a service that is not meant for operators.
 
 use std::{path::Path, sync::Arc, time::Instant};
 

@@ -88,8 +88,8 @@ impl ProcessUnderTest<'_> {
         last
     }
 
-    /// Restarts the process while the injected fault persists, as systemd would. The process must exit again with a
-    /// last log line that contains all the `expected` strings.
+    /// Restarts the process without removing the injected fault, as systemd would. The process must exit again, and its
+    /// last log line must contain all the `expected` strings.
     pub fn restart_and_expect_exit_with(self, world: &mut TestInstallation, expected: &[&str]) -> String {
         self.start(world);
         self.expect_exit_with(world, expected)

@@ -6,13 +6,13 @@ use std::{fs, path::Path};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DocumentedCommand {
     pub text: String,
-    /// The machines named in the command's comment, such as `# on c1, c2`. Empty for a command on the operator's
-    /// machine.
+    /// The machines to run the command on. The manual lists them in a shell comment, such as `# on c1, c2`. Empty if
+    /// the command runs on the operator's machine.
     pub machines: Vec<String>,
 }
 
-/// Returns the commands of the numbered steps under `heading` in a manual page in `docs/`. A step that links to
-/// `#confirm-the-primary` is expanded to the commands of that section.
+/// Returns the commands in the numbered steps under `heading` on a manual page in `docs/`. If a step links to the
+/// section "Confirm the primary", that section's commands are inserted in its place.
 pub fn procedure(page: &str, heading: &str) -> Vec<DocumentedCommand> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs").join(page);
     let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));

@@ -4,8 +4,8 @@ use std::fmt::Write as _;
 
 use crate::TestInstallation;
 
-/// The hosts of the test group `shop` that run an agent: the database hosts of members a and b, and an application
-/// server. The group also has a host named `ghost`, which never has an agent.
+/// The hosts in the test group `shop` that run an agent. They are the database hosts of members `a` and `b`, and an
+/// application server. The group also has a host named `ghost`, which never runs an agent.
 pub const HOSTS: [&str; 3] = ["db1", "db2", "app1"];
 
 /// Writes and applies the test group `shop` with these runbooks, given as (name, YAML) pairs.

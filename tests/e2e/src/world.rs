@@ -1,5 +1,5 @@
-//! A Baton installation for one test: three coordinators, an agent on each host, and a directory for the files that
-//! runbook steps write. Its helpers poll for conditions instead of sleeping for a fixed time.
+//! A Baton installation for one test. It has three coordinators, an agent on each host, and a directory for the files
+//! that runbook steps write. Its helper methods poll for conditions instead of sleeping for a fixed time.
 
 use std::{
     collections::BTreeMap,
@@ -20,9 +20,9 @@ use serde_json::Value;
 /// Timeout for any wait, long enough for a busy machine.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// The shell script that blocking test steps run. It records its start, waits until the test releases it, and then
-/// records its completion. Each execution appends a line, so a test can detect repeats. The script exits when the test
-/// directory is removed.
+/// The shell script behind a runbook step that blocks until the test releases it. The script records its start and its
+/// completion in files. Each execution appends a line, so a test can detect that the step ran twice. The script also
+/// exits if the test directory is removed.
 const WORKER: &str = r#"cd "$1" || exit 9
 echo "$$" >> "begun.$2"
 while [ ! -e "go.$2" ]; do
@@ -31,14 +31,14 @@ while [ ! -e "go.$2" ]; do
 done
 echo "$2" >> "effect.$2"
 "#;
-/// A wrapper that runs the `WORKER` script as a child process. That script is then a grandchild of the agent and
-/// survives an agent crash, because the kernel kills only the agent's direct children.
+/// A wrapper script that runs `WORKER` as a child process. When an agent crashes, the kernel kills only its direct
+/// children. The wrapper makes `WORKER` a grandchild of the agent, so that it survives.
 const GATE: &str = "/bin/sh \"$1/worker.sh\" \"$1\" \"$2\"\nexit $?\n";
 
 /// A running test installation. Dropping it kills all processes that it started.
 pub struct TestInstallation {
-    // Fields are dropped in declaration order: Baton's processes, the programs that they started, the address
-    // reservation, and finally the files.
+    // Fields are dropped in declaration order. Baton's processes are killed first, then the programs that they started.
+    // The loopback addresses are released next, and the files are deleted last.
     pub cluster: TestBatonCluster,
     pub registry: TestProcessRegistry,
     _network: LoopbackAddressRange,
@@ -292,7 +292,7 @@ impl CommandOutput {
     }
 }
 
-/// Formats a run's view compactly, for a test's failure message.
+/// Formats the JSON output of `baton show` compactly, for a test's failure message.
 pub fn format_run(view: &Value) -> String {
     let steps: Vec<String> = view["steps"]
         .as_array()

@@ -13,7 +13,8 @@ use baton_lab::{
 /// How many times the scenario runs. State left behind by a failover, promotion or rejoin causes failures only in later
 /// rounds.
 const ROUNDS: u64 = 3;
-/// The number of runbook runs in one round of the scenario, for the service provider and tenant groups.
+/// The number of runbook runs in one round of the scenario, counting both the service provider's group and the
+/// tenant's.
 const RUNS: usize = 7;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -94,8 +94,8 @@ async fn interrupted_persistent_chat_failover_and_failback_are_rolled_back() {
     let [one, two] = dead.chat();
     chat.crash(&[dead.database(), one, two]).expect("the power cut");
 
-    // Chat servers may be active in a different site from the database only if the link between the sites has low
-    // latency. The group's `near` variable declares this.
+    // Chat servers may be active at a different site from the database only if the link between the sites has low
+    // latency. The group file declares such a link with the variable named `near`.
     let files = chat.fleet.directory().join("files");
     let text = fs::read_to_string(files.join("group.yaml")).expect("the group");
     let apply = |name: &str, text: &str| {
@@ -127,8 +127,8 @@ async fn interrupted_persistent_chat_failover_and_failback_are_rolled_back() {
     abort(&chat, &run, "aborted");
     fs::rename(&away, &share).expect("the share is back");
 
-    // Make the restore of a log backup fail. The run has already removed log shipping at that point, so the abort must
-    // set it up again.
+    // Make the restore of a log backup fail. By then the run has already removed the log shipping configuration, so
+    // aborting the run must set it up again.
     let refuse = |instance: String, statement: &str| StatementFault {
         instance: Some(instance),
         statement: statement.to_owned(),

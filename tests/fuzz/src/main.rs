@@ -32,7 +32,7 @@ struct FuzzArgs {
     /// Replay this file against a single target
     #[arg(long, value_name = "FILE")]
     replay: Option<PathBuf>,
-    /// Fuzz without a child process, saving each input to this file before it is tested
+    /// Fuzz in this process, and write each input to this file before testing it so that it survives a crash
     #[arg(long, hide = true, value_name = "FILE")]
     note: Option<PathBuf>,
 }

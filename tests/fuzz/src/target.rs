@@ -1,7 +1,7 @@
-//! The fuzz targets: for each parser, its seed inputs and a function that runs it on one input.
+//! The fuzz targets. Each has a parser's seed inputs, and a function that runs the parser on one input.
 //!
-//! That function returns a hash that classifies the parser's result, called the shape. Similar results have the same
-//! shape, so a new shape means that an input reached new behaviour.
+//! That function returns a "shape": a hash of the parser's result that is the same for similar results. A new shape
+//! therefore means that the input triggered new behaviour.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
@@ -45,8 +45,8 @@ pub fn all() -> &'static [FuzzTarget] {
     &ALL
 }
 
-/// Converts a fuzz input to text, replacing invalid UTF-8. The text parsers accept only valid UTF-8, so nothing is left
-/// untested.
+/// Converts a fuzz input to text, replacing invalid UTF-8. This loses no test coverage, because the text parsers can
+/// only be given valid UTF-8.
 fn text(case: &[u8]) -> String {
     String::from_utf8_lossy(case).into_owned()
 }

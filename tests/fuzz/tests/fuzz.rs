@@ -35,8 +35,8 @@ fn parsers_survive_short_fuzzing_run() {
     }
 }
 
-/// Each fuzz target must handle the repository's own files. A target that rejected them all would test only its error
-/// paths.
+/// The seed inputs are this repository's own files. If a fuzz target rejected all of them, fuzzing would test only its
+/// error paths.
 #[test]
 fn unmodified_seed_inputs_pass_every_fuzz_target() {
     for target in target::all() {

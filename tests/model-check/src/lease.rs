@@ -1,16 +1,19 @@
-//! Models the primary's lease, and the transfer of the primary role after the lease expires. Time advances in ticks.
-//! The model has a leader that renews leases, a deposed leader that still believes it leads, and two hosts whose agents
-//! crash and restart. Heartbeats and responses can be late or lost, and sessions can be dropped.
+//! Models the primary's lease, and the transfer of the primary role after that lease expires.
 //!
-//! All clocks run at the same rate, and one tick equals the lease duration. Real Baton adds 10 % for clock drift. An
-//! agent either stops its service (the component) within the allowed time, or has already reported that it cannot.
+//! The model has a Raft leader that renews leases, a deposed leader that still believes it leads, and two hosts. Agents
+//! crash and restart, heartbeats and responses are delayed or lost, and sessions are dropped.
 //!
-//! At any time, an operator may transfer the role, even if hosts are unreachable. The operator may also retry a
-//! transfer, override the wait for lease expiry, or apply a group file that makes the service primary-only (exclusive).
+//! Time advances in ticks, and one tick equals the lease duration. All clocks run at the same rate, although real Baton
+//! allows 10 % for clock drift. An agent either stops its service (called a component in the code) in time, or has
+//! already reported that it cannot.
+//!
+//! An operator may transfer the primary role at any time, even if hosts are unreachable. The operator may also retry a
+//! transfer, skip the wait for lease expiry, or change the group's configuration so that the service may run only on
+//! the primary.
 //!
 //! Not modelled: tasks and their fencing tokens (see [`orders`](crate::orders)), paused agents, machine reboots,
-//! changes to the lease duration, members with several hosts, and uncommitted proposals. Nor is an operator who wrongly
-//! declares that an unreachable host has stopped.
+//! changes to the lease duration, group members that consist of several hosts, and uncommitted Raft proposals. The
+//! model also assumes that an operator who declares an unreachable host stopped is right.
 
 use std::collections::BTreeSet;
 
@@ -44,14 +47,14 @@ pub enum DisabledLeaseSafeguard {
     NewLeaderTrustsAtOnce,
     /// A leader renews leases without confirming its leadership with a quorum.
     RenewedUnconfirmed,
-    /// The leader forgets a host's report that its service is still running when the role transfer is retried or the
-    /// leader changes.
+    /// A host has reported that its service is still running. The leader forgets that report when the transfer of the
+    /// primary role is retried, or when the leader changes.
     StillRunningReportForgotten,
-    /// The coordinator ignores that a new group file has made a service primary-only. It assumes that an unreachable
-    /// host stops that service when its lease expires, even if the host never received the new file.
+    /// A configuration change restricts a service to the primary, but an unreachable host never receives the change.
+    /// The coordinator still assumes that this host stops the service when its lease expires.
     StricterFileIgnored,
-    /// The coordinator accepts a host's report that it holds the lease, even if the host sent it before learning that
-    /// its service is now primary-only.
+    /// A host reports that it holds the lease, before it learns that its service is now restricted to the primary. The
+    /// coordinator accepts this outdated report.
     StaleReportAccepted,
     /// When an operator overrides the wait for lease expiry, the wait is skipped for connected hosts too, instead of
     /// only for unreachable ones.
@@ -68,8 +71,8 @@ pub struct LeaseModelBounds {
     pub runs: u64,
     /// Whether heartbeats can be delayed, in addition to heartbeat responses.
     pub late_heartbeats: bool,
-    /// Whether the initial group file lets the service run on several hosts at once. If so, the primary role is
-    /// transferred only after a new group file has made the service primary-only.
+    /// Whether the group's initial configuration lets the service run on several hosts at once. If so, the model first
+    /// restricts the service to the primary, and only then transfers the primary role.
     pub lenient: bool,
     /// Whether the operator overrides the wait for lease expiry in every run.
     pub overridden: bool,
@@ -214,8 +217,8 @@ impl LeaseModel {
             entries.push(LeaseModelLogEntry::Retry);
         }
         for (host, connection) in leader.connections.iter().enumerate() {
-            // A record that the primary holds its lease matters only to a later role transfer. Once the last run has
-            // started, there is no such transfer, so skip the record.
+            // Committing a host's report that it holds the lease affects only later transfers of the primary role. Skip
+            // that log entry once the last transfer has started.
             let last = record.0.runs.len() as u64 == self.extent.runs;
             if let Some(lease_report) =
                 connection.lease_report.filter(|lease_report| !last && lease_report.holds && connection.session)
@@ -224,8 +227,8 @@ impl LeaseModel {
                     if switch == DisabledLeaseSafeguard::StaleReportAccepted { u64::MAX } else { lease_report.index };
                 entries.push(LeaseModelLogEntry::Hold(host, lease_report.epoch, index));
             }
-            // The leader may at any time record that a host is still running its service. That record matters only if
-            // stopping the service hangs, so explore it only while the event budget allows a hang.
+            // A host may report that its service is still running, and the leader may commit that report at any time.
+            // The report matters only if stopping the service hangs, so explore it only while another hang is allowed.
             if state.budget.hangs > 0
                 && switch != DisabledLeaseSafeguard::StillRunningReportForgotten
                 && leader.may_still_run(&record, host)
@@ -378,8 +381,8 @@ impl Model for LeaseModel {
     type Action = LeaseModelAction;
 
     fn init_states(&self) -> Vec<LeaseModelState> {
-        // Simulate the disabled safeguard by using an older cluster feature level. At level 2, an operator's override
-        // of the lease wait applies to all hosts, not only to unreachable ones.
+        // To disable the safeguard for `OverriddenForAll`, run the engine with the older behaviour of feature level 2.
+        // There, an operator's override skips the wait for lease expiry on all hosts, not only on unreachable ones.
         let level = if self.extent.switch == DisabledLeaseSafeguard::OverriddenForAll {
             FeatureLevel(2)
         } else {
@@ -447,8 +450,8 @@ impl Model for LeaseModel {
             if state.budget.crashes > 0 && host.serves {
                 steps.push(LeaseModelAction::Host(number, host::LeaseModelHostAction::Crash));
             }
-            // Let the service hang while stopping only if a coordinator knows that it is still running. In all other
-            // cases, the host's watchdog would handle the hang.
+            // Allow the service's stop to hang only if the host has already reported to a coordinator that the service
+            // is still running. Any other hang would be handled by the host's watchdog.
             let is_known = match self.extent.switch {
                 DisabledLeaseSafeguard::StillRunningReportForgotten => {
                     Self::leader(state).may_still_run(&record, number)

@@ -1,15 +1,18 @@
-//! Models fencing and task dispatch. One leader commits log entries, while deposed leaders still believe that they
-//! lead. Two hosts have agents that crash. Messages are delayed, duplicated, reordered or lost. An operator aborts
-//! runs, and skips or retries tasks.
+//! Models fencing, and the dispatch of runbook tasks from coordinators to agents.
+//!
+//! One leader commits log entries, while deposed leaders still believe that they lead. The agents on two hosts can
+//! crash. Messages are delayed, duplicated, reordered or lost. An operator aborts runs, and skips or retries tasks.
 //!
 //! Raft is assumed correct: one coordinator commits per term, and a new leader has all committed entries. An
 //! uncommitted proposal may or may not survive an election. The modules [`record`], [`host`] and [`leader`] each say
 //! which real code they use.
 //!
 //! Time is not modelled, so a task or a fencing request can time out at any point. See [`lease`](crate::lease) for a
-//! model with time. Also not modelled: the runbook options `parallel` and `retry`, maintenance windows, skipping
-//! dispatched tasks after lease expiry, multi-host steps, actions that continue after their agent dies, and torn
-//! writes.
+//! model with time.
+//!
+//! Also not modelled: the runbook options `parallel` and `retry`, maintenance windows, steps that run on several hosts,
+//! actions that continue after their agent dies, and torn writes. An already dispatched task is never skipped because a
+//! lease expired.
 
 use std::collections::BTreeSet;
 
@@ -31,7 +34,7 @@ mod proposals;
 pub mod record;
 
 pub use extent::{ActionEffectDetectability, DisabledDispatchSafeguard, DispatchModelBounds, DispatchModelEventLimits};
-use host::{DispatchModelHost, HostModelSettings, ModelHostOutput};
+use host::{DispatchModelHost, ModelHostOutput, ModelHostSettings};
 use invariants::FencingViolations;
 use leader::{DispatchModelHostConnection, DispatchModelLeader, SentTaskOrders};
 use message::{CoordinatorMessage, LeaderIdentity, ModelNetworkMessage};
@@ -105,8 +108,8 @@ impl TaskDispatchModel {
         if self.extent.budget.skips > 0 { UnreachableHostPolicy::Skip } else { UnreachableHostPolicy::Fail }
     }
 
-    fn rules(&self) -> HostModelSettings {
-        HostModelSettings { switch: self.extent.switch, actions: self.extent.actions }
+    fn rules(&self) -> ModelHostSettings {
+        ModelHostSettings { switch: self.extent.switch, actions: self.extent.actions }
     }
 
     /// Returns the interned id of the state after applying this log entry, or `None` if the entry changes nothing.
@@ -243,7 +246,8 @@ impl TaskDispatchModel {
 
     fn propose(&self, state: &mut DispatchModelState, entry: &DispatchModelLogEntry) -> Option<()> {
         let Some(after) = self.after(state.committed, entry) else {
-            // The agent's report is already committed, so the leader only acknowledges it again.
+            // The entry changes nothing. If it is an agent's repeated report of a committed outcome, acknowledge it
+            // again so that the agent can forget the task.
             return self.forget(state, entry).then_some(());
         };
         match entry {

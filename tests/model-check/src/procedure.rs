@@ -1,4 +1,5 @@
-//! The group used by both models: two members with one host each, and one runbook that transfers the role.
+//! The failover group that both models use. It has two members of one host each, and one runbook, which transfers the
+//! primary role between them.
 
 use std::collections::BTreeMap;
 

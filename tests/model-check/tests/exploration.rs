@@ -182,7 +182,7 @@ fn lease_renewal_without_quorum_causes_split_brain() {
 }
 
 #[test]
-fn forgetting_that_old_primary_still_runs_causes_split_brain_on_retry() {
+fn retried_failover_causes_split_brain_if_running_old_primary_is_forgotten() {
     let budget = lease::LeaseModelEventLimits { hangs: 1, retries: 1, ..LEASE.budget };
     let extent = lease::LeaseModelBounds {
         switch: lease::DisabledLeaseSafeguard::StillRunningReportForgotten,

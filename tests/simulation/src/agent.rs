@@ -10,7 +10,7 @@ use baton_agent::{
         supervisor,
         watchdog::{Watchdog, WatchdogMode, WatchdogOptions},
     },
-    host::HostEnvironment,
+    host::HostServiceEnvironment,
     policy::Policy,
     runner::ActionRunner,
     secrets::SecretStore,
@@ -44,7 +44,8 @@ pub struct SimulatedAgent {
     pub directory: PathBuf,
     pub coordinators: Vec<HostPort>,
     pub seed: u64,
-    /// Identifies the machine's current boot. The next field, `rebooted`, is true if no agent has run since that boot.
+    /// An id of the machine's current boot. The next field, `rebooted`, is true if this is the first agent process
+    /// since that boot.
     pub machine: String,
     pub rebooted: bool,
     pub has_watchdog: bool,
@@ -63,8 +64,10 @@ impl SimulatedAgent {
         let host_state = SharedHostState::new(clock.clone(), journal.ledger());
         let random = RandomSource::from_seed(self.seed);
         let policy = Policy::parse(&self.directory.join("policy.toml"), POLICY).map_err(|error| error.to_string())?;
-        let host =
-            HostEnvironment { simulator: Some(Arc::new(self.host_access.clone())), ..HostEnvironment::default() };
+        let host = HostServiceEnvironment {
+            simulator: Some(Arc::new(self.host_access.clone())),
+            ..HostServiceEnvironment::default()
+        };
         let host_name = self.host_access.host.parse::<HostName>().map_err(|error| error.to_string())?;
         let performer = ActionRunner {
             policy: Arc::new(ArcSwap::from_pointee(policy)),

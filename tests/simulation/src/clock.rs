@@ -25,8 +25,8 @@ impl WallClockOffset {
 #[derive(Debug, Clone)]
 pub struct MachineClock {
     pub offset: WallClockOffset,
-    /// The milliseconds from the machine's boot to the start of this process, by the machine's own clock. The next
-    /// field, `lived_ms`, counts from the start of the simulation to the start of this process.
+    /// The machine's uptime when this process started, in milliseconds of the machine's own clock. The next field,
+    /// `lived_ms`, is the same moment measured from the start of the simulation.
     pub boot_ms: u64,
     pub lived_ms: u64,
     pub started: Instant,

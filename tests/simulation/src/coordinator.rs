@@ -114,8 +114,8 @@ impl SimulatedCoordinator {
         MtlsConnector::new(dial, self.tls.clone(), ConnectOptions::default())
     }
 
-    /// Forces a new quorum with this coordinator alone, after the majority was lost. The Raft log is temporarily copied
-    /// to a real file.
+    /// Runs force-quorum, which makes this coordinator the only member after the majority was lost. That code needs a
+    /// real file, so the Raft log is copied from the simulated disk and back.
     async fn force_quorum(&self, config: &CoordinatorConfig, data: &Path) -> Result<(), String> {
         let log = data.join(LOG_FILE);
         fs::write(&log, self.disk.content()).map_err(|error| format_io_error(&log, &error))?;

@@ -58,9 +58,8 @@ impl SimulatedDisk {
                 whole => whole.apply_to(&mut state.durable),
             }
         }
-        // Discard the file if it lacks the magic number of the redb database, which redb writes last when it creates a
-        // file. Real Baton never sees such a file, because it renames a new database into place only once it is
-        // complete.
+        // Discard a half-created redb database. It lacks the magic number, which redb writes last. In production, Baton
+        // never sees such a file, because it creates a database under another name and renames it when it is complete.
         if !state.durable.starts_with(b"redb") {
             state.durable.clear();
         }

@@ -21,8 +21,9 @@ use crate::{plan::SimulationPlan, verdict::SimulationResult};
 const SIMULATION_TIMEOUT: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
-/// The invariant name to report when an injected crash did not happen at the planned point. Only `SimulationRunner`
-/// detects this failure, not the simulation itself, so it cannot be reproduced while minimizing a failing plan.
+/// The name under which a failure is reported if an injected crash did not happen at the planned point.
+/// `SimulationRunner` detects this failure, not the simulation itself. It therefore cannot be reproduced by the reruns
+/// that reduce a failing plan to fewer events.
 pub const MISSED_CRASH_INVARIANT: &str = "entries";
 
 /// The aggregated results of all simulations.
@@ -109,9 +110,9 @@ impl SimulationRunner {
         self.run_parallel(count, |index| self.run_seed(from + index))
     }
 
-    /// Tests cluster membership changes with a coordinator crash between every two Raft log entries.
+    /// Tests that a cluster membership change survives a coordinator crash between any two of its Raft log entries.
     ///
-    /// Each membership change first runs without a crash, to count its disk syncs. The change is then repeated once per
+    /// Each membership change first runs without a crash, to count its disk syncs. It is then repeated once for each
     /// sync, with a power cut at that sync. A final repetition cuts the power just after the change has completed.
     pub fn entries(&self) -> Result<SimulationSummary> {
         let changes = SimulationPlan::undisturbed();

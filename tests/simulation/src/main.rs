@@ -53,7 +53,7 @@ struct SimulationArgs {
     /// Test only the mutations with these numbers
     #[arg(long, value_name = "NUMBER", requires = "mutations")]
     only: Vec<String>,
-    /// Disable the engine's internal invariant checks and use only the simulation's own
+    /// Disable the coordinator engine's built-in invariant checks, so that only the simulator's checks can detect a bug
     #[arg(long, hide = true)]
     ground_alone: bool,
     /// Run in this process and print the verdict as JSON

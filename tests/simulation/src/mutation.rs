@@ -1,12 +1,12 @@
-//! Mutation tests for the invariants. Each patch in `mutations/` injects a bug into Baton, and some seed must detect
-//! that bug.
+//! Mutation tests, which check that the simulation's invariants can detect bugs. Each patch in `mutations/` injects one
+//! bug into Baton, and at least one simulation seed must detect it.
 //!
-//! The first line of a patch lists the invariants that the bug should violate. All patches are applied to one copy of
-//! the source tree, so a single build suffices. An environment variable enables one bug at a time. Baton itself
-//! contains none of this code. The engine's internal invariant checks are disabled during these tests.
+//! All patches are applied to one copy of the source tree, so a single build suffices and Baton itself contains none of
+//! this code. An environment variable enables one bug at a time. The engine's internal invariant checks are disabled
+//! during these tests.
 //!
-//! A bug counts as detected only if a listed invariant is violated. Otherwise a binary that fails to start would appear
-//! to detect every bug.
+//! The first line of a patch lists the invariants that the bug should violate. The bug counts as detected only if one
+//! of those is violated. Otherwise a binary that fails to start would appear to detect every bug.
 
 use std::{
     collections::BTreeSet,
@@ -23,13 +23,13 @@ use crate::{driver::SimulationRunner, invariant::INVARIANT_NAMES, plan::sequence
 const SWITCH: &str = "SIM_MUTATION";
 /// The value of the `SIM_MUTATION` environment variable that disables all injected bugs.
 const NO_MUTATION: &str = "none";
-/// The number of seeds in the control run, in which all injected bugs are disabled. These seeds must pass before a
-/// failure counts as detecting a bug.
+/// The number of seeds that are first run with all injected bugs disabled. They must all pass, to show that later
+/// failures are caused by the injected bugs.
 const CONTROL_SEEDS: u64 = 20;
 /// The prefix of a mutation patch's first line, which lists the invariants that the bug should violate.
 const BREAKS: &str = "Breaks: ";
-/// The optional second line of a mutation patch. It marks a bug that can be detected only by the seeds that simulate
-/// sequences of disaster recovery operations.
+/// A mutation patch has this as its second line if its bug needs a sequence of disaster recovery operations to show.
+/// Only the seeds that simulate such sequences can detect it.
 const IN_SEQUENCES: &str = "Seeds: sequences";
 
 /// An injected bug, as described by its patch.
@@ -128,8 +128,8 @@ fn find_detecting_seed(
 ) -> Result<Option<(u64, u64, String)>> {
     let (mut next, end) = (from, from + within);
     while next < end {
-        // This call stops at the first failure, but never skips a seed. The search can therefore resume after the last
-        // seed that it ran.
+        // Run the remaining seeds until one fails. The seeds that were run are consecutive, so the next iteration can
+        // continue after the last of them.
         let summary = enabled.seeds(next, end - next)?;
         next += summary.seeds;
         // Examine the failures in seed order, so that the result does not depend on the number of parallel jobs.

@@ -186,7 +186,8 @@ impl SimulatedNetwork {
         self.lock().links.entry((from, to)).or_default().slow = ticks;
     }
 
-    /// Resets all connections between two nodes. Each end sees the reset once it is reachable.
+    /// Resets all connections between two nodes. If the nodes are partitioned, the reset arrives only after the
+    /// partition heals.
     pub fn reset(&self, a: NetworkNodeIndex, b: NetworkNodeIndex) {
         let mut state = self.lock();
         let between: Vec<u64> = state

@@ -31,7 +31,7 @@ pub struct SimulatedNode {
     pub disk: SimulatedDisk,
     pub process: Option<SimulatedProcess>,
     /// Receives the exit reason if the node's process exits without being killed.
-    pub ended: SharedProcessExitReason,
+    pub ended: ProcessExitReasonSlot,
     /// The tick at which a stopped process or machine restarts.
     pub up_at: Option<u64>,
     pub points: Arc<CrashPointTrigger>,
@@ -52,8 +52,8 @@ pub struct SimulatedMachine {
     pub offset: WallClockOffset,
     ppm: i64,
     carry: i64,
-    /// The milliseconds since boot, by the machine's own clock. `lived_ms` counts from the start of the simulation
-    /// instead.
+    /// The milliseconds since the machine booted, by its own clock. The next field, `lived_ms`, is the milliseconds
+    /// since the simulation started.
     pub boot_ms: u64,
     pub lived_ms: u64,
     pub boots: u64,
@@ -96,9 +96,9 @@ impl SimulatedMachine {
 
 /// Holds the reason why a simulated process exited without being killed. All clones share the same value.
 #[derive(Clone, Default)]
-pub struct SharedProcessExitReason(Arc<Mutex<Option<String>>>);
+pub struct ProcessExitReasonSlot(Arc<Mutex<Option<String>>>);
 
-impl SharedProcessExitReason {
+impl ProcessExitReasonSlot {
     pub fn record(&self, result: Result<(), String>) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) =
             Some(result.err().unwrap_or_else(|| "exited normally".to_owned()));

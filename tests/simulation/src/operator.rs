@@ -85,7 +85,8 @@ pub enum OperatorCommand {
     Status,
     /// Lists the cluster's coordinators.
     Count,
-    /// Confirms the primary, retries or skips steps, or aborts the run, until the group has no unfinished run.
+    /// Issues commands until the group has no unfinished runbook run. It may confirm which member is primary, retry or
+    /// skip steps, or abort the run.
     Mend {
         group: String,
     },
@@ -106,10 +107,10 @@ pub struct OperatorRequestRecord {
 
 /// Records all requests that the simulated operators send. All clones share the same log.
 #[derive(Clone, Default)]
-pub struct OperatorRequestLog(Arc<Mutex<Vec<OperatorRequestRecord>>>, Arc<Mutex<OperatorClusterView>>);
+pub struct OperatorRequestLog(Arc<Mutex<Vec<OperatorRequestRecord>>>, Arc<Mutex<ClusterStateSeenByOperator>>);
 
 /// The operators' view of the coordinator cluster.
-struct OperatorClusterView {
+struct ClusterStateSeenByOperator {
     members: BTreeSet<String>,
     /// The number of completed membership changes.
     changes: usize,
@@ -121,12 +122,11 @@ struct OperatorClusterView {
     status: Option<SystemStatusView>,
     /// The number of operator commands that have finished, and the error of the last one, if it failed.
     finished: (usize, Option<String>),
-    /// For each coordinator that a completed membership change added or removed, whether it should now belong to the
-    /// cluster.
+    /// The coordinators that completed membership changes have added (`true`) or removed (`false`).
     expected_membership: BTreeMap<String, bool>,
 }
 
-impl Default for OperatorClusterView {
+impl Default for ClusterStateSeenByOperator {
     fn default() -> Self {
         let members = coordinator::NAMES.map(str::to_owned).into();
         Self {
@@ -146,7 +146,7 @@ impl OperatorRequestLog {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn cluster_view(&self) -> MutexGuard<'_, OperatorClusterView> {
+    fn cluster_view(&self) -> MutexGuard<'_, ClusterStateSeenByOperator> {
         self.1.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -183,8 +183,8 @@ impl OperatorRequestLog {
         self.cluster_view().expected_membership.clear();
     }
 
-    /// Finds an acknowledged membership change that the cluster does not reflect. Returns the coordinator's name, with
-    /// `true` for an addition or `false` for a removal.
+    /// Finds a membership change that was acknowledged to an operator but is missing from the cluster's member list.
+    /// Returns the coordinator's name, with `true` for a lost addition or `false` for a lost removal.
     pub fn lost_membership_change(&self) -> Option<(String, bool)> {
         let cluster = self.cluster_view();
         let found =
@@ -395,8 +395,8 @@ impl SimulatedOperator {
         }
     }
 
-    /// Issues the next operator command that helps the group's unfinished run to end. Returns `true` once the group has
-    /// no unfinished run.
+    /// Issues one operator command to bring the group's unfinished runbook run closer to its end. Returns `true` once
+    /// the group has no unfinished run.
     async fn advance_open_run(&mut self, group: &str, attempts: u32) -> Result<bool, CliError> {
         let view = self.group(group).await?;
         if view.disputed.is_some() {

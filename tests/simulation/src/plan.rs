@@ -151,8 +151,8 @@ pub enum InjectedFault {
     Unwatched {
         host: String,
     },
-    /// Removes the host's start condition, the check that blocks primary-only services without the agent's permission.
-    /// From then on, those services start at boot, before the agent.
+    /// Lets the host start its primary-only services without asking the agent for permission. From then on, those
+    /// services start at boot, before the agent.
     StartsFreely {
         host: String,
     },
@@ -244,8 +244,8 @@ impl SimulationPlan {
         self.events.iter().any(begins)
     }
 
-    /// Returns one plan without faults for each kind of membership change. Each plan schedules a power cut for a disk
-    /// sync that is never reached. [`Self::cut_at`] moves it to an earlier sync.
+    /// Returns one plan for each kind of membership change, in which no fault occurs. Each plan does contain a power
+    /// cut, but schedules it for a disk sync that is never reached. Use [`Self::cut_at`] to move it to a sync that is.
     pub fn undisturbed() -> Vec<Self> {
         let all = scenarios::undisturbed();
         all.map(|(seed, of)| Self { seed, ticks: of.min_ticks, events: of.events }).collect()

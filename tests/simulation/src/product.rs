@@ -1,9 +1,11 @@
-//! The group and runbook files that operators apply in the simulation.
+//! The configuration files and runbooks that operators apply in the simulation. They define three failover groups.
 //!
-//! There are three groups. The group `ledger` has no lease and uses every kind of step. The group `lone` has a
-//! primary-only service and a lease, and fails over automatically. The group `pair` also has a primary-only service,
-//! and two hosts per member. Its primary role moves only on an operator's request. Its `switchover` runbook stops the
-//! service first, and its `takeover` runbook does not.
+//! `ledger` has no lease, and its runbooks use every kind of step.
+//!
+//! `lone` has a primary-only service and a lease, and fails over automatically.
+//!
+//! `pair` also has a primary-only service, and two hosts per member. It changes its primary only on an operator's
+//! request. Its `switchover` runbook stops the service first, and its `takeover` runbook does not.
 
 use baton_proto::v1::SourceFile;
 

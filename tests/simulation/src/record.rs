@@ -175,9 +175,9 @@ impl ApplyObserver for CommitObserver {
                 found.map(|found| InvariantViolation::new(&format!("engine: {}", found.invariant), found.message));
             history.violations.extend(found);
         }
-        // If the same request is accepted again at a higher log index, keep the newer record. This can happen after a
-        // disaster recovery: an excluded coordinator may go on accepting requests for a while, and those requests count
-        // as accepted too.
+        // If a request is committed twice, keep the record with the higher log index. This can happen after a disaster
+        // recovery. A coordinator that the recovery removed from the cluster may go on accepting requests for a while,
+        // and those count as accepted too.
         let is_newer = history.requests.get(&proposal.author.why).is_none_or(|request| position.index > request.index);
         if !matches!(answer, ProposalResult::Refused { .. }) && is_newer {
             let request = CommittedRequest {
@@ -259,11 +259,11 @@ fn summarize_command(command: &LogCommand) -> String {
     }
 }
 
-/// Records the tasks that this Raft log entry starts, and closes those that can no longer take effect. Returns the
-/// finished tasks with their outcomes.
+/// Updates the period in which each task may take effect, after one Raft log entry. Returns the tasks that finished,
+/// with their outcomes.
 ///
-/// `fenced` is true if, in this entry, a host confirms that it has stored a fencing token and runs no older task. Only
-/// such an entry closes a task with an unknown outcome. Until then, the task might still be running.
+/// `fenced` is true if the entry is a host's confirmation that it has stored a fencing token and runs no older task. A
+/// task with an unknown outcome might still be running, so only such an entry ends its period.
 fn track_orders(
     tasks: &mut OrdersByTask,
     before: &ReplicatedState,

@@ -20,8 +20,8 @@ pub fn shrink(driver: &SimulationRunner, failure: &SimulationFailure) -> Simulat
             None => false,
         }
     };
-    // Drop the events that come after the failure, because they cannot have caused it. If the failure is a runbook run
-    // that never finishes, this drops nothing, because that is detected only after the last event.
+    // Drop the events that come after the failure, because they cannot have caused it. This does not help with a
+    // runbook run that never finishes, because that failure is detected only after the last event.
     let last = ((failure.at - failure.begun) * 1_000.0) as u64 / TICK_MS + 1;
     let mut early = failure.plan.clone();
     early.events.retain(|event| event.tick <= last);

@@ -11,7 +11,7 @@ use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use baton_agent::{
-    action::{ActionContext, ActionEffect, ActionFailure, HostAction},
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction},
     fencing::watchdog::SimulatedWatchdog,
     host::HostSimulator,
     probe::ProbeResult,
@@ -32,8 +32,8 @@ use crate::{
 
 /// The timeout for checking a service's state. The check waits if the service is starting or stopping.
 const OBSERVE_TIMEOUT: Duration = Duration::from_secs(3);
-/// The simulated watchdog resets the host this many milliseconds later than the agent requests, like a real device.
-/// This gives the agent time to kill services that do not stop.
+/// How many milliseconds the simulated watchdog waits beyond the agent's requested timeout before it resets the host. A
+/// real device has such a delay too. It gives the agent time to kill services that do not stop.
 const WATCHDOG_GRACE_MS: u64 = 2_000;
 
 /// A handle through which one simulated agent process reads and changes its simulated host.
@@ -171,12 +171,12 @@ impl HostAction for SimulatedAction {
         })
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let AgentHandleToSimulatedHost { hosts, host, process: life } = &self.access;
         match &self.kind {
             SimulatedActionKind::Check { service, runs } => loop {
                 if self.runs(service) == *runs {
-                    return Ok(ActionEffect::new(format!("{service} is in the expected state")));
+                    return Ok(ActionSuccess::new(format!("{service} is in the expected state")));
                 }
                 tokio::select! {
                     () = context.cancelled() => return Err(fault(format!("{service} is not in the expected state")).into()),
@@ -194,7 +194,7 @@ impl HostAction for SimulatedAction {
                     () = context.cancelled() => SimulatedJobOutcome::Unclear,
                 };
                 match outcome {
-                    SimulatedJobOutcome::Done => Ok(ActionEffect::new(format!("{work:?}"))),
+                    SimulatedJobOutcome::Done => Ok(ActionSuccess::new(format!("{work:?}"))),
                     SimulatedJobOutcome::Failed => Err(fault(format!("{work:?} failed")).into()),
                     SimulatedJobOutcome::Unclear => {
                         Err(ActionFailure::UnknownOutcome(fault(format!("the outcome of {work:?} is unknown"))))
@@ -263,7 +263,7 @@ mod tests {
     use super::*;
     use crate::trace::SimulationTrace;
 
-    /// Returns the properties by which the executor decides whether it may repeat an action.
+    /// Returns the three flags that the agent's executor reads to decide whether it may repeat an action.
     fn repeat_rules(perform: &dyn HostAction) -> [bool; 3] {
         [perform.repeatable(), perform.repeatable_without_check(), perform.is_read_only()]
     }

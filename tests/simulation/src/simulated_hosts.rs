@@ -42,11 +42,10 @@ struct SimulatedHostState {
     /// The watchdog resets the host at this tick.
     resets_at: Option<u64>,
     stop_faults: BTreeMap<String, ServiceStopFault>,
-    /// The next start or stop of each service that the agent does not cause. Each entry has the tick, and `true` for a
-    /// start.
+    /// For each service, the next time that it will start or stop on its own, without the agent. The value is the tick,
+    /// and `true` for a start or `false` for a stop.
     scheduled_changes: BTreeMap<String, (u64, bool)>,
-    /// Whether the host lacks a start condition. That is the check that keeps primary-only services from starting
-    /// without the agent's permission.
+    /// Whether the host starts its primary-only services without asking the agent for permission.
     lacks_start_condition: bool,
     is_paused: bool,
 }

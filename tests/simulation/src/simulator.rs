@@ -27,7 +27,7 @@ use crate::{
         liveness, order,
     },
     network::SimulatedNetwork,
-    node::{SharedProcessExitReason, SimulatedMachine, SimulatedNode, SimulatedNodeKind},
+    node::{ProcessExitReasonSlot, SimulatedMachine, SimulatedNode, SimulatedNodeKind},
     operator::{OperatorCommand, OperatorRequestLog, SimulatedOperator},
     plan::{AGENTS, OPERATORS, SimulationPlan},
     process::SimulatedProcess,
@@ -67,14 +67,15 @@ pub struct Simulator {
     nodes: Vec<SimulatedNode>,
     /// The channel to each operator.
     operator_channels: Vec<mpsc::UnboundedSender<OperatorCommand>>,
-    counts: at_most_once::TaskEffectCounts,
+    counts: at_most_once::HostChangeCountsByTask,
     exemptions: HostsExemptFromSafetyChecks,
     faults: faults::ActiveFaults,
     events: u64,
     crashes: u64,
-    /// The number of power cuts that were triggered by a disk sync (fsync), as the simulation plan scheduled.
+    /// The number of power cuts so far that the simulation plan timed to hit at a disk sync (fsync).
     cuts: u64,
-    /// The node that will lose power at a later disk sync, and its count of disk syncs when that was scheduled.
+    /// A power cut that is scheduled for a later disk sync. Holds the node's index, and how many syncs the node had
+    /// made when the cut was scheduled.
     pending_power_cut: Option<(usize, u64)>,
     /// The number of disk syncs on the node chosen for a power cut. Counting starts when the cut is scheduled, and ends
     /// when the last membership change completes.
@@ -115,7 +116,7 @@ impl Simulator {
                 tls,
                 disk: Default::default(),
                 process: None,
-                ended: SharedProcessExitReason::default(),
+                ended: ProcessExitReasonSlot::default(),
                 // If the plan is a sequence of disaster recovery operations, spare coordinators start on demand instead
                 // of at the beginning of the simulation.
                 up_at: (!plan.is_sequence() || !coordinator::SPARE_COORDINATORS.contains(name))
@@ -139,7 +140,7 @@ impl Simulator {
             trace,
             nodes,
             operator_channels: Vec::new(),
-            counts: at_most_once::TaskEffectCounts::default(),
+            counts: at_most_once::HostChangeCountsByTask::default(),
             exemptions: HostsExemptFromSafetyChecks::default(),
             faults: faults::ActiveFaults::default(),
             events: 0,
@@ -217,8 +218,8 @@ impl Simulator {
     fn inject_faults(&mut self) -> bool {
         let begin = self.tick;
         self.faults_start_tick = begin;
-        // A sequence of disaster recovery operations counts finished operator commands to track its progress. Wait for
-        // the setup command to finish, so that it is not counted as part of the sequence.
+        // Wait for the operator's setup command to finish before a disaster recovery sequence starts. The sequence
+        // tracks its progress by counting finished commands, and would mistake the setup command for its own.
         while self.plan.is_sequence() && self.operator_log.finished().0 == 0 {
             if !self.step() {
                 return false;
@@ -255,8 +256,9 @@ impl Simulator {
             .iter()
             .position(|sim_node| sim_node.kind == SimulatedNodeKind::Operator)
             .expect("there are operators");
-        // Ask for the list of coordinators only if the plan changes the cluster's membership. In other simulations, the
-        // extra request would change what their seeds produce.
+        // Query the list of coordinators only if the plan changes the cluster's membership. In any other simulation,
+        // the extra request would alter the course of events, so existing seeds would no longer reproduce their
+        // results.
         let changes = self.plan.changes_coordinators();
         let mut steady_since = None;
         let mut last = None;
@@ -402,7 +404,7 @@ impl Simulator {
             self.trace.record(&sim_node.name, "restarts");
         }
         let incarnation = SimulatedProcessInstance::start(&sim_node.name);
-        let ended = SharedProcessExitReason::default();
+        let ended = ProcessExitReasonSlot::default();
         sim_node.ended = ended.clone();
         let (network, node, tls, disk) =
             (self.network.clone(), sim_node.node, sim_node.tls.clone(), sim_node.disk.clone());

@@ -17,7 +17,7 @@ pub struct SimulationResult {
     pub runs: u64,
     pub effects: u64,
     pub crashes: u64,
-    /// The number of power cuts that were triggered by a disk sync (fsync), as the simulation plan scheduled.
+    /// The number of power cuts that the simulation plan timed to hit at a disk sync (fsync), and that did happen.
     pub cuts: u64,
     /// The number of disk syncs on the coordinator chosen for a power cut, counted until the last membership change
     /// completed.
@@ -47,8 +47,8 @@ impl SimulationResult {
     /// The result for a simulation that did not complete.
     pub fn broken(plan: SimulationPlan, invariant: &str, message: String, at: f64, last_lines: Vec<String>) -> Self {
         let seed = plan.seed;
-        // Report 0 as the start time of fault injection, because the real time is unknown here. When the plan is later
-        // reduced to a minimal one, this keeps every event that might have preceded the failure.
+        // The time at which fault injection began is unknown here, so report 0. The code that reduces a failing plan
+        // then keeps every event that might have preceded the failure.
         let failure =
             SimulationFailure { invariant: invariant.to_owned(), what: message, at, begun: 0.0, last_lines, plan };
         Self {

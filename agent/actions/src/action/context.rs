@@ -22,7 +22,7 @@ use tokio::{sync::mpsc, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    host::{HostEnvironment, blocking, deadline::DatabaseOperationLimits},
+    host::{HostServiceEnvironment, blocking, deadline::DeadlineAndCancellation},
     output::TaskOutputSink,
     policy::Policy,
     secrets::{Secret, SecretProvider, SecretRedactor, redaction::RedactingStream},
@@ -45,11 +45,12 @@ pub struct ActionContextOptions {
     pub task: Option<TaskId>,
     /// The task's own directory (mode 0700) with its attachments; `None` in a dry run.
     pub directory: Option<PathBuf>,
-    /// The run's directory on this host, shared by its tasks and holding the backups for `undo`; `None` in a dry run.
+    /// The directory on this host that all tasks of the run share. It holds the file backups for undo steps. It is
+    /// `None` in a dry run.
     pub run_directory: Option<PathBuf>,
     pub policy: Arc<Policy>,
     pub secrets: Arc<dyn SecretProvider>,
-    pub host: HostEnvironment,
+    pub host: HostServiceEnvironment,
     pub timeout: Duration,
     pub cancel: CancellationToken,
     /// Receives progress notes. A note is dropped if the channel is full.
@@ -59,7 +60,7 @@ pub struct ActionContextOptions {
 /// Gives a running action access to its deadline, cancellation, secrets, output and the local host.
 pub struct ActionContext {
     options: ActionContextOptions,
-    limits: DatabaseOperationLimits,
+    limits: DeadlineAndCancellation,
     redactor: Arc<SecretRedactor>,
     output: TaskOutputSink,
     attachments: Arc<Mutex<Vec<TaskAttachment>>>,
@@ -72,7 +73,7 @@ impl ActionContext {
         let redactor = Arc::new(SecretRedactor::default());
         let output = TaskOutputSink::open(options.directory.as_deref(), redactor.clone())?;
         let limits =
-            DatabaseOperationLimits { cancel: options.cancel.clone(), deadline: Instant::now() + options.timeout };
+            DeadlineAndCancellation { cancel: options.cancel.clone(), deadline: Instant::now() + options.timeout };
         Ok(Self { options, limits, redactor, output, attachments: Arc::default() })
     }
 
@@ -110,7 +111,7 @@ impl ActionContext {
         blocking::io_timeout(self.options.timeout)
     }
     /// Returns the interface through which the action accesses the local host.
-    pub fn host(&self) -> &HostEnvironment {
+    pub fn host(&self) -> &HostServiceEnvironment {
         &self.options.host
     }
 

@@ -13,7 +13,7 @@ use baton_model::action::exec::{AMBIGUOUS_EXIT_CODES, ExecRunParams};
 use baton_model::outcome::{DryRunObservation, Fault};
 use serde_json::{Value, json};
 
-use super::{ActionContext, ActionEffect, ActionFailure, HostAction};
+use super::{ActionContext, ActionFailure, ActionSuccess, HostAction};
 use crate::{
     host::{
         blocking::{BlockingCallHandle, run_skipping_hung_paths},
@@ -59,7 +59,8 @@ fn parse_expectation(run: &ExecRunParams) -> Result<Option<ProgramOutputExpectat
     run.expect.as_deref().map(|text| ProgramOutputExpectation::parse("expect of exec.run", text)).transpose()
 }
 
-/// The exit codes that mean success; empty if the `expect` expression checks the exit code.
+/// Returns the exit codes that mean success. Returns an empty list if the step lists none and its `expect` expression
+/// checks the exit code instead.
 fn success_exit_codes<'a>(run: &'a ExecRunParams, expect: Option<&ProgramOutputExpectation>) -> &'a [i32] {
     match run.exit_codes.as_slice() {
         [] if expect.is_some_and(ProgramOutputExpectation::uses_exit_code) => &[],
@@ -74,7 +75,7 @@ async fn run_to_completion(
     run: &ExecRunParams,
     unverified: bool,
     context: &ActionContext,
-) -> Result<ActionEffect, ActionFailure> {
+) -> Result<ActionSuccess, ActionFailure> {
     let expect = parse_expectation(run)?;
     let mut program = ProgramSpec::from_command(&run.command(), context).await?;
     if let Some(text) = &run.stdin {
@@ -117,8 +118,8 @@ async fn run_to_completion(
     }
     let is_proven = match (unverified, &expect) {
         (false, _) => true,
-        // A client such as psql prints one error for each address of a host name. Its output can therefore match
-        // `expect` and also contain an access-denied error. Such output does not prove that the command took effect.
+        // Output that matches `expect` proves nothing if it also contains an access-denied error. That can happen
+        // because a client such as psql prints one error for each address of a host name.
         (true, Some(expect)) if !expect.ignores_output() => !db_client_errors::was_refused(&result),
         (true, _) => exit_proves_effect(&result, code).await,
     };
@@ -128,7 +129,7 @@ async fn run_to_completion(
              \"expect\", or \"stopped\" in the probe.";
         return failed(UNVERIFIED_EFFECT_CODE, message, remedy);
     }
-    Ok(ActionEffect {
+    Ok(ActionSuccess {
         summary: format!("{} finished with {}", run.argv[0], result.format_status()),
         data: json!({ "exit_code": code }),
         changed: None,
@@ -198,8 +199,8 @@ impl HostAction for ExecRunParams {
             Ok(result) => {
                 DryRunObservation::CannotTell { why: format!("{command} was terminated by {}", result.format_status()) }
             }
-            // If the `unless` command cannot run, report an unknown state instead of an error. This action may be a
-            // service's stop command, and an error here would keep the supervisor from running it.
+            // If the `unless` command cannot run, report an unknown state instead of an error. This action may be the
+            // command that stops a service, and an error here would prevent that stop.
             Err(error) => {
                 let Fault { message, remedy, .. } = error.fault();
                 DryRunObservation::CannotTell { why: format!("{message} {remedy}").trim_end().to_owned() }
@@ -211,11 +212,11 @@ impl HostAction for ExecRunParams {
         self.argv.first().map(String::as_str)
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         run_to_completion(self, false, context).await
     }
 
-    async fn act_unverified(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act_unverified(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         run_to_completion(self, true, context).await
     }
 

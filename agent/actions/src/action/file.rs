@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use baton_model::outcome::{DryRunObservation, Fault};
 use serde_json::json;
 
-use super::{ActionContext, ActionEffect, ActionFailure, HostAction};
+use super::{ActionContext, ActionFailure, ActionSuccess, HostAction};
 use crate::{host::replace_file, secrets::Secret};
 
 mod worker;
@@ -57,8 +57,8 @@ pub struct DesiredFileState {
 }
 
 impl DesiredFileState {
-    /// Whether the file is already in the desired state. A missing file qualifies only if the edit gave a reason why no
-    /// change is needed (`unchanged_reason`).
+    /// Whether the file is already in the desired state. If the file does not exist, this is true only if
+    /// `unchanged_reason` is set.
     fn matches(&self, original: &FileSnapshot) -> bool {
         original.bytes.as_ref().map_or(self.unchanged_reason.is_some(), |bytes| *bytes == self.bytes)
     }
@@ -119,7 +119,7 @@ impl<E: FileEdit> HostAction for FileEditAction<E> {
         run_file_operation(context, move |worker| observe(&edit, &inputs, worker)).await
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let (edit, inputs) = (self.0.clone(), self.0.resolve_inputs(context).await?);
         Ok(run_file_operation(context, move |worker| act(&edit, &inputs, worker)).await?)
     }
@@ -159,7 +159,7 @@ fn act<E: FileEdit>(
     edit: &E,
     inputs: &FileEditInputs,
     worker: &FileOperationWorker<'_>,
-) -> Result<ActionEffect, Fault> {
+) -> Result<ActionSuccess, Fault> {
     let mut before: Option<FileSnapshot> = None;
     let mut path = PathBuf::new();
     for _ in 0..EDIT_ATTEMPTS_MAX {
@@ -167,7 +167,7 @@ fn act<E: FileEdit>(
         path = at;
         if desired.matches(&original) {
             let summary = format!("{} was already up to date", path.display());
-            return Ok(ActionEffect { summary, changed: Some(false), ..ActionEffect::default() });
+            return Ok(ActionSuccess { summary, changed: Some(false), ..ActionSuccess::default() });
         }
         undo_store::save_original(&worker.originals, &path, &original, &desired.bytes)?;
         let attributes = match original.exists() {
@@ -178,15 +178,15 @@ fn act<E: FileEdit>(
             },
             false => desired.new_file.file_attributes(&path, worker)?,
         };
-        // The write normally fails if the file changed after it was read. Skip that check if the previous attempt read
-        // the same content, because then only the timestamps are changing.
+        // The write normally fails if the file changed after it was read. Skip that check if this attempt and the
+        // previous one read the same content. In that case the other process changes only the file's timestamps.
         let is_unchanged = before.as_ref().is_some_and(|before| before.is_same(&original));
         match worker.write(&path, &desired.bytes, &attributes, (!is_unchanged).then_some(&original))? {
             FileWriteResult::Done { sync_error: sync_warning } => {
                 let sync_warning = sync_warning
                     .map(|reason| format!("; the change may not survive a power failure: {reason}"))
                     .unwrap_or_default();
-                return Ok(ActionEffect {
+                return Ok(ActionSuccess {
                     summary: format!("{}: {}{sync_warning}", path.display(), desired.summary),
                     data: json!({ "path": path, "existed": original.exists() }),
                     changed: Some(true),
@@ -199,7 +199,8 @@ fn act<E: FileEdit>(
 }
 
 impl NewFileOptions {
-    /// Whether only the owner may read the file: it holds a secret, and the step gives no mode.
+    /// Whether the new file should be readable only by its owner. This is the case if it holds a secret and the step
+    /// specifies no mode.
     fn is_private(&self) -> bool {
         self.holds_secret && self.mode.is_none()
     }
@@ -211,8 +212,8 @@ impl NewFileOptions {
     ) -> Result<NewFileAttributes<'static>, Fault> {
         let owner = match self.owner {
             Some(owner) => owner,
-            // Make the directory's owner the owner of a new file that holds a secret. That user can replace the file
-            // anyway, and often runs the program that needs it.
+            // A new file that holds a secret gets the same owner as its directory. That user can replace the file
+            // anyway, and often runs the program that reads it.
             None if self.is_private() => worker.directory_owner(path)?,
             None => FileOwner::Process,
         };

@@ -45,7 +45,8 @@ async fn open_session(
     context: &ActionContext,
 ) -> Result<PgSession, Fault> {
     let remedy = format!(
-        "If {} does not respond, restart it. If it refuses the login, add \"local all {} peer\" to its pg_hba.conf.",
+        "If {} does not respond, restart it. If it refuses the login, add the line \"local all {} peer\" to \
+         its pg_hba.conf.",
         server.name, server.owner
     );
     let Some(socket) = server.socket_login(status) else {

@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn poll_backoff_at_most_doubles_total_wait() {
+    fn poll_interval_never_exceeds_time_already_waited() {
         let longest = Duration::from_millis(500);
         let mut pauses = PollBackoff::up_to(longest);
         let (mut waited, mut last) = (Duration::ZERO, Duration::ZERO);

@@ -14,7 +14,7 @@ use baton_model::{
 };
 use serde_json::Value;
 
-use super::{ActionContext, ActionEffect, ActionFailure, HostAction, exec::check_argv};
+use super::{ActionContext, ActionFailure, ActionSuccess, HostAction, exec::check_argv};
 use crate::{
     host::program::{OutputCaptureMode, ProgramSpec},
     secrets::passwords,
@@ -144,8 +144,8 @@ impl HostAction for PowershellAction {
                 Ok(DryRunObservation::Differs { change: format!("{} ({description})", format_cmdlet(&self.cmdlet)) })
             }
             // The `expect` expression could not be evaluated, for example because some cmdlet versions do not report
-            // the value that they set. The step is marked as repeatable, so report an unknown state instead of an error
-            // and let it run.
+            // the value that they set. The runbook declares this step safe to repeat, so report an unknown state
+            // instead of an error. The step then still runs.
             Err(fault) if self.repeatable && !self.is_check_only => {
                 Ok(DryRunObservation::CannotTell { why: fault.message })
             }
@@ -153,11 +153,11 @@ impl HostAction for PowershellAction {
         }
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         if let Some(query) = self.get.as_ref().filter(|_| self.is_check_only) {
             let CmdletCheckResult { result, description, holds } = query.run_check(context).await?;
             if holds? {
-                return Ok(ActionEffect { summary: description, data: result, changed: Some(false) });
+                return Ok(ActionSuccess { summary: description, data: result, changed: Some(false) });
             }
             let remedy = "Fix the state with the application's own tools or correct the step's \"expect\" \
                  expression, then retry the step.";
@@ -170,7 +170,7 @@ impl HostAction for PowershellAction {
             ActionFailure::Failed(fault) if self.get.is_some() => ActionFailure::UnknownOutcome(fault),
             other => other,
         })?;
-        Ok(ActionEffect { summary: format!("{} succeeded", format_cmdlet(&self.cmdlet)), data: result, changed: None })
+        Ok(ActionSuccess { summary: format!("{} succeeded", format_cmdlet(&self.cmdlet)), data: result, changed: None })
     }
 
     /// The action can be retried if it has a `get` cmdlet, because that cmdlet shows whether the earlier attempt took
@@ -251,7 +251,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cmdlet_without_get_is_retried_only_if_marked_repeatable() {
+    fn cmdlet_without_state_check_is_retried_only_if_marked_repeatable() {
         let flags = [false, true].map(|repeatable| {
             let params = json!({ "shell": "/opt/pwsh", "run": { "cmdlet": "Set-X" }, "repeatable": repeatable });
             let call = crate::action::test_support::action("exec.powershell", params);

@@ -16,8 +16,8 @@ use baton_model::outcome::{DryRunObservation, Fault};
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::{ActionContext, ActionEffect, ActionFailure, HostAction};
-use crate::host::HostEnvironment;
+use super::{ActionContext, ActionFailure, ActionSuccess, HostAction};
+use crate::host::HostServiceEnvironment;
 use crate::host::blocking::{BlockingCallHandle, run_skipping_hung_paths};
 use crate::host::processes::{
     self, ProcessHandle, ProcessInfo, ProcessMatcher, ProcessMatches, ProcessSelectorError, Signal,
@@ -36,7 +36,7 @@ const SYSTEMD_QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 /// may be missed.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
-/// The advice to show when a process matches the probe that checks a service, but may belong to a different service.
+/// The advice to show when a service's process probe matches a process that may belong to a different service.
 pub const AMBIGUOUS_PROCESS_REMEDY: &str = "If the process belongs to another service, add user or arguments_contain to the probe. Otherwise stop \
      it on the host.";
 
@@ -232,8 +232,9 @@ async fn terminate_all(
     Ok(())
 }
 
-/// The systemd service units that own the processes to be stopped. `process.stop` watches for restarts only during the
-/// `settle` time, and systemd may restart a unit later than that. The action therefore asks systemd directly.
+/// The systemd service units that own the processes to be stopped. `process.stop` asks systemd whether it would restart
+/// these units. Watching for a restart is not enough, because systemd may restart a unit after the step's `settle` time
+/// has ended.
 struct OwningSystemdUnits {
     systemd: SystemdManager,
     units: BTreeMap<String, Vec<ProcessInfo>>,
@@ -242,7 +243,7 @@ struct OwningSystemdUnits {
 impl OwningSystemdUnits {
     /// Finds the systemd units that own the selected processes. Returns `None` if there are none, or if systemd does
     /// not respond.
-    async fn find(stop: &ProcessStopParams, host: &HostEnvironment) -> Option<Self> {
+    async fn find(stop: &ProcessStopParams, host: &HostServiceEnvironment) -> Option<Self> {
         let (matcher, watchdogs) = matchers(stop).ok()?;
         let mut found = find_all(&watchdogs).await.ok()?.matching;
         found.extend(find(&matcher).await.ok()?.matching);
@@ -288,7 +289,7 @@ impl OwningSystemdUnits {
 
 fn auto_restart_fault(unit: &str, kind: &str) -> Fault {
     let message = format!("{kind}: systemd restarts the service unit {unit} when its process exits.");
-    Fault::new("BTN-0520", message, format!("Use service.stop with the name {unit} instead of process.stop."))
+    Fault::new("BTN-0520", message, format!("Use service.stop with \"name: {unit}\" instead of process.stop."))
 }
 
 /// Checks that the policy allows terminating the process. The policy is checked against the real executable, not
@@ -401,8 +402,8 @@ async fn respawned(restarted: &ProcessInfo, stop: &ProcessStopParams) -> Fault {
             short_command_line(restarted),
             stop.settle
         ),
-        "Add the program that restarts it to the step's \"watchdogs\" list, or stop that program's service \
-         first. Then retry the step.",
+        "Add the program that restarts the process to the step's \"watchdogs\" list, so that the step stops \
+         it too. Or stop that program's service first. Then retry the step.",
     )
 }
 
@@ -434,7 +435,7 @@ impl HostAction for ProcessStopParams {
         check_stop_permitted(self, context.policy()).await
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         // Check systemd's restart policy only in a runbook step. When the agent is fencing the host, it skips the check
         // and simply terminates the process again whenever it restarts.
         let units = match context.task() {
@@ -459,7 +460,8 @@ impl HostAction for ProcessStopParams {
                 return Err(ActionFailure::UnknownOutcome(Fault::new(
                     "BTN-0517",
                     format!("the step timed out before process {} was confirmed stopped; {process}.", describe_selector(&self.selector())),
-                    "Set the step's timeout higher than \"grace\" plus \"settle\", then retry the step.",
+                    "Set the step's timeout higher than the sum of its \"grace\" and \"settle\" parameters, \
+                     then retry the step.",
                 )));
             }
         };
@@ -467,7 +469,7 @@ impl HostAction for ProcessStopParams {
             timeout(SYSTEMD_QUERY_TIMEOUT, units.check_no_pending_restart()).await.unwrap_or(Ok(()))?;
         }
         let data = json!({ "ended": stopped.terminated, "killed": stopped.killed });
-        Ok(ActionEffect { summary: stopped.summary(), data, changed: None })
+        Ok(ActionSuccess { summary: stopped.summary(), data, changed: None })
     }
 
     async fn unchanged_data(&self, _: &ActionContext) -> Result<Value, Fault> {
@@ -490,10 +492,10 @@ impl HostAction for ProcessRunningParams {
         observe_running(self).await.map(|(observation, _)| observation)
     }
 
-    async fn act(&self, _: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, _: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         match observe_running(self).await? {
             (DryRunObservation::InPlace { note }, data) => {
-                Ok(ActionEffect { summary: note, data, changed: Some(false) })
+                Ok(ActionSuccess { summary: note, data, changed: Some(false) })
             }
             (DryRunObservation::Differs { change: process } | DryRunObservation::CannotTell { why: process }, _) => {
                 Err(unexpected_state_fault(self, &process).into())

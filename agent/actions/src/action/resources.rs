@@ -11,7 +11,7 @@ use baton_model::{
 };
 use serde_json::{Value, json};
 
-use super::{ActionContext, ActionEffect, ActionFailure, HostAction};
+use super::{ActionContext, ActionFailure, ActionSuccess, HostAction};
 use crate::host::{
     blocking::{self, BlockingCallHandle, hung_path_fault},
     paths,
@@ -124,12 +124,12 @@ impl HostAction for HostResourcesParams {
         })
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let measured = measure_resources(self, context).await?;
         let shortages = find_shortages(self, &measured);
         if shortages.is_empty() {
             let summary = measured.summarize(self.path.as_deref());
-            return Ok(ActionEffect { summary, data: measured.data(), changed: Some(false) });
+            return Ok(ActionSuccess { summary, data: measured.data(), changed: Some(false) });
         }
         let remedy = "Free up resources or lower the step's requirements, then retry the step.";
         Err(Fault::new("BTN-0580", format!("the host has insufficient resources: {}.", shortages.join("; ")), remedy)

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::process::AMBIGUOUS_PROCESS_REMEDY;
 use super::wait::{http, probe};
-use super::{ActionContext, ActionEffect, ActionFailure, HostAction, PollBackoff};
+use super::{ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff};
 use crate::host::{
     paths,
     services::{self, ManagedServiceState, ServiceManager, ServiceStartOutcome},
@@ -83,15 +83,16 @@ fn validate_and_build(
         ));
     }
     if let ServiceManagerSpec::Commands { start, stop, status } = manager {
-        // Custom commands control only one service, so they cannot check the other services listed in `ready.services`.
+        // With `manager.commands`, the step can query only its own service. It therefore cannot check the other
+        // services listed in `ready.services`.
         if ready.is_some_and(|ready| !ready.services.is_empty()) {
             return Err(Fault::new(
                 "BTN-0508",
                 format!(
-                    "service {name}: ready.services cannot be used with manager.commands, which cannot \
-                     query services by name."
+                    "service {name}: \"ready.services\" cannot be used with \"manager.commands\", because \
+                     custom commands cannot query other services by name."
                 ),
-                "Use ready.probe with a command that exits 0 when all of the services are running.",
+                "Set \"ready.probe\" to a command that exits 0 when all of the services are running.",
             ));
         }
         for command in [start, stop, status] {
@@ -258,8 +259,9 @@ impl ServiceAction {
         let _ = self.stop_marker_path(context).map(fs::remove_file);
     }
 
-    /// Whether this task undoes an interrupted `service.stop`, and the service may still be shutting down. This matters
-    /// for init scripts, which report such a service as running. systemd shows that a stop is pending.
+    /// Whether this task undoes an interrupted `service.stop` and the service may still be shutting down. An init
+    /// script reports such a service as running. With systemd the problem does not arise, because it shows that a stop
+    /// is pending.
     async fn has_interrupted_stop(
         &self,
         state: &ManagedServiceState,
@@ -292,10 +294,10 @@ impl ServiceAction {
     /// Checks the service's state without changing it. If the service is running and `ready.within` is set, waits that
     /// long for it to become ready. After one successful readiness probe the service is not probed again, because a
     /// briefly busy service could fail a second probe.
-    async fn verify(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn verify(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let manager = self.service_manager(context).await?;
         let state = manager.state(&self.name, context).await?;
-        let unchanged = |note: String| ActionEffect { changed: Some(false), ..ActionEffect::new(note) };
+        let unchanged = |note: String| ActionSuccess { changed: Some(false), ..ActionSuccess::new(note) };
         if let ManagedServiceState::Running(detail) = &state
             && self.ready.as_ref().is_some_and(|ready| ready.within.is_some())
         {
@@ -354,7 +356,8 @@ impl ServiceAction {
                     self.name,
                     ready.within()
                 );
-                let remedy = "Check the service's log on the host. If it needs more time, increase ready.within.";
+                let remedy = "Check the service's log on the host. If the service needs more time, increase \
+                 \"ready.within\" in the step.";
                 return Err(ActionFailure::Failed(Fault::new("BTN-0505", message, remedy)));
             }
         }
@@ -414,9 +417,9 @@ impl ServiceAction {
                 return Err(self.not_found_fault(&detail));
             }
             (DesiredServiceState::Running, state) => {
-                // If systemd would refuse to start the service on this host right now, say so in the dry run's output
-                // instead of failing. The service may be allowed to start by the time the step runs, because the host
-                // may be primary by then.
+                // Note in the dry run's output if systemd would currently refuse to start the service on this host.
+                // This is not an error: by the time the step runs, the host may be the primary and be allowed to start
+                // the service.
                 let denial_reason = manager.start_denial_reason(name, context).await.ok().flatten();
                 let until = denial_reason.map(|reason| {
                     format!("; systemd starts it only on a host where it is allowed to run, and currently {reason}")
@@ -460,7 +463,7 @@ impl HostAction for ServiceAction {
         self.compare_state(state, manager.as_ref(), context).await
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         if self.is_check_only {
             return self.verify(context).await;
         }
@@ -503,7 +506,7 @@ impl HostAction for ServiceAction {
             }
         };
         let remark = remark.map(|remark| format!(": {remark}")).unwrap_or_default();
-        Ok(ActionEffect::new(format!("{summary} in {:.1}s{remark}", started.elapsed().as_secs_f64())))
+        Ok(ActionSuccess::new(format!("{summary} in {:.1}s{remark}", started.elapsed().as_secs_f64())))
     }
 
     /// Starting and stopping a service are idempotent. Restarting it is not.

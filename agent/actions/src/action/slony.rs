@@ -2,8 +2,8 @@
 //! on, with sources.
 //!
 //! Every action is idempotent. Before it changes anything, it reads the state of both nodes and verifies the direction
-//! of replication. None of the following is trusted on its own: a running process, the verification query from the
-//! Horizon DaaS manual, or an earlier step's result.
+//! of replication. It never relies only on a running process, an earlier step's result, or the verification query in
+//! the VMware Horizon DaaS manual.
 
 use baton_model::{
     action::slony::{SlonyCaughtUpParams, SlonyOriginParams, SlonyStateParams},
@@ -13,7 +13,7 @@ use baton_model::{
 };
 use serde_json::{Value, json};
 
-use crate::action::{ActionContext, ActionEffect, ActionFailure, HostAction, sql::fault};
+use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction, sql::fault};
 
 mod advance;
 mod backup;
@@ -76,7 +76,8 @@ fn check_origin_is_primary(origin: &str, primary: &str) -> Result<(), Fault> {
         return Ok(());
     }
     let message = format!(
-        "refusing to copy from {origin}: the primary is {primary}, and a copy in this direction would overwrite its data"
+        "refusing to copy from {origin}: the primary is {primary}, and a copy in this direction would \
+         overwrite the primary's data"
     );
     Err(Fault::new(
         "BTN-0740",
@@ -92,7 +93,7 @@ impl HostAction for SlonyStateParams {
         let effect = self.read(context).await?;
         Ok(DryRunObservation::InPlace { note: effect.summary })
     }
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         Ok(self.read(context).await?)
     }
     fn repeatable(&self) -> bool {
@@ -104,11 +105,11 @@ impl HostAction for SlonyStateParams {
 }
 
 trait SlonyStateReader {
-    async fn read(&self, context: &ActionContext) -> Result<ActionEffect, Fault>;
+    async fn read(&self, context: &ActionContext) -> Result<ActionSuccess, Fault>;
 }
 
 impl SlonyStateReader for SlonyStateParams {
-    async fn read(&self, context: &ActionContext) -> Result<ActionEffect, Fault> {
+    async fn read(&self, context: &ActionContext) -> Result<ActionSuccess, Fault> {
         let mut parts = Vec::new();
         let mut data = serde_json::Map::new();
         let mut statuses = Vec::new();
@@ -152,7 +153,7 @@ impl SlonyStateReader for SlonyStateParams {
             parts.push((node.label(), text));
         }
         data.insert(STATUS_KEY.to_owned(), json!(status::combine(&statuses)));
-        Ok(ActionEffect { summary: join_summaries(&parts), data: Value::Object(data), changed: Some(false) })
+        Ok(ActionSuccess { summary: join_summaries(&parts), data: Value::Object(data), changed: Some(false) })
     }
 }
 
@@ -164,7 +165,7 @@ impl HostAction for SlonyOriginParams {
             Err(fault) => Ok(DryRunObservation::Differs { change: fault.message }),
         }
     }
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         Ok(self.verify_origin(context).await??)
     }
     fn repeatable(&self) -> bool {
@@ -176,13 +177,13 @@ impl HostAction for SlonyOriginParams {
 }
 
 trait SlonyOriginVerifier {
-    async fn verify_origin(&self, context: &ActionContext) -> Result<Result<ActionEffect, Fault>, Fault>;
+    async fn verify_origin(&self, context: &ActionContext) -> Result<Result<ActionSuccess, Fault>, Fault>;
 }
 
 impl SlonyOriginVerifier for SlonyOriginParams {
     /// Checks that each node is or is not the Slony origin, as the step expects. The outer error means that a node
     /// could not be queried. The inner error means that a node's response did not match the expectation.
-    async fn verify_origin(&self, context: &ActionContext) -> Result<Result<ActionEffect, Fault>, Fault> {
+    async fn verify_origin(&self, context: &ActionContext) -> Result<Result<ActionSuccess, Fault>, Fault> {
         let mut parts = Vec::new();
         let mut data = serde_json::Map::new();
         let mismatch = |text: String| {
@@ -223,7 +224,7 @@ impl SlonyOriginVerifier for SlonyOriginParams {
             );
             parts.push((node.label(), format!("{set} | {comment} | {local} | {}", if master { "t" } else { "f" })));
         }
-        Ok(Ok(ActionEffect { summary: join_summaries(&parts), data: Value::Object(data), changed: Some(false) }))
+        Ok(Ok(ActionSuccess { summary: join_summaries(&parts), data: Value::Object(data), changed: Some(false) }))
     }
 }
 
@@ -251,7 +252,7 @@ impl HostAction for SlonyCaughtUpParams {
         }
         Ok(combine_observations(parts))
     }
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let mut parts = Vec::new();
         let nodes = node_pairs(&self.origin, &self.subscriber, &self.databases, &self.cluster, context).await?;
         let mut synced = Vec::new();
@@ -269,7 +270,7 @@ impl HostAction for SlonyCaughtUpParams {
         for pair in synced {
             pair.check_coverage().await?;
         }
-        Ok(ActionEffect { summary: join_summaries(&parts), data: Value::Null, changed: Some(false) })
+        Ok(ActionSuccess { summary: join_summaries(&parts), data: Value::Null, changed: Some(false) })
     }
     fn repeatable(&self) -> bool {
         true

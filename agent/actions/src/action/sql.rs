@@ -14,8 +14,8 @@ use baton_model::{
 use serde_json::{Value, json};
 
 use crate::{
-    action::{ActionContext, ActionEffect, ActionFailure, HostAction, PollBackoff},
-    host::deadline::DatabaseOperationLimits,
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff},
+    host::deadline::DeadlineAndCancellation,
 };
 
 mod cell;
@@ -90,8 +90,8 @@ pub mod bind {
 }
 
 /// The task's deadline and cancellation token, for database operations.
-pub(super) fn limits(context: &ActionContext) -> DatabaseOperationLimits {
-    DatabaseOperationLimits { cancel: context.cancel_token().clone(), deadline: context.deadline() }
+pub(super) fn limits(context: &ActionContext) -> DeadlineAndCancellation {
+    DeadlineAndCancellation { cancel: context.cancel_token().clone(), deadline: context.deadline() }
 }
 
 /// Whether the statement would begin or end a transaction itself.
@@ -122,7 +122,7 @@ impl HostAction for SqlExecParams {
         })
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         if let Some(invalid) = self.statements.iter().find(|statement| is_transaction_control(&statement.sql)) {
             let message = format!("{:?} is not allowed: sql.exec manages its own transaction", invalid.sql);
             return Err(Fault::new("BTN-0719", message, "Remove the statement from the step.").into());
@@ -130,13 +130,13 @@ impl HostAction for SqlExecParams {
         self.unless.iter().try_for_each(|unless| read_only::reject_irreversible(self.connection.kind, &unless.sql))?;
         let mut session = SqlSession::open(&self.connection, context).await?;
         if let Some(unless) = &self.unless {
-            // Take an advisory lock before running the `unless` query. A killed agent may have left a session whose
-            // COMMIT is still in progress. The lock waits for that session to close, so that the query sees whether the
-            // COMMIT succeeded.
+            // Take an advisory lock before running the `unless` query, which checks whether the change was already
+            // made. A killed agent may have left a session whose COMMIT is still in progress. Taking the lock waits for
+            // that session to close, so the query sees whether that COMMIT succeeded.
             session.acquire_lock(self.lock_key(), self.lock_timeout).await?;
             if evaluate_unless(&mut session, unless).await? {
                 let summary = format!("{}: `unless` is already true: {}", session.label(), unless.sql);
-                return Ok(ActionEffect { summary, data: Value::Null, changed: Some(false) });
+                return Ok(ActionSuccess { summary, data: Value::Null, changed: Some(false) });
             }
         }
         session.begin(self.lock_timeout).await?;
@@ -164,15 +164,15 @@ impl HostAction for SqlExecParams {
         }
         session.commit().await?;
         let total: u64 = affected.iter().sum();
-        Ok(ActionEffect {
+        Ok(ActionSuccess {
             summary: format!("{}: {} statements, {total} rows", session.label(), affected.len()),
             data: json!({ "rows": affected }),
             changed: None,
         })
     }
 
-    /// The action can be retried if it has an `unless` query (which returns true once the change has been made). A
-    /// false result shows that the transaction did not commit.
+    /// An `unless` query makes the action safe to retry. That query returns true once the change has been made, so a
+    /// false result shows that the earlier transaction did not commit.
     fn repeatable(&self) -> bool {
         self.repeatable || self.unless.is_some()
     }
@@ -203,7 +203,7 @@ async fn evaluate_unless(session: &mut SqlSession, statement: &SqlStatement) -> 
             "the step's `unless` query must return one row with one boolean, but returned {}",
             Value::Array(found.clone())
         );
-        Fault::new("BTN-0721", message, "Correct the step's `unless`.")
+        Fault::new("BTN-0721", message, "Correct the step's `unless` query.")
     })
 }
 
@@ -227,14 +227,14 @@ fn evaluate_boolean(expectation: &Expression, scope: &BTreeMap<String, Value>) -
 fn expect_fault(expect: &str, reason: &str) -> Fault {
     Fault::new(
         "BTN-0722",
-        format!("cannot evaluate the expect expression {expect:?}: {reason}"),
-        "Correct the step's `expect`.",
+        format!("cannot evaluate the \"expect\" expression {expect:?}: {reason}"),
+        "Correct the step's `expect` expression.",
     )
 }
 
 trait SqlQueryExpectation {
     fn expectation(&self) -> Result<Option<Expression>, Fault>;
-    fn build_effect(&self, rows: Vec<Value>) -> ActionEffect;
+    fn build_effect(&self, rows: Vec<Value>) -> ActionSuccess;
 }
 
 impl SqlQueryExpectation for SqlQueryParams {
@@ -242,11 +242,11 @@ impl SqlQueryExpectation for SqlQueryParams {
         self.expect.as_deref().map(|expect| parse_expect(expect).map(Expression::with_numeric_coercion)).transpose()
     }
 
-    fn build_effect(&self, rows: Vec<Value>) -> ActionEffect {
+    fn build_effect(&self, rows: Vec<Value>) -> ActionSuccess {
         let summary = format!("{} rows, as expected", rows.len());
         let omitted = rows.len().saturating_sub(self.rows_max as usize);
         let returned: Vec<Value> = rows.into_iter().take(self.rows_max as usize).collect();
-        ActionEffect { summary, data: json!({ "rows": returned, "left_out": omitted }), changed: Some(false) }
+        ActionSuccess { summary, data: json!({ "rows": returned, "left_out": omitted }), changed: Some(false) }
     }
 }
 
@@ -272,7 +272,7 @@ impl HostAction for SqlQueryParams {
         })
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let limits = limits(context);
         let is_read_only = read_only::is_read_only(context);
         if is_read_only {

@@ -18,14 +18,14 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::{ActionContext, ActionContextOptions, HostAction, ProgressNote, bind};
-use crate::host::HostEnvironment;
+use crate::host::HostServiceEnvironment;
 use crate::policy::Policy;
 use crate::secrets::{Secret, SecretProvider};
 
 /// A temporary run directory that provides contexts for steps.
 pub struct ActionTestFixture {
     pub directory: tempfile::TempDir,
-    pub host: HostEnvironment,
+    pub host: HostServiceEnvironment,
     pub secrets: BTreeMap<String, String>,
     /// The text of the agent's policy file, which limits what actions may access. The default allows everything.
     pub policy: &'static str,
@@ -52,7 +52,7 @@ impl ActionTestFixture {
         let (secrets, cancel) = (BTreeMap::new(), CancellationToken::new());
         Self {
             directory,
-            host: HostEnvironment::default(),
+            host: HostServiceEnvironment::default(),
             secrets,
             policy: ALLOW_ALL_POLICY,
             cancel,

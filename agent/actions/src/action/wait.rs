@@ -11,8 +11,8 @@ use baton_model::outcome::{DryRunObservation, Fault};
 use baton_model::time::TimeSpan;
 use serde_json::Value;
 
-use super::exec::check::{CheckCommand, CheckCommandOutcome};
-use super::{ActionContext, ActionEffect, ActionFailure, HostAction};
+use super::exec::check::{CheckCommandOutcome, ExecCheckAction};
+use super::{ActionContext, ActionFailure, ActionSuccess, HostAction};
 
 pub mod http;
 mod pause;
@@ -44,7 +44,7 @@ pub mod bind {
         }))
     }
     pub fn until(parameters: &WaitUntilParams) -> Result<Box<dyn HostAction>, Fault> {
-        let program = CheckCommand::new("wait.until", parameters.check())?;
+        let program = ExecCheckAction::new("wait.until", parameters.check())?;
         Ok(Box::new(WaitAction { condition: WaitCondition::Program(Box::new(program)), every: parameters.every }))
     }
     pub fn pause(parameters: &WaitPauseParams) -> Result<Box<dyn HostAction>, Fault> {
@@ -61,7 +61,7 @@ enum ExpectedProbeResult {
 
 enum WaitCondition {
     Probe(ReadinessProbe, ExpectedProbeResult),
-    Program(Box<CheckCommand>),
+    Program(Box<ExecCheckAction>),
 }
 
 impl WaitCondition {
@@ -117,12 +117,12 @@ impl HostAction for WaitAction {
         }
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let started = tokio::time::Instant::now();
         let mut last = String::new();
         loop {
             let detail = match self.condition.check(context).await {
-                Ok((summary, data)) => return Ok(ActionEffect { summary, data, changed: Some(false) }),
+                Ok((summary, data)) => return Ok(ActionSuccess { summary, data, changed: Some(false) }),
                 Err(detail) => detail,
             };
             // Keep the previous result if the deadline interrupted this check, because an interrupted check is less

@@ -31,10 +31,12 @@ use super::resources;
 pub const IO_TIMEOUT: Duration = Duration::from_secs(20);
 /// The minimum that [`io_timeout`] returns. On a busy host any operation may take this long.
 const IO_TIMEOUT_MIN: Duration = Duration::from_secs(1);
-/// Maximum number of blocking-call threads per async runtime, so that hung calls from runbook tasks cannot starve
-/// fencing. Normal operation needs fewer. Further calls fail with [`BlockingCallError::TooManyCalls`].
+/// Maximum number of threads for blocking calls in one async runtime. Further calls fail with
+/// [`BlockingCallError::TooManyCalls`]. Normal operation needs fewer threads. The limit keeps hung calls from runbook
+/// tasks from using up the resources that fencing needs.
 const CALLS_MAX: usize = 256;
-/// How many list items are checked concurrently, leaving threads for other calls.
+/// Maximum number of calls that [`detect_hung_paths`] runs concurrently. It is below [`CALLS_MAX`], so that threads
+/// remain for other calls.
 const CONCURRENCY_MAX: usize = 64;
 /// Interval between checks for whether another call has finished with a file.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -118,11 +120,11 @@ pub fn io_timeout(time: Duration) -> Duration {
     (time / 3).clamp(IO_TIMEOUT_MIN, IO_TIMEOUT)
 }
 
-/// Runs a blocking call on its own thread, with no total time limit. The call announces each path that it accesses with
-/// [`BlockingCallHandle::enter`]. The wait ends with an error if the call makes no progress on that path for
-/// `stall_timeout`.
+/// Runs a blocking call on its own thread, with no total time limit. The call must report each path to
+/// [`BlockingCallHandle::enter`] before it accesses the path. This function fails if the call then makes no progress on
+/// that path for `stall_timeout`.
 ///
-/// If this future is dropped or times out, the call's next `enter` fails.
+/// Once this future has been dropped or has timed out, the call gets an error the next time it calls `enter`.
 pub async fn run_blocking_call<T: Send + 'static>(
     stall_timeout: Duration,
     call: impl FnOnce(&BlockingCallHandle) -> T + Send + 'static,
@@ -147,8 +149,8 @@ pub async fn run_skipping_hung_paths<T: Send + 'static>(
     }
 }
 
-/// Runs `call` on all items concurrently to find the paths that hang, so that many hung paths take about as long as
-/// one. Later calls to those paths fail immediately.
+/// Finds the paths that hang, by running `call` on all items of `list`. The calls run concurrently, so finding many
+/// hung paths takes about as long as finding one. Later calls to those paths fail immediately.
 pub async fn detect_hung_paths<T: Send + 'static>(
     stall_timeout: Duration,
     list: Vec<T>,
@@ -168,7 +170,7 @@ pub async fn run_and_keep_thread<T: Send + 'static>(
     until: mpsc::Receiver<()>,
     call: impl FnOnce(&BlockingCallHandle) -> T + Send + 'static,
 ) -> Result<T, BlockingCallError> {
-    let waiter = BlockingCallWaiter::begin()?;
+    let waiter = BlockingCallRegistration::begin()?;
     let own = BlockingCallHandle { id: waiter.0, stall_timeout };
     let (sender, mut receiver) = oneshot::channel();
     let thread = thread::Builder::new().name("call".to_owned()).spawn(move || {
@@ -201,9 +203,9 @@ pub async fn read(path: &Path) -> io::Result<Vec<u8>> {
 }
 
 /// The caller's handle to a blocking call. Dropping it marks the call as abandoned.
-struct BlockingCallWaiter(u64);
+struct BlockingCallRegistration(u64);
 
-impl BlockingCallWaiter {
+impl BlockingCallRegistration {
     fn begin() -> Result<Self, BlockingCallError> {
         let runtime = runtime::Handle::current().id();
         let mut calls = calls();
@@ -238,7 +240,7 @@ impl BlockingCallWaiter {
     }
 }
 
-impl Drop for BlockingCallWaiter {
+impl Drop for BlockingCallRegistration {
     fn drop(&mut self) {
         if let Some(call) = calls().iter_mut().find(|call| call.id == self.0) {
             call.abandoned = true;
@@ -255,8 +257,8 @@ pub struct BlockingCallHandle {
 impl BlockingCallHandle {
     /// Records that the call is about to access `target`, or has made progress on it.
     ///
-    /// Fails with `TimedOut` if another call is already stuck on that path, and has been for at least this call's
-    /// `stall_timeout`. Fails with a different error if the caller has stopped waiting.
+    /// Fails with `TimedOut` if another call has been stuck on the same path for at least this call's `stall_timeout`.
+    /// Fails with a different error if the caller is no longer waiting for this call's result.
     pub fn enter(&self, target: &Path) -> io::Result<()> {
         self.enter_path(target, false)
     }

@@ -8,12 +8,12 @@ use tokio_util::sync::CancellationToken;
 
 /// The deadline and cancellation token of a task, or of a part of it.
 #[derive(Debug, Clone)]
-pub struct DatabaseOperationLimits {
+pub struct DeadlineAndCancellation {
     pub cancel: CancellationToken,
     pub deadline: Instant,
 }
 
-impl DatabaseOperationLimits {
+impl DeadlineAndCancellation {
     /// Limits that are independent of any task, for work that must go on after the task was cancelled or timed out.
     pub fn detached(timeout: Duration) -> Self {
         Self { cancel: CancellationToken::new(), deadline: Instant::now() + timeout }

@@ -39,22 +39,23 @@ impl fmt::Display for InsecureFileWarning {
 /// Returns the reason why an untrusted user can modify this file or directory, if any. The trusted users are root, the
 /// agent's user, and the uid in `besides`.
 ///
-/// If `new` is true, it also counts if untrusted users can only add files to the directory, as in a sticky directory.
+/// A sticky directory lets users add files, but not replace existing ones. It is reported only if `new` is true.
 pub fn untrusted_write_access(metadata: &Metadata, new: bool, besides: Option<u32>) -> Option<String> {
     let (user, group) = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
     let is_own = [0, user].contains(&metadata.uid());
     if !is_own && Some(metadata.uid()) != besides {
         return Some(format!("is owned by user {}", metadata.uid()));
     }
-    // Two cases are safe despite their mode. In a sticky directory, users cannot replace each other's files. And a
-    // symlink can be replaced only by a user who can write to its directory.
+    // Symlinks and sticky directories are safe even if their mode is world-writable. Only a user who can write to a
+    // symlink's directory can replace the symlink. In a sticky directory, users cannot replace each other's files.
     if metadata.is_symlink() || metadata.is_dir() && !new && metadata.mode() & STICKY != 0 {
         return None;
     }
     if metadata.mode() & 0o002 != 0 {
         return Some("is world-writable".to_owned());
     }
-    // Members of root's group are trusted. Write access for any other group is not.
+    // Group write access is safe only if root or the agent's user owns the file, and the group is root's or the
+    // agent's.
     let is_shared = metadata.mode() & 0o020 != 0 && !(is_own && [0, group].contains(&metadata.gid()));
     is_shared.then(|| format!("is writable by group {}", metadata.gid()))
 }

@@ -38,7 +38,8 @@ pub fn last_component(text: &str) -> &str {
     text.rsplit(SEPARATORS).next().unwrap_or_default()
 }
 
-/// The directory of a pattern that matches all files in or below it, as in `/srv/app/*` and `/srv/app/**`.
+/// If the pattern matches everything in a directory, returns that directory. For example, returns `/srv/app` for both
+/// `/srv/app/*` and `/srv/app/**`.
 pub fn wildcard_directory(pattern: &str) -> Option<&str> {
     let directory = pattern.strip_suffix("**").or_else(|| pattern.strip_suffix('*'))?;
     directory.strip_suffix(SEPARATORS)

@@ -24,7 +24,7 @@ use tokio::{
 use tokio_postgres::{Client, Config, NoTls, Row, Statement, config::SslMode, error::SqlState, types::ToSql};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-use super::{deadline::DatabaseOperationLimits, tls_client::TlsTrustConfig};
+use super::{deadline::DeadlineAndCancellation, tls_client::TlsTrustConfig};
 use crate::secrets::Secret;
 
 #[cfg_attr(windows, path = "postgres/socket/windows.rs")]
@@ -82,7 +82,7 @@ impl fmt::Debug for PgConnectParams {
 pub struct PgSession {
     client: Client,
     label: String,
-    limits: DatabaseOperationLimits,
+    limits: DeadlineAndCancellation,
     connection: JoinHandle<()>,
     tls: Option<MakeRustlsConnect>,
     /// The Unix socket path, for a local session.
@@ -94,12 +94,12 @@ pub struct PgSession {
 
 impl PgSession {
     /// Connects within the target's `connect_timeout`, which includes the handshake and authentication.
-    pub async fn open(target: &PgConnectParams, limits: &DatabaseOperationLimits) -> Result<Self, PgError> {
+    pub async fn open(target: &PgConnectParams, limits: &DeadlineAndCancellation) -> Result<Self, PgError> {
         let opening: BoxFuture<'_, _> = Box::pin(Self::open_encrypted(target, limits));
         opening.await
     }
 
-    async fn open_encrypted(target: &PgConnectParams, limits: &DatabaseOperationLimits) -> Result<Self, PgError> {
+    async fn open_encrypted(target: &PgConnectParams, limits: &DeadlineAndCancellation) -> Result<Self, PgError> {
         let deadline = limits.deadline.min(Instant::now() + target.connect_timeout);
         let path = match &target.encryption {
             PgTlsMode::Off => return Self::connect(target, None, limits, deadline).await,
@@ -127,7 +127,7 @@ impl PgSession {
 
     async fn prefer(
         target: &PgConnectParams,
-        limits: &DatabaseOperationLimits,
+        limits: &DeadlineAndCancellation,
         deadline: Instant,
     ) -> Result<Self, PgError> {
         let Ok(trust) = TlsTrustConfig::accept_any() else {
@@ -144,7 +144,7 @@ impl PgSession {
     async fn connect(
         target: &PgConnectParams,
         trust: Option<&TlsTrustConfig>,
-        limits: &DatabaseOperationLimits,
+        limits: &DeadlineAndCancellation,
         deadline: Instant,
     ) -> Result<Self, PgError> {
         let tls = trust.map(|trust| MakeRustlsConnect::new(trust.config.clone()));
@@ -217,7 +217,7 @@ impl PgSession {
     }
 
     /// Sets the deadline and cancellation token for all further statements.
-    pub fn replace_limits(&mut self, limits: DatabaseOperationLimits) {
+    pub fn replace_limits(&mut self, limits: DeadlineAndCancellation) {
         self.limits = limits;
     }
 
@@ -279,8 +279,10 @@ impl PgSession {
         Ok(self.row("SELECT pg_backend_pid()", &[]).await?.get(0))
     }
 
-    /// Runs a request, and cancels it on the server if the session's deadline passes or the task is cancelled. The
-    /// future is boxed so that the compiler does not have to check `Send` for the whole driver future in every action.
+    /// Runs a request, and cancels it on the server if the session's deadline passes or the task is cancelled.
+    ///
+    /// The request is boxed to save the compiler work. Otherwise it would check that the whole tokio-postgres future is
+    /// `Send` again for every action.
     async fn with_limits<T>(&self, request: BoxFuture<'_, Result<T, tokio_postgres::Error>>) -> Result<T, PgError> {
         self.in_flight.store(true, Ordering::Relaxed);
         let result = tokio::select! {
@@ -327,8 +329,9 @@ impl Drop for PgSession {
     }
 }
 
-/// Picks a reachable address if the host has several, because the client library would spend the whole timeout on the
-/// first. The test connections are harmless, because PostgreSQL ignores a connection that sends nothing.
+/// Picks a reachable address if the host name has several, by trying to connect to them. Otherwise the client library
+/// could spend the whole timeout on an unreachable first address. These trial connections are harmless, because
+/// PostgreSQL ignores a connection that sends nothing.
 async fn pick_reachable_address(resolver: &dyn HostResolver, host: &str, port: u16) -> io::Result<Option<IpAddr>> {
     // A host that starts with `/` is a local Unix socket directory, so there is no address to pick.
     if host.starts_with('/') {

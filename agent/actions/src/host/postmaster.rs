@@ -131,8 +131,8 @@ impl LocalPgServerStatus {
             PgControlState::InRecovery if self.postmaster().is_some() => PgServerMode::ReadOnly,
             // The server is a standby that is shutting down.
             PgControlState::StoppedInRecovery if !is_starting => PgServerMode::ReadOnly,
-            // `pg_control` still shows the state before this start, because the server has not read `standby.signal`
-            // yet.
+            // The server is starting as a standby. Ignore `pg_control`, which shows the state of the previous run until
+            // the server has read `standby.signal`.
             _ if is_starting && self.has_standby_signal => PgServerMode::ReadOnly,
             _ => PgServerMode::Writable,
         }
@@ -188,7 +188,8 @@ impl LocalPgServerStatus {
         matches!(self.control.state, PgControlState::StoppedInRecovery | PgControlState::InRecovery)
     }
 
-    /// Returns the start LSN of the last WAL record plus one, so a standby that reaches it has replayed all WAL.
+    /// Returns an LSN just past the start of the last WAL record (its start LSN plus one). A standby whose replay
+    /// reaches this LSN has replayed all WAL.
     ///
     /// Returns `None` unless the server is a cleanly shut down primary. Only then is the last checkpoint known to be
     /// the last record.
@@ -263,14 +264,15 @@ impl LocalPgServer {
         let own = ownership::effective_uid();
         if own != 0 && own != self.uid {
             let message = format!(
-                "the agent lacks permission to see the processes of {}, which runs as {}",
+                "the agent lacks permission to see the processes of server {}, which runs as user {}",
                 self.name, self.owner
             );
             return Err(Fault::new("BTN-0831", message, "Run the agent as root, or as that user."));
         }
         let snapshot = self.read_snapshot(io_timeout).await?;
-        // If a standby starts after its files are read but before its processes are listed, it appears to have no
-        // postmaster. It would then count as writable and be killed. Read the state again in that case.
+        // Read the state again if a standby may have started during the first read. The files are read before the
+        // processes are listed, so such a standby appears to have no postmaster. It would then count as writable and be
+        // killed.
         let may_be_new =
             snapshot.has_standby_signal && snapshot.mode() == PgServerMode::Writable && snapshot.postmaster().is_none();
         if may_be_new { self.read_snapshot(io_timeout).await } else { Ok(snapshot) }
@@ -286,8 +288,8 @@ impl LocalPgServer {
             Ok::<_, io::Error>((control, lock.unwrap_or_default(), data.join(SIGNAL_FILE).exists(), promoted))
         });
         let (control, lock, is_marked, promoted) = read.await?.map_err(|error| self.file_access_fault(&error))?;
-        // Read the processes after the files. If the server starts in between, it is then reported as running, which is
-        // the safe mistake.
+        // List the processes after reading the files. A server that starts in between is then reported as running,
+        // which is safer than reporting it as down.
         let processes = processes::find_by_working_directory(&self.data, &SERVER_PROGRAM_NAMES).await?;
         Ok(LocalPgServerStatus { control, processes, has_standby_signal: is_marked, promoted, lock })
     }
@@ -337,8 +339,8 @@ impl LocalPgServer {
         let (marker, trigger_file) = (self.data.join(PROMOTION_MARKER_FILE), self.data.join("promote"));
         let postmaster_id = snapshot.postmaster().map(identity).unwrap_or_default();
         let written = match snapshot.is_promotion_requested() {
-            // The promotion marker already exists. Do not rewrite it, because on a full disk that would only truncate
-            // it.
+            // The promotion marker file already exists. Do not rewrite it: on a full disk, that would truncate the file
+            // and then fail to write it.
             true => Ok(()),
             false => {
                 fs::write(&marker, postmaster_id).and_then(|()| ownership::set_owner(&marker, (self.uid, self.gid)))
@@ -417,8 +419,8 @@ impl LocalPgServer {
 
     /// The server's `postgresql.conf` in Debian's configuration directory, or `None` if there is none.
     pub fn configuration(&self) -> Option<PathBuf> {
-        // On hosts without Debian's tools, `name` is the absolute path of the data directory. `join` then discards the
-        // Debian prefix, so the file is looked up in the data directory.
+        // On hosts without Debian's tools, `name` is the absolute path of the data directory. `join` replaces the base
+        // path when given an absolute one, so the file is then looked up in the data directory.
         Some(Path::new(DEBIAN_CONFIG_ROOT).join(&self.name).join("postgresql.conf")).filter(|file| file.is_file())
     }
 

@@ -117,8 +117,8 @@ impl ProcessInfo {
         let cwd = || table::working_directory(self.pid).unwrap_or_default();
         let script = self.script().map(|script| cwd().join(script)).filter(|script| script.is_absolute());
         let script = script.and_then(|script| real_path(&script, enter).ok()).filter(|script| {
-            // If the path does not exist, the argument was not a script, so drop it. Keep the path after any other
-            // error, because it may be on an unresponsive network share.
+            // If no file exists at this path, the argument was not a script, so leave it out. On any other error keep
+            // the path, because the script may be on an unresponsive network share.
             let metadata = enter(script).and_then(|()| script.symlink_metadata());
             !metadata.is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
         });
@@ -172,8 +172,8 @@ impl ProcessMatches {
         (self.matching.is_empty() && !reasons.is_empty()).then(|| reasons.join("; "))
     }
 
-    /// Returns a message if all matching processes run in containers. This result is ambiguous: one of them may be the
-    /// intended process, or they may be unrelated and the intended process has stopped.
+    /// Returns a warning if the only matching processes run in containers. In that case it is unknown whether the
+    /// intended process is running: it may be one of them, or they may all be unrelated.
     pub fn container_uncertainty(&self) -> Option<String> {
         // Name only the first process in the message, because a server's child processes all look the same.
         let process = self.in_containers.first().filter(|_| self.matching.is_empty())?;
@@ -224,8 +224,9 @@ pub async fn all() -> Result<Vec<ProcessInfo>, BlockingCallError> {
     scan_processes(scan).await
 }
 
-/// Scans the process table, skipping processes whose /proc files hang. Once one process hangs, all others are tested
-/// concurrently. Waiting for each in turn would be too slow, because a dead network share can hang a hundred processes.
+/// Scans the process table, skipping processes whose /proc files hang when read. After the first hang, all processes
+/// are checked concurrently to find any others that hang. A dead network share can hang a hundred processes, so waiting
+/// for each in turn would be too slow.
 async fn scan_processes<T: Send + 'static>(
     scan: impl Fn(&BlockingCallHandle) -> io::Result<T> + Clone + Send + 'static,
 ) -> Result<T, BlockingCallError> {

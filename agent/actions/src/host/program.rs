@@ -45,7 +45,7 @@ pub mod line;
 pub mod session;
 
 pub use launch::{DEFAULT_PATH, bind_to_agent, detach};
-pub use session::ProgramSession;
+pub use session::ProgramProcessSession;
 
 /// The error code for a program that was killed, but some of whose processes survived. The survivors may still change
 /// the host, so a check of the host cannot prove whether the action took effect.
@@ -56,8 +56,8 @@ pub const ALL_KILLED: &str = baton_model::error_code::PROCESS_TREE_KILLED;
 pub const KILL_GRACE_PERIOD: Duration = Duration::from_secs(2);
 /// How long to read output after the program exits, if a background process keeps the pipe open.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
-/// Maximum number of finished programs whose background processes may keep writing to the output pipe. Beyond this
-/// limit the pipe is closed, and the next write to it gets SIGPIPE.
+/// Maximum number of finished programs whose output pipes are kept open, so that their background processes can keep
+/// writing. Beyond this limit a program's pipes are closed, and a background process that writes to them gets SIGPIPE.
 const BACKGROUND_DRAINS_MAX: usize = 256;
 static BACKGROUND_DRAINS: Semaphore = Semaphore::const_new(BACKGROUND_DRAINS_MAX);
 
@@ -90,8 +90,8 @@ pub enum OutputCaptureMode {
 /// Maximum bytes captured per stream.
 pub const CAPTURE_BYTES_MAX: usize = 1 << 20;
 
-/// How many bytes at the end of the captured output are searched for the last line. The value is twice the maximum
-/// length of a secret, so that a secret in that line can be redacted in full.
+/// The number of bytes at the end of the captured output that are searched for the last line. This is twice the maximum
+/// length of a secret, so that a secret in that line is not cut off before it is redacted.
 const TAIL_BYTES_MAX: usize = 2 * SECRET_BYTES_MAX;
 
 /// The exit status and output of a program that exited on its own.
@@ -129,9 +129,8 @@ impl ProgramOutput {
         let captured = [&self.stdout, &self.stderr].into_iter().find_map(|bytes| last_line_of(bytes, context));
         captured.or_else(|| self.last_output_line.clone())
     }
-    /// Returns the last captured line, quoted, for appending to the exit status in a message. Example: `, "ERR …" on
-    /// standard error`. If the program failed, the line is taken from standard error first, and otherwise from standard
-    /// output first.
+    /// Returns the last captured line in quotes, as a suffix for a message about the exit status. Example: `, "ERR …"
+    /// on standard error`. Standard error is preferred if the program failed, and standard output if it succeeded.
     pub fn quoted_last_line(&self, context: &ActionContext) -> String {
         let (out, err) = ((&self.stdout, ""), (&self.stderr, " on standard error"));
         let order = if self.is_success() { [out, err] } else { [err, out] };
@@ -210,7 +209,7 @@ impl ProgramSpec {
         })
     }
 
-    /// Runs the program to completion. If the task is cancelled or times out, the whole [`ProgramSession`] is terminated.
+    /// Runs the program to completion. If the task is cancelled or times out, the whole [`ProgramProcessSession`] is terminated.
     pub async fn run(&self, context: &ActionContext) -> Result<ProgramOutput, ProgramError> {
         let before = context.output().length();
         let name = self.argv.first().cloned().unwrap_or_default();
@@ -223,9 +222,9 @@ impl ProgramSpec {
                 return Err(ProgramError::Killed(Fault::new(ALL_KILLED, message, "")));
             }
         };
-        // Declare `session` after `child`, so that it is dropped first. Once the child is reaped, its pid no longer
-        // identifies the session.
-        let mut session = ProgramSession::of(&child, Some(thread)).map_err(|error| self.not_started(error))?;
+        // Declare `session` after `child`, so that `session` is dropped first. It kills processes by the child's pid,
+        // which may be reused once the child has been reaped.
+        let mut session = ProgramProcessSession::of(&child, Some(thread)).map_err(|error| self.not_started(error))?;
 
         let stdin = child.stdin.take();
         let (mut stdout, mut stderr) = (child.stdout.take().expect("piped"), child.stderr.take().expect("piped"));
@@ -264,8 +263,8 @@ impl ProgramSpec {
         let Some(status) = ended else {
             let survivors = {
                 let mut ending = std::pin::pin!(session.terminate());
-                // Keep reading output while the program's processes are terminated. Do not wait for a process outside
-                // its session that still holds the pipe.
+                // Keep reading output while the program's processes are being terminated, but stop once they are gone.
+                // A process outside the program's Unix session may keep the pipe open.
                 let listen = async {
                     if !drained {
                         both.as_mut().await;

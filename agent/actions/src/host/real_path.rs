@@ -28,7 +28,8 @@ const LINKS_MAX: usize = 40;
 pub fn real_path(path: &Path, enter: PathAccessHook<'_>) -> io::Result<PathBuf> {
     let mut real = PathBuf::from("/");
     let mut names: VecDeque<OsString> = path_components(path).collect();
-    // `of_links` counts how many of the upcoming path components came from a symlink's target.
+    // `of_links` is the number of components at the front of `names` that came from a symlink's target. `links` counts
+    // the symlinks followed so far.
     let (mut of_links, mut links) = (0_usize, 0);
     while let Some(name) = names.pop_front() {
         let is_of_link = of_links > 0;

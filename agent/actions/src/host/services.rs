@@ -15,7 +15,7 @@ mod own;
 #[cfg(windows)]
 #[path = "services/windows/scm.rs"]
 pub mod scm;
-// Some functions in this module are used only with systemd.
+// Allow dead code on Windows, because only the systemd manager calls some of this module's functions.
 #[cfg_attr(windows, allow(dead_code))]
 pub mod scripts;
 #[cfg_attr(windows, path = "services/windows/systemd.rs")]
@@ -75,7 +75,7 @@ impl ManagedServiceState {
 /// The outcome of starting a service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ServiceStartOutcome {
-    /// The service should keep running; its state shows whether it does.
+    /// The service is expected to keep running, but its start is not confirmed. The caller must check its state.
     LongRunning,
     /// The service should keep running, and the manager has confirmed that it started. If it is later reported as
     /// stopped, it has exited and is not merely slow to start.
@@ -120,7 +120,8 @@ pub trait ServiceManager: Send + Sync {
     }
 }
 
-/// Error code: the manager cannot list the service's processes, so only the service's own commands can stop it.
+/// The error code for a service that cannot be killed because its manager does not track its processes. Only the
+/// service's own stop command can stop it.
 pub const PROCESSES_UNTRACKED: &str = "BTN-0510";
 
 fn untracked_processes_error(name: &str) -> Fault {

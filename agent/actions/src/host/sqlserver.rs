@@ -28,7 +28,7 @@ mod row;
 mod socket;
 pub mod text;
 
-use super::{blocking, deadline::DatabaseOperationLimits};
+use super::{blocking, deadline::DeadlineAndCancellation};
 use crate::secrets::Secret;
 pub use error::{SqlServerError, SqlServerErrorMessage};
 pub use row::{SqlServerColumnValue, SqlServerRow};
@@ -42,8 +42,8 @@ const DEAD_PEER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Whether and how the connection is encrypted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SqlServerEncryptionMode {
-    /// Only the login is encrypted, and any certificate is accepted. If the server shares no cipher with the agent, the
-    /// login is not encrypted either.
+    /// Only the login is encrypted, and any certificate is accepted. If the server and the agent have no cipher in
+    /// common, even the login is sent unencrypted.
     Off,
     /// Nothing is encrypted, not even the password.
     Plaintext,
@@ -127,7 +127,7 @@ impl ToSql for SqlServerParameter<'_> {
 pub struct SqlServerSession {
     client: Client<Compat<TcpStream>>,
     label: SqlServerSessionLabel,
-    limits: DatabaseOperationLimits,
+    limits: DeadlineAndCancellation,
     id: i64,
     unencrypted_reason: Option<String>,
     /// The session cannot be used any more: a statement was abandoned, or the server closed the connection.
@@ -151,7 +151,7 @@ impl SqlServerSession {
     /// Connects and checks which instance answers, within the target's `connect_timeout`.
     pub async fn open(
         target: &SqlServerConnectionTarget,
-        limits: &DatabaseOperationLimits,
+        limits: &DeadlineAndCancellation,
     ) -> Result<Self, SqlServerError> {
         let opening: BoxFuture<'_, _> = Box::pin(Self::open_encrypted(target, limits));
         opening.await
@@ -159,7 +159,7 @@ impl SqlServerSession {
 
     async fn open_encrypted(
         target: &SqlServerConnectionTarget,
-        limits: &DatabaseOperationLimits,
+        limits: &DeadlineAndCancellation,
     ) -> Result<Self, SqlServerError> {
         let deadline = limits.deadline.min(Instant::now() + target.connect_timeout);
         let with = |encryption: SqlServerEncryptionMode| SqlServerConnectionTarget { encryption, ..target.clone() };
@@ -169,7 +169,8 @@ impl SqlServerSession {
                 match Self::connect(&with(SqlServerEncryptionMode::Verify(verification.clone())), limits, deadline)
                     .await
                 {
-                    // An old server reports no TLS error; it just closes the connection.
+                    // Fall back to encrypting only the login. Do this for connection errors too, because an old server
+                    // closes the connection instead of reporting a TLS error.
                     Err(
                         error @ (SqlServerError::Insecure { .. }
                         | SqlServerError::CaFile { .. }
@@ -193,15 +194,15 @@ impl SqlServerSession {
     /// login, it is sent in clear text.
     async fn open_with_login_encryption(
         target: &SqlServerConnectionTarget,
-        limits: &DatabaseOperationLimits,
+        limits: &DeadlineAndCancellation,
         deadline: Instant,
     ) -> Result<Self, SqlServerError> {
         let clear = SqlServerConnectionTarget { encryption: SqlServerEncryptionMode::Plaintext, ..target.clone() };
         if plaintext_fallback::is_needed(target) {
             return Self::connect(&clear, limits, deadline).await;
         }
-        // A server that shares no cipher with the agent closes the connection during the handshake. So does a server
-        // that is starting or stopping, so try twice before falling back to plaintext.
+        // Try twice before falling back to plaintext. A connection that closes during the handshake may mean that the
+        // server has no cipher in common with the agent, or only that it is starting or stopping.
         for _ in 0..2 {
             match Self::connect(target, limits, deadline).await {
                 Err(SqlServerError::Handshake { .. }) => {}
@@ -215,7 +216,7 @@ impl SqlServerSession {
 
     async fn connect(
         target: &SqlServerConnectionTarget,
-        limits: &DatabaseOperationLimits,
+        limits: &DeadlineAndCancellation,
         deadline: Instant,
     ) -> Result<Self, SqlServerError> {
         let label = SqlServerSessionLabel { target: target.to_string(), login: target.user.clone() };
@@ -278,7 +279,7 @@ impl SqlServerSession {
     }
 
     /// Sets the deadline and cancellation token for all later statements.
-    pub fn set_limits(&mut self, limits: DatabaseOperationLimits) {
+    pub fn set_limits(&mut self, limits: DeadlineAndCancellation) {
         self.limits = limits;
     }
 
@@ -345,7 +346,7 @@ impl SqlServerSession {
 /// not have to prove `Send` for the whole client library in every action.
 async fn run_with_limits<T>(
     label: &SqlServerSessionLabel,
-    limits: &DatabaseOperationLimits,
+    limits: &DeadlineAndCancellation,
     is_closed: &bool,
     query: BoxFuture<'_, tiberius::Result<T>>,
 ) -> Result<T, SqlServerError> {

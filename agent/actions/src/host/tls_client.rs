@@ -76,7 +76,8 @@ impl TlsTrustConfig {
         Self::new(None, Vec::new())
     }
 
-    /// `roots` is `None` if any certificate is accepted.
+    /// `roots` holds the trusted CAs; if it is `None`, any certificate is accepted. `named` holds the certificates in
+    /// the CA file, which a server may also present as its own.
     fn new(roots: Option<Arc<RootCertStore>>, named: Vec<CertificateDer<'static>>) -> Result<Self, String> {
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let inner = roots.map(|roots| WebPkiServerVerifier::builder_with_provider(roots, provider.clone()).build());
@@ -117,7 +118,8 @@ fn parse_ca_bundle(text: &[u8]) -> Result<CaBundle, String> {
     let mut last = None;
     for certificate in CertificateDer::pem_slice_iter(text) {
         let certificate = certificate.map_err(|error| error.to_string())?;
-        // A system's bundle may contain an unusable certificate; the others still count.
+        // Skip an unusable certificate, as a system CA bundle may contain one. The other certificates are still
+        // trusted.
         last = roots.add(certificate.clone()).err().or(last);
         certificates.push(certificate);
     }
@@ -133,7 +135,7 @@ fn parse_ca_bundle(text: &[u8]) -> Result<CaBundle, String> {
 #[derive(Debug)]
 struct CertificateVerifier {
     inner: Option<Arc<WebPkiServerVerifier>>,
-    /// The certificates in the step's `ca_file`.
+    /// The certificates in the CA file (`ca_file`). A server may present one of them as its own certificate.
     pinned: Vec<CertificateDer<'static>>,
     provider: Arc<CryptoProvider>,
     last_rejection: Mutex<Option<String>>,

@@ -194,7 +194,7 @@ mod tests {
         let pipe = directory.path().join("pipe");
         let mode = rustix::fs::Mode::RUSR | rustix::fs::Mode::WUSR;
         rustix::fs::mknodat(rustix::fs::CWD, &pipe, rustix::fs::FileType::Fifo, mode, 0).unwrap();
-        // Nothing opens the other end of the pipe, so the lookup hangs.
+        // Simulate a lookup that hangs, by opening a FIFO that has no writer.
         let hangs = || {
             let pipe = pipe.clone();
             move |_: &str| std::fs::File::open(pipe).map(|_| None)

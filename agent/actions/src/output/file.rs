@@ -31,10 +31,11 @@ pub struct TaskOutputFile {
     /// The size of the output file in bytes.
     bytes: u64,
     hash: Sha256,
-    /// Whether the file already contained output when it was opened. If so, the task began before the agent restarted.
+    /// Whether the file already contained output when it was opened. That happens when a task continues after an agent
+    /// restart.
     pub continued: bool,
-    /// The number of bytes received after the file's head was full, including those in tail segments that have since
-    /// been deleted.
+    /// The number of output bytes received beyond the first `HEAD_BYTES`. It includes bytes in tail segments that have
+    /// since been deleted.
     overflow_bytes: u64,
     segment: Option<File>,
     /// Bytes dropped since the first write error.
@@ -57,8 +58,8 @@ impl TaskOutputFile {
             lost: 0,
         };
         if let Some(last) = list_segments(directory)?.into_iter().max() {
-            // Segment files remain from before the agent restarted. A merge into the main file may have been
-            // interrupted, so cut that file back to its head.
+            // Segment files are left over from before the agent restarted. They may be partly merged into the main
+            // file, so truncate that file to its first `HEAD_BYTES`.
             output.truncate_to_head()?;
             let segment = append(&output.segment_path(last))?;
             output.overflow_bytes = last * SEGMENT_BYTES + segment.metadata()?.len();

@@ -30,8 +30,8 @@ pub(super) fn lint_policy(file: &PolicyFile, source: &ConfigSource) -> Vec<Strin
         let location = source.location(&["probes"]);
         format!(
             "BTN-0412 {location}: without \"probes = true\", the probes of a group file can run any program \
-             as the agent's user, regardless of this policy. The agent's log lists the entries that those \
-             probes need. Add them to the policy, then set \"probes = true\""
+             as the agent's user, regardless of this policy. The agent's log lists the policy entries that \
+             those health probes need. Add these entries to the policy, then set \"probes = true\""
         )
     });
     warnings.chain(probes_warning).collect()

@@ -240,8 +240,8 @@ impl PolicyRequirementList {
         connection.password.iter().for_each(|text| self.text(text));
         connection.ca_file.iter().for_each(|path| self.path(path));
     }
-    /// Adds requirements for all instances of an availability group, because the action may send statements to any of
-    /// them.
+    /// Adds the policy requirements for connecting to every SQL Server instance of an availability group, because the
+    /// action may send statements to any of them.
     fn group(&mut self, connection: &Connection, replicas: &[Connection]) {
         self.connection(connection);
         replicas.iter().for_each(|replica| self.connection(replica));
@@ -259,8 +259,9 @@ impl PolicyRequirementList {
     }
     fn postgres(&mut self, server: &PgServer) {
         self.0.push(PolicyRequirement::Postgres(server.name().to_owned()));
-        // A custom PostgreSQL installation can name any service, so the policy must allow that service too. A Debian
-        // cluster needs no such check, because its service name is derived from the cluster name.
+        // A custom PostgreSQL installation can specify any system service, so the policy must allow that service too. A
+        // Debian-style PostgreSQL cluster needs no such check, because its service name is derived from the cluster
+        // name.
         if let PgServer::Installation(own) = server {
             self.0.push(PolicyRequirement::Service(own.service.clone()));
         }
@@ -283,8 +284,9 @@ impl PolicyRequirementList {
 fn variable(name: &str, text: &TextWithSecrets, user: Option<&str>) -> Option<PolicyRequirement> {
     let seen = environment::effective_name(name);
     Some(match text.plain() {
-        // For `PATH` and `HOME`, check that their directories are safe. That is not possible if the value contains a
-        // secret, or if the name is written like `PATH=x`. The variable must then be listed in the policy.
+        // `PATH` and `HOME` need no policy entry if their directories are safe. The directories cannot be checked if
+        // the value contains a secret, or if the variable's name contains `=`. In those cases the policy must list the
+        // variable.
         Some(value) if search_paths::DIRECTORY_VARIABLES.contains(&name) => PolicyRequirement::SearchPath {
             variable: name.to_owned(),
             value: value.to_owned(),
@@ -338,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn path_and_home_require_directory_check_or_policy_entry_if_secret() {
+    fn path_and_home_variables_need_directory_check_unless_set_from_secret() {
         let secret = json!({ "pieces": [{ "secret": "folders" }] });
         let params = json!({
             "argv": ["/bin/do"], "user": "app", "environment": { "HOME": "/srv/app", "LANG": "C", "PATH": secret },

@@ -93,7 +93,8 @@ fn non_default_directories(value: &str) -> impl Iterator<Item = &str> {
     value.split(':').filter(|dir| !program::DEFAULT_PATH.split(':').any(|usual| usual == *dir))
 }
 
-/// Looks up the user that the program runs as. That user's home directory is the program's default `HOME`.
+/// Looks up the user that the program runs as, first in `/etc/passwd` and then through the name service. The user's
+/// home directory is the program's default `HOME`.
 fn account(user: &str, enter: PathAccessHook<'_>) -> Option<OsUser> {
     let look_up = || {
         enter(Path::new(&format!("accounts/{user}"))).ok()?;
@@ -134,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn path_and_home_need_policy_entry_only_for_insecure_directories() {
+    fn path_and_home_variables_need_policy_entry_only_for_insecure_directories() {
         let directory = tempfile::tempdir().expect("a directory");
         let root = directory.path().canonicalize().expect("real");
         for (name, mode) in [("tools", 0o755), ("open", 0o757), ("shared", 0o1777), ("served", 0o755)] {
@@ -191,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn home_is_allowed_if_user_default_or_listed_in_policy() {
+    fn home_variable_must_match_user_home_or_be_listed_in_policy() {
         let home = |policy: &Policy, value: &str, user: Option<&str>| {
             policy.check_directories_with_hook("HOME", value, user, &allow_any_path).map_err(|fault| fault.code)
         };
@@ -205,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn user_owned_directory_in_path_is_allowed_only_for_its_owner() {
+    fn user_owned_directory_in_path_variable_is_allowed_only_for_owner() {
         // Only root can change a directory's owner.
         if !is_root() {
             return;
@@ -228,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn detects_whether_path_pattern_can_match_files_inside_directory() {
+    fn path_pattern_that_can_match_inside_directory_is_detected() {
         for (pattern, expected) in [
             ("/**", true),
             ("/opt/**", true),

@@ -92,7 +92,7 @@ fn database_pattern_matches_with_or_without_server() {
 }
 
 #[test]
-fn bare_process_name_is_allowed_only_if_listed_explicitly() {
+fn process_name_without_path_is_not_allowed_by_wildcard_entry() {
     let policy = policy("programs = ['/usr/lib/postgresql/*/bin/slon', '/opt/x/slon_*', '/opt/y/*', '/opt/z/**']");
     assert!(policy.check_process("slon").is_ok());
     assert!(policy.check_process("slon_watchdog").is_err(), "a wildcard entry does not allow a bare name");

@@ -13,7 +13,8 @@ use crate::{
 
 pub(super) struct CommandProbeRunner {
     command: CommandSpec,
-    /// The probe's `stopped` expression. If it is true for the command's output, the component is not running.
+    /// An expression over the command's output, from the probe's `stopped` key. If it is true, the component is not
+    /// running.
     stopped: Option<ProgramOutputExpectation>,
 }
 
@@ -31,7 +32,8 @@ impl CommandProbeRunner {
         };
         match program.run(context).await {
             Ok(output) => self.evaluate(&output, context),
-            // The probe timed out; it was not cancelled.
+            // A command that was killed because it timed out means that the component is unhealthy. A command that was
+            // cancelled does not.
             Err(ProgramError::Killed(fault)) if context.is_overdue() && !context.cancel_token().is_cancelled() => {
                 ProbeResult::Unhealthy(fault.to_string())
             }

@@ -21,13 +21,14 @@ pub(super) struct ProcessProbe {
     tracked: Vec<TrackedProcess>,
     /// Whether all tracked processes have exited since the last check.
     all_exited: bool,
-    /// Whether all tracked processes have died. If so, a remaining process with unreadable details is not mistaken for
-    /// the component, because it already existed while the component was running.
+    /// Whether all tracked processes have died. If so, the probe ignores other processes whose details it cannot read.
+    /// They already existed while the component was running, so they cannot be the component.
     died: bool,
-    /// When a matching process was last seen alive on the host, in clock ticks since boot. A matching process in a
-    /// container that started before then ran alongside the component, so it must be a different process.
+    /// The last time that a matching process was seen alive on the host, in clock ticks since boot. It is used to rule
+    /// out matching processes in containers. One that started before this time ran alongside the component, so it
+    /// cannot be the component.
     last_alive_ticks: u64,
-    /// At the last check no process matched on the host, although matching processes run in containers.
+    /// Whether the last check found matching processes only in containers, and none on the host itself.
     is_down_despite_container_match: bool,
 }
 

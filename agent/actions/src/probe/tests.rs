@@ -120,8 +120,8 @@ async fn process_probe_notifies_only_when_last_matching_process_exits() {
     assert!(matches!(probe.check(&context).await, ProbeResult::Died(_)));
 }
 
-/// When a process exits, the kernel releases its memory first and its files afterwards. This test makes the second
-/// phase slow.
+/// An exiting process releases its memory first and closes its files afterwards. This test gives the process a large
+/// deleted file, so that closing is slow and the probe can see it exiting.
 #[tokio::test]
 async fn exiting_process_is_reported_as_transitioning_then_dead() {
     let fixture = ActionTestFixture::new();

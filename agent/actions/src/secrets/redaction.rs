@@ -11,10 +11,10 @@ use super::Secret;
 /// Redacts the secret values that a task has resolved.
 #[derive(Default)]
 pub struct SecretRedactor {
-    known: RwLock<Vec<RedactedSecret>>,
+    known: RwLock<Vec<SecretToRedact>>,
 }
 
-struct RedactedSecret {
+struct SecretToRedact {
     value: Zeroizing<Vec<u8>>,
     placeholder: String,
 }
@@ -29,7 +29,7 @@ impl SecretRedactor {
         for form in forms {
             if !form.is_empty() && !known.iter().any(|k| k.value.as_slice() == form.as_bytes()) {
                 let value = Zeroizing::new(form.as_bytes().to_vec());
-                known.push(RedactedSecret { value, placeholder: format!("[secret {name}]") });
+                known.push(SecretToRedact { value, placeholder: format!("[secret {name}]") });
             }
         }
         // The longest value comes first, because one secret may be the beginning of another.

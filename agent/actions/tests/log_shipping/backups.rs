@@ -82,7 +82,7 @@ async fn interrupted_backup_is_repeated_only_if_incomplete() {
         let sent = fixture.statements(PRIMARY, "BACKUP DATABASE").iter().filter(|sql| sql.contains("mine.bak")).count();
         assert_eq!(sent, expected_count, "{injected:?}");
     }
-    // If this run created the backup file but left it unreadable, the step may replace it.
+    // The step may replace an unreadable backup file that was created earlier in the same runbook run.
     let fixture = LogShippingFixture::with_seeded_secondary().await;
     let action = backup(&fixture, "mine.bak", json!({}));
     fixture.inject_fault(
@@ -117,8 +117,8 @@ async fn tail_log_backup_disconnects_users_and_leaves_database_restoring() {
     fixture.assert_unchanged(&*action).await;
 }
 
-/// If a run is aborted during the tail-log backup, the database is still online. Recovery must wait anyway, because the
-/// backup leaves the database in RESTORING when it finishes.
+/// A runbook run may be aborted while the tail-log backup is in progress. The database is still online then, but the
+/// backup will leave it in RESTORING. So the recover action must wait for the backup to finish.
 #[tokio::test]
 async fn database_recovery_waits_for_running_tail_log_backup() {
     let fixture = LogShippingFixture::with_seeded_secondary().await;

@@ -31,7 +31,7 @@ async fn log_backups_to_copy_are_identified_by_header_not_name() {
 }
 
 #[tokio::test]
-async fn backup_headers_are_read_from_copies_if_server_cannot_access_share() {
+async fn backup_headers_are_read_from_copied_files_if_share_is_inaccessible() {
     let fixture = LogShippingFixture::with_seeded_secondary().await;
     let files = fixture.create_five_log_backups().await;
     fs::write(fixture.path("share/readme.txt"), "text").expect("written");

@@ -16,9 +16,9 @@ use std::{
 
 use async_trait::async_trait;
 use baton_agent_actions::{
-    action::{ActionContext, ActionContextOptions, ActionEffect, ActionFailure, HostAction, ProgressNote, bind},
+    action::{ActionContext, ActionContextOptions, ActionFailure, ActionSuccess, HostAction, ProgressNote, bind},
     host::{
-        deadline::DatabaseOperationLimits,
+        deadline::DeadlineAndCancellation,
         sqlserver::{SqlServerConnectionTarget, SqlServerEncryptionMode, SqlServerRow, SqlServerSession},
     },
     policy::Policy,
@@ -90,8 +90,8 @@ impl LogShippingFixture {
     /// Starts both instances. Each has the logins `sa` and `baton` with all permissions.
     pub async fn start() -> Self {
         let home = tempfile::tempdir().expect("a directory");
-        // Give each instance its own address. Otherwise a client could take an instance's port while that instance is
-        // down.
+        // Give each instance its own IP address. On a shared address, an outgoing connection could take an instance's
+        // port while that instance is down.
         static WORLDS: AtomicU32 = AtomicU32::new(0);
         let (world, process) = (WORLDS.fetch_add(1, Ordering::Relaxed), std::process::id());
         let mut hosts = BTreeMap::new();
@@ -192,7 +192,7 @@ impl LogShippingFixture {
             instance: None,
             connect_timeout: Duration::from_secs(15),
         };
-        let limits = DatabaseOperationLimits::detached(TEST_TIMEOUT);
+        let limits = DeadlineAndCancellation::detached(TEST_TIMEOUT);
         SqlServerSession::open(&target, &limits).await.map_err(|error| error.to_string())
     }
 
@@ -305,7 +305,8 @@ impl LogShippingFixture {
         .expect("a context")
     }
 
-    /// Builds an action on the instance's database with extra parameters, or returns their validation error.
+    /// Builds the action `name` for the test database on `instance`. `more` holds additional parameters. Returns an
+    /// error if the parameters are invalid.
     pub fn try_action(&self, name: &str, instance: &str, more: Value) -> Result<Box<dyn HostAction>, Fault> {
         let mut parameters = json!({ "connection": self.connection(instance), "database": DATABASE });
         for (key, value) in more.as_object().expect("a map") {
@@ -323,7 +324,7 @@ impl LogShippingFixture {
         action.observe(&self.context("1", TEST_TIMEOUT)).await
     }
 
-    pub async fn act(&self, action: &dyn HostAction) -> Result<ActionEffect, ActionFailure> {
+    pub async fn act(&self, action: &dyn HostAction) -> Result<ActionSuccess, ActionFailure> {
         let context = self.context("1", TEST_TIMEOUT);
         let result = action.act(&context).await;
         let (output, _) = context.output().finish();
@@ -333,7 +334,7 @@ impl LogShippingFixture {
 
     /// Runs the action and asserts that it was needed, that it reached the desired state, and that running it again
     /// changes nothing.
-    pub async fn assert_changes(&self, action: &dyn HostAction) -> ActionEffect {
+    pub async fn assert_changes(&self, action: &dyn HostAction) -> ActionSuccess {
         let before = self.observe(action).await;
         assert!(matches!(before, Ok(DryRunObservation::Differs { .. })), "before: {before:?}");
         let effect = self.act(action).await.unwrap_or_else(|failure| panic!("{failure}"));

@@ -201,8 +201,8 @@ async fn permission_error_identifies_instance_and_login() {
 #[tokio::test]
 async fn secondary_setup_renames_log_backups_from_abandoned_recovery_fork() {
     let fixture = LogShippingFixture::with_seeded_secondary().await;
-    // Write to the primary and back up its log. Then restore an earlier backup over the primary, which abandons the
-    // recovery fork of that log backup.
+    // Write to the primary and take a log backup. Then restore an earlier full backup over the primary. The log backup
+    // now belongs to an abandoned recovery fork.
     for id in 1..=9 {
         fixture.insert(id).await;
     }

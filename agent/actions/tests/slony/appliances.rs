@@ -15,7 +15,7 @@ use std::{
 };
 
 use baton_agent_actions::{
-    action::{ActionContext, ActionContextOptions, ActionEffect, ActionFailure, bind},
+    action::{ActionContext, ActionContextOptions, ActionFailure, ActionSuccess, bind},
     policy::Policy,
     secrets::{Secret, SecretProvider},
 };
@@ -165,7 +165,8 @@ impl SlonyTestServer {
         json!({ "name": self.name, "address": self.address, "port": self.port, "user": "slony", "password": PASSWORD })
     }
 
-    /// Returns a string that appears only in the conninfo of this server's own slons.
+    /// Returns the `host=… port=…` part of this server's connection string. It identifies the slon daemons that belong
+    /// to this server.
     pub fn conninfo_prefix(&self) -> String {
         format!("host={} port={} ", self.address, self.port)
     }
@@ -309,7 +310,7 @@ impl SlonyFixture {
         Self::action(name, params).observe(&self.context(CancellationToken::new(), Duration::from_secs(60))).await
     }
 
-    pub async fn act(&self, name: &str, params: Value) -> Result<ActionEffect, ActionFailure> {
+    pub async fn act(&self, name: &str, params: Value) -> Result<ActionSuccess, ActionFailure> {
         let context = self.context(CancellationToken::new(), Duration::from_secs(90));
         let result = Self::action(name, params).act(&context).await;
         let (output, _) = context.output().finish();
@@ -318,7 +319,7 @@ impl SlonyFixture {
     }
 
     /// Runs the action and asserts that it reached the desired state, and that running it again changes nothing.
-    pub async fn assert_changes(&self, name: &str, params: Value) -> ActionEffect {
+    pub async fn assert_changes(&self, name: &str, params: Value) -> ActionSuccess {
         let before = self.observe(name, params.clone()).await;
         assert!(matches!(before, Ok(DryRunObservation::Differs { .. })), "{name} before: {before:?}");
         let effect = self.act(name, params.clone()).await.unwrap_or_else(|failure| panic!("{name}: {failure}"));

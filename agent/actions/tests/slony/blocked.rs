@@ -58,8 +58,8 @@ async fn interrupted_slony_move_set_is_rolled_back_or_resumed() {
         .await
         .expect("A takes writes again");
 
-    // Simulate an agent that died and left the replication set locked on server A. Aborting the run requests a move
-    // back to A. A is still the origin, so that request only unlocks the set.
+    // Simulate an agent that died and left the replication set locked on server A. When the run is aborted, it calls
+    // `slony.move_set` to make A the origin again. A is still the origin, so the action only unlocks the set.
     let back = json!({ "old_origin": b.server(), "new_origin": a.server() });
     a.client("fdb").await.batch_execute("SELECT _slony.lockSet(1)").await.expect("locked");
     fixture.assert_changes("slony.move_set", back.clone()).await;
@@ -77,9 +77,9 @@ async fn interrupted_slony_move_set_is_rolled_back_or_resumed() {
     assert!(format!("{observed:?}").contains("from A, where an earlier attempt left the set locked"), "{observed:?}");
     fixture.assert_changes("slony.move_set", forward.clone()).await;
 
-    // Simulate a MOVE SET that was sent while the new origin's slon daemon is down, so that no node is the origin. Test
-    // two ways to continue: an abort must wait for that daemon and then move the set back, and a retry must find the
-    // set already moved.
+    // Simulate a MOVE SET that was sent while the new origin's slon daemon was down. No node is then the origin. Test
+    // two ways to continue. An abort must wait for that daemon and then move the set back. A retry must find that the
+    // set has already moved.
     for (is_abort, next) in [(true, &forward), (false, &back)] {
         fixture.stop_slons(a).await;
         for database in DATABASES {

@@ -96,7 +96,7 @@ mod tests {
             (run(port(1), "/opt/stop"), run(port(2), "/opt/stop"), true),
             (run(port(1), "/opt/stop"), run(port(1), "/opt/halt"), true),
             (run(port(1), "/opt/stop"), run(process("slon"), "/opt/halt"), false),
-            // Both probes are invalid.
+            // Neither component has a valid probe, and their stop commands differ, so they do not overlap.
             (run(json!({}), "/opt/stop"), run(json!({}), "/opt/halt"), false),
         ] {
             assert_eq!((one.overlaps(&other), other.overlaps(&one)), (same, same), "{one:?} {other:?}");

@@ -113,7 +113,7 @@ fn host_removed_from_group_stays_standby_until_reassigned() {
         assert_eq!(code(&ledger, "c1", &without), Ok(0), "a duplicate message");
         apply(&mut ledger, &assigning((1, 2, 12), vec![of(HostRole::Standby, 12)]));
         assert!(!ledger.assigned.of(&group).is_some_and(is_former), "the group is assigned again");
-        // Assigning the group again without primary-only components ends the supervision of the old components.
+        // If the group is assigned again with no components, the agent stops supervising the group's old components.
         let shared = RoleAssignment { part: HostRole::Shared, member: None, components: Vec::new(), ..of(part, 13) };
         apply(&mut ledger, &assigning((1, 2, 13), vec![shared]));
         apply(&mut ledger, &assigning((1, 2, 14), Vec::new()));
@@ -155,7 +155,7 @@ fn partial_role_assignment_update_leaves_other_groups_unchanged() {
 }
 
 #[test]
-fn service_of_removed_group_is_not_fenced_once_another_group_uses_it() {
+fn service_of_removed_group_is_released_when_another_group_takes_it() {
     let of = |group: &str, part, unit: &str, index| {
         let params = serde_json::json!({ "name": unit });
         let stop = Some(baton_model::assignment::StopAction { action: "service.stop".to_owned(), params });
@@ -172,7 +172,7 @@ fn service_of_removed_group_is_not_fenced_once_another_group_uses_it() {
 
 proptest! {
     #[test]
-    fn log_index_of_accepted_role_assignments_never_decreases(messages in prop::collection::vec((1u64..3, 1u64..4, 0u64..12, 0u64..12, 0u64..4), 0..40)) {
+    fn raft_index_of_accepted_role_assignments_never_decreases(messages in prop::collection::vec((1u64..3, 1u64..4, 0u64..12, 0u64..12, 0u64..4), 0..40)) {
         let mut ledger = ledger();
         let mut latest = (0, 0);
         for (generation, term, index, of, epoch) in messages {

@@ -125,7 +125,7 @@ fn duplicate_task_order_never_starts_task_twice() {
 }
 
 #[test]
-fn log_index_recorded_for_run_never_decreases() {
+fn highest_raft_index_recorded_for_a_run_never_decreases() {
     let mut ledger = ledger();
     let TaskOrderDecision::Run(changes) =
         admit(&ledger, "c1", &host(), &order(task(3, 1), (1, 5, 20)), TaskExecutionState::Absent, Moment(0))
@@ -178,7 +178,7 @@ fn old_cluster_task_orders_are_rejected_after_disaster_recovery() {
 /// A recovered cluster may not know about recent runs: its backup may be older, or the surviving coordinator may have
 /// been behind. The tasks of those runs must not start, because the primary role may have moved since.
 #[test]
-fn disaster_recovery_blocks_tasks_unknown_to_new_cluster() {
+fn tasks_queued_before_disaster_recovery_cannot_start_if_run_is_unknown() {
     let mut ledger = ledger();
     let mut other_group = task(1, 1);
     other_group.run = "new-1".parse().expect("a run");
@@ -223,7 +223,7 @@ fn crash_recovery_reruns_only_idempotent_tasks() {
 }
 
 #[test]
-fn new_task_is_not_run_if_done_or_superseded_or_state_unknown() {
+fn new_task_is_checked_against_observed_host_state_before_running() {
     let in_place = DryRunObservation::InPlace { note: String::new() };
     let differs = DryRunObservation::Differs { change: String::new() };
     let cannot_tell = DryRunObservation::CannotTell { why: String::new() };
@@ -232,17 +232,17 @@ fn new_task_is_not_run_if_done_or_superseded_or_state_unknown() {
         assert_eq!(begin(&in_place, repeatable, blind, ended), TaskStartDecision::InPlace);
         let expected = if ended { TaskStartDecision::Fenced } else { TaskStartDecision::Act };
         assert_eq!(begin(&differs, repeatable, blind, ended), expected, "{flags}");
-        // An inconclusive check blocks only an action that relies on the check to be safe to repeat (`repeatable` but
-        // not `blind`). Other actions still run.
+        // If the check of the host's state is inconclusive, most actions still run. The exception is an action that is
+        // safe to repeat only after a conclusive check (`repeatable` but not `blind`).
         let expected = if repeatable && !blind && !ended { TaskStartDecision::ObservationFailed } else { expected };
         assert_eq!(begin(&cannot_tell, repeatable, blind, ended), expected, "{flags}");
     }
 }
 
-/// Regression test for a bug found by the property test. A finished task must stay rejected even after the run's log
-/// index has advanced past the index stored for the task.
+/// A finished task must stay rejected even if the coordinator resends it with a higher Raft log index than it first
+/// had. The property test found this bug.
 #[test]
-fn completed_task_is_rejected_when_resent_with_higher_log_index() {
+fn completed_task_is_rejected_when_resent_with_higher_raft_index() {
     let mut ledger = ledger();
     let first = order(task(3, 1), (1, 5, 10));
     ledger.apply(JournalChange::Task(first.task.clone(), JournaledTaskState::Forgotten { fence: first.fence }));
@@ -251,7 +251,7 @@ fn completed_task_is_rejected_when_resent_with_higher_log_index() {
 }
 
 #[test]
-fn task_of_new_run_blocks_tasks_of_earlier_runs() {
+fn accepting_task_from_newer_run_rejects_tasks_from_earlier_runs() {
     let mut ledger = ledger();
     let TaskOrderDecision::Run(changes) =
         admit(&ledger, "c1", &host(), &order(task(4, 1), (1, 5, 20)), TaskExecutionState::Absent, Moment(0))
@@ -378,7 +378,7 @@ fn task_waits_only_for_earlier_runs_of_same_group() {
 
 /// A leader announcement that lists the same run or group twice must not crash the agent.
 #[test]
-fn leader_announcement_with_duplicate_run_uses_highest_log_index() {
+fn highest_raft_index_wins_when_leader_announces_same_run_twice() {
     let mut ledger = ledger();
     let (run, group) = (task(3, 1).run, task(3, 1).run.group);
     let marks = [(run.clone(), 30), (run.clone(), 20), (run.clone(), 25)];

@@ -19,7 +19,7 @@ pub enum ComponentStartPermission {
     /// host booted.
     Granted,
     /// The stored role assignment allows the component to start, but no coordinator has confirmed that assignment yet.
-    /// The file that permits the start is not created, but one left by a previous agent process is kept.
+    /// The agent does not create the start permit file. If a previous agent process created the file, it is kept.
     Unconfirmed,
     /// The supervisor would stop the component.
     Denied(ComponentStopReason),

@@ -52,14 +52,14 @@ fn renewal(index: u64) -> LeaseRenewalMessage {
     LeaseRenewalMessage { group: key().0, epoch: Epoch(3), index, lasts: LEASE_DURATION }
 }
 
-fn supervisor_action(state: &HostState, now_ms: u64) -> SupervisorAction {
+fn supervisor_action(state: &HostState, now_ms: u64) -> ComponentSupervisorAction {
     state.supervisor_actions(now_ms)[0].2
 }
 
 fn stop_reason(state: &HostState, now_ms: u64) -> Option<ComponentStopReason> {
     match supervisor_action(state, now_ms) {
-        SupervisorAction::Probe(_) => None,
-        SupervisorAction::Stop(stopping) => Some(stopping.reason),
+        ComponentSupervisorAction::Probe(_) => None,
+        ComponentSupervisorAction::Stop(stopping) => Some(stopping.reason),
     }
 }
 
@@ -101,7 +101,7 @@ fn lease_is_renewed_only_by_current_leader_and_term() {
 }
 
 #[test]
-fn stop_observed_under_older_role_assignment_is_ignored() {
+fn component_seen_stopped_under_older_assignment_does_not_count_as_fenced() {
     let mut state = state(assignment(HostRole::Standby, 10), 0);
     assert!(!is_quiet(&state, 0));
     // This probe started under the previous role assignment, so it does not count for the current one.
@@ -116,8 +116,8 @@ fn stop_observed_under_older_role_assignment_is_ignored() {
     assert!(is_quiet(&state, 0), "duplicate assignment");
     state.assign(assigned(vec![assignment(HostRole::Standby, 11)]), 0, NOW);
     assert!(!is_quiet(&state, 0));
-    // A host without primary-only components always reports that it has stopped serving (`quiet`). A primary never
-    // reports that.
+    // The `quiet` flag tells the Raft leader that a host has stopped serving. A non-primary host always sets it if it
+    // has no primary-only components. A primary never sets it.
     let nothing = RoleAssignment { components: vec![watched(false)], ..assignment(HostRole::Yielding, 12) };
     state.assign(assigned(vec![nothing]), 0, NOW);
     assert!(is_quiet(&state, 0));
@@ -127,7 +127,7 @@ fn stop_observed_under_older_role_assignment_is_ignored() {
 }
 
 #[test]
-fn task_in_group_with_lease_starts_only_after_leader_heartbeat() {
+fn task_needs_recent_leader_contact_if_its_group_uses_a_lease() {
     let mut state = state(assignment(HostRole::Standby, 10), 0);
     let may_start =
         |state: &HostState, received_ms, now_ms| state.may_begin(&key().0, Some(received_ms), now_ms).is_ok();
@@ -146,24 +146,24 @@ fn task_in_group_with_lease_starts_only_after_leader_heartbeat() {
 #[test]
 fn watchdog_is_not_fed_after_lease_expiry_until_components_stop() {
     let mut state = state(assignment(HostRole::Primary, 10), 0);
-    assert_eq!(state.watchdog_demand(500), RequiredWatchdogMode::Alive(STOP_TIMEOUT));
+    assert_eq!(state.watchdog_demand(500), DesiredWatchdogState::Alive(STOP_TIMEOUT));
     state.tick(1_500);
-    assert_eq!(state.watchdog_demand(1_500), RequiredWatchdogMode::Fencing, "the first renewal did not arrive");
+    assert_eq!(state.watchdog_demand(1_500), DesiredWatchdogState::Fencing, "the first renewal did not arrive");
     state.record_observation(&key(), ComponentHealth::Stopped, "gone".into(), Some(10), 1_600, NOW);
-    assert_eq!(state.watchdog_demand(1_600), RequiredWatchdogMode::Off);
+    assert_eq!(state.watchdog_demand(1_600), DesiredWatchdogState::Off);
     state.on_heartbeat_reply("c1", 2, 1_700, &[renewal(10)], 1_700);
-    assert_eq!(state.watchdog_demand(1_700), RequiredWatchdogMode::Alive(STOP_TIMEOUT));
+    assert_eq!(state.watchdog_demand(1_700), DesiredWatchdogState::Alive(STOP_TIMEOUT));
     // The component was last observed stopped before the lease was renewed. It may have started since, so that
     // observation no longer counts.
     state.tick(7_000);
-    assert_eq!(state.watchdog_demand(7_000), RequiredWatchdogMode::Fencing);
+    assert_eq!(state.watchdog_demand(7_000), DesiredWatchdogState::Fencing);
     state.assign(assigned(vec![assignment(HostRole::Yielding, 11)]), 7_100, NOW);
-    assert_eq!(state.watchdog_demand(7_100), RequiredWatchdogMode::Fencing, "demoting, but not stopped yet");
+    assert_eq!(state.watchdog_demand(7_100), DesiredWatchdogState::Fencing, "demoting, but not stopped yet");
     state.record_observation(&key(), ComponentHealth::Stopped, "gone".into(), Some(11), 7_200, NOW);
-    assert_eq!(state.watchdog_demand(7_200), RequiredWatchdogMode::Off);
+    assert_eq!(state.watchdog_demand(7_200), DesiredWatchdogState::Off);
     assert_eq!(
         self::state(assignment(HostRole::Standby, 1), 0).watchdog_demand(0),
-        RequiredWatchdogMode::Off,
+        DesiredWatchdogState::Off,
         "a standby needs no watchdog"
     );
 }
@@ -180,13 +180,13 @@ fn watchdog_is_fed_during_slow_stop_while_leader_is_reachable() {
     let list = assigned(vec![assignment(HostRole::Primary, 10), other.clone()]);
     let mut state = HostState::new(list, leader(), 0, 0, NOW);
     state.on_heartbeat_reply("c1", 2, 1_000, &renewals, 1_000);
-    assert_eq!(state.watchdog_demand(1_000), RequiredWatchdogMode::Alive(STOP_TIMEOUT));
+    assert_eq!(state.watchdog_demand(1_000), DesiredWatchdogState::Alive(STOP_TIMEOUT));
     state.assign(assigned(vec![assignment(HostRole::Primary, 10), moves(HostRole::Yielding, 11)]), 2_000, NOW);
     state.on_heartbeat_reply("c1", 2, 4_000, &renewals, 4_000);
-    assert_eq!(state.watchdog_demand(8_999), RequiredWatchdogMode::Stopping(STOP_TIMEOUT), "it may take a minute");
-    assert_eq!(state.watchdog_demand(9_000), RequiredWatchdogMode::Fencing, "contact with the leader is lost");
+    assert_eq!(state.watchdog_demand(8_999), DesiredWatchdogState::Stopping(STOP_TIMEOUT), "it may take a minute");
+    assert_eq!(state.watchdog_demand(9_000), DesiredWatchdogState::Fencing, "contact with the leader is lost");
     state.assign(assigned(vec![assignment(HostRole::Primary, 10), moves(HostRole::Standby, 12)]), 5_000, NOW);
-    assert_eq!(state.watchdog_demand(5_000), RequiredWatchdogMode::Fencing, "another member may serve");
+    assert_eq!(state.watchdog_demand(5_000), DesiredWatchdogState::Fencing, "another member may serve");
 
     // The agent exits while its leases are valid.
     let mut exiting =
@@ -195,7 +195,7 @@ fn watchdog_is_fed_during_slow_stop_while_leader_is_reachable() {
     exiting.begin_shutdown(2_000);
     assert_eq!(
         (exiting.watchdog_demand(5_999), exiting.watchdog_demand(6_000)),
-        (RequiredWatchdogMode::Stopping(STOP_TIMEOUT), RequiredWatchdogMode::Fencing)
+        (DesiredWatchdogState::Stopping(STOP_TIMEOUT), DesiredWatchdogState::Fencing)
     );
 }
 
@@ -218,13 +218,13 @@ fn component_state_is_reported_after_change_or_new_role_assignment() {
 
 fn stopping(state: &HostState, now_ms: u64) -> RequiredComponentStop {
     match supervisor_action(state, now_ms) {
-        SupervisorAction::Stop(stopping) => stopping,
-        SupervisorAction::Probe(_) => panic!("it may run"),
+        ComponentSupervisorAction::Stop(stopping) => stopping,
+        ComponentSupervisorAction::Probe(_) => panic!("it may run"),
     }
 }
 
 #[test]
-fn overdue_component_is_killed_unless_leader_is_waiting_for_graceful_stop() {
+fn component_is_killed_after_stop_timeout_unless_leader_awaits_graceful_stop() {
     // Whether to kill a component that has been required to stop since `since_ms`.
     let should_kill = |state: &HostState, since_ms: u64, now_ms: u64| {
         state.should_kill(&key().0, &stopping(state, now_ms), since_ms, now_ms)
@@ -236,7 +236,8 @@ fn overdue_component_is_killed_unless_leader_is_waiting_for_graceful_stop() {
     let no_lease = state(RoleAssignment { lease: None, ..assignment(HostRole::Standby, 10) }, 0);
     assert!(!should_kill(&no_lease, 0, 3_600_000), "no stop timeout without a lease");
 
-    // The leader is in contact with this host and waits for the stop.
+    // The host is handing over the primary role. The Raft leader is in contact with it, and waits for it to report that
+    // the component has stopped.
     let mut yielding = state(assignment(HostRole::Yielding, 10), 0);
     yielding.on_heartbeat_reply("c1", 2, 10_000, &[], 10_000);
     assert!(
@@ -246,7 +247,8 @@ fn overdue_component_is_killed_unless_leader_is_waiting_for_graceful_stop() {
     yielding.on_heartbeat_reply("c1", 2, 14_000, &[], 15_000);
     assert!(!should_kill(&yielding, 10_000, 15_000));
 
-    // A forced run does not wait beyond `stop_within`, even while the leader is in contact.
+    // If the operator forced the run, the component is killed after `stop_within`, even while the Raft leader is in
+    // contact.
     let mut forced = state(RoleAssignment { forced: true, ..assignment(HostRole::Yielding, 10) }, 0);
     forced.on_heartbeat_reply("c1", 2, 10_000, &[], 10_000);
     assert!(!should_kill(&forced, 10_000, 11_999) && should_kill(&forced, 10_000, 12_000));
@@ -352,7 +354,7 @@ fn component_start_requires_role_assignment_confirmed_since_boot() {
 }
 
 #[test]
-fn boot_enabled_components_are_reported_per_group() {
+fn components_enabled_at_boot_are_reported_per_group() {
     let mut state = state(assignment(HostRole::Standby, 10), 0);
     let other = ("other".parse().expect("a name"), key().1);
     let found = [(key(), "worker starts".to_owned()), (other, "another starts".to_owned())];
@@ -361,7 +363,7 @@ fn boot_enabled_components_are_reported_per_group() {
 }
 
 #[test]
-fn host_without_self_test_cannot_become_primary_of_group_with_lease() {
+fn host_that_has_not_run_self_test_cannot_become_leased_primary() {
     let of = |part, lease| {
         let mut state = state(RoleAssignment { lease, ..assignment(part, 7) }, 0);
         state.set_unmeasured("nobody has measured it".to_owned());

@@ -65,7 +65,8 @@ fn repeated_agent_restarts_do_not_extend_renewal_grace_period() {
     let first = first_renewal_wait(None, "this", false, 1_000);
     assert_eq!(first.since_ms, 1_000);
     assert_eq!(first_renewal_wait(Some(&first), "this", false, 5_000), first);
-    // Simulate a different boot id: the machine's clock was reset, so the recorded wait no longer applies.
+    // Use a different boot id. The monotonic clock restarts at boot, so the stored start time of the grace period is
+    // ignored.
     assert_eq!(first_renewal_wait(Some(&first), "next", false, 5_000).since_ms, 5_000);
     assert_eq!(
         first_renewal_wait(None, "next", true, 5_000).since_ms + FIRST_MESSAGE_TIMEOUT.0,
@@ -89,7 +90,7 @@ fn lease_starts_when_heartbeat_is_sent() {
 }
 
 #[test]
-fn short_first_renewal_replaces_longer_grace_period() {
+fn first_lease_renewal_ends_startup_grace_period_even_if_shorter() {
     let (mut leases, assignment) = primary();
     assert!(leases.renew(&assignment, &LeaseRenewalMessage { lasts: TimeSpan(100), ..renewal(3, 10) }, 1_000));
     assert!(!leases.allows_serving(&group(), 1_100), "the first renewal ends the grace period");

@@ -21,8 +21,8 @@ const COMMON: [&str; 2] = [include_str!("checklist/host.yaml"), include_str!("ch
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SelfTestChecklist {
-    /// The service names for each host role. An entry is either a name, or a reference to a group variable that holds
-    /// one or more names, such as `vars.services.rest`.
+    /// The system services to check, keyed by host role. An entry is either a service name or a reference such as
+    /// `vars.services.rest`. A reference points to a variable in the group file that holds one or more service names.
     #[serde(default)]
     pub services: BTreeMap<String, Vec<String>>,
     /// The host roles that connect to the group's databases.
@@ -47,7 +47,7 @@ pub struct SelfTestCheck {
     pub items: Option<String>,
     /// One read-only action, with parameters as in a runbook.
     pub ask: BTreeMap<String, Value>,
-    /// Errors whose code starts with one of these prefixes do not cause a self-test warning.
+    /// Error code prefixes to tolerate. If the check fails with a matching code, the self-test reports no warning.
     #[serde(default)]
     pub fine: Vec<String>,
     #[serde(default)]

@@ -40,7 +40,7 @@ pub struct SelfTestReport {
 #[derive(Debug, Serialize)]
 pub struct SelfTestCheckOutcome {
     pub question: String,
-    /// The list item, if the check ran once per item.
+    /// The list item that was checked, if the check runs once for each item of a list.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub of: Option<String>,
     pub action: String,
@@ -73,8 +73,8 @@ impl fmt::Display for SelfTestWarning {
 /// Matches long base64-like strings, which may be keys or encrypted passwords.
 static KEY_PATTERN: LazyLock<Regex> =
     LazyLock::new(|| Regex::new("[A-Za-z0-9+/]{32,}={0,2}").expect("the pattern is fixed and a test uses it"));
-/// Distinguishes file paths from base64 keys, because both may contain slashes. A string with more than one slash per
-/// this many characters is treated as a path, and is not redacted.
+/// The threshold for telling file paths from base64 keys, which can both contain slashes. A string with more than one
+/// slash per 16 characters is treated as a path, and is not redacted.
 const CHARS_PER_SLASH: usize = 16;
 
 /// Redacts passwords and keys, including those that are not among the agent's secrets.

@@ -17,7 +17,7 @@ use super::checklist::{SelfTestCheck, SelfTestChecklist};
 pub struct SelfTestHostContext {
     roles: BTreeSet<String>,
     /// The variables that expressions can use: `group`, `host`, `vars`, `services`, `sqlservers` and `postgres`.
-    /// `services` lists service names, and the last two list names of database connections.
+    /// `services` is a list of service names. `sqlservers` and `postgres` are lists of database connection names.
     scope: ExpressionScope,
     connections: BTreeMap<String, Result<Value, ExpressionError>>,
 }

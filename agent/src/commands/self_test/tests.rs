@@ -32,8 +32,8 @@ fn shipped_self_test_checklists_contain_only_read_only_actions() {
                     let action = site.action(name, params).unwrap_or_else(|fault| panic!("{about}: {fault}"));
                     match action::bind(&action) {
                         Ok(perform) => assert!(is_read_only(&action, perform.as_ref()), "{about}"),
-                        // Only PowerShell actions may fail to bind, because the path of `powershell.exe` is valid only
-                        // on Windows.
+                        // Only a PowerShell action may be rejected as invalid here, because the path of
+                        // `powershell.exe` is valid only on Windows.
                         Err(fault) => assert_eq!((name.as_str(), fault.code.as_str()), ("exec.powershell", "BTN-0531")),
                     }
                     checked_actions += 1;

@@ -13,7 +13,7 @@ use serde_json::json;
 
 use super::*;
 use crate::{
-    executor::failpoints::NoFailpoints, host::HostEnvironment, ledger::JournalContents, policy::Policy,
+    executor::failpoints::NoFailpoints, host::HostServiceEnvironment, ledger::JournalContents, policy::Policy,
     runner::ActionRunner, secrets::SecretStore, state::shared_state::SharedHostState,
 };
 
@@ -32,9 +32,9 @@ impl HostAction for MockStoppingService {
         })
     }
 
-    async fn act(&self, _: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, _: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         self.is_down.store(true, Ordering::Relaxed);
-        Ok(ActionEffect { changed: Some(false), ..ActionEffect::new("it is down") })
+        Ok(ActionSuccess { changed: Some(false), ..ActionSuccess::new("it is down") })
     }
 
     fn repeatable(&self) -> bool {
@@ -54,7 +54,7 @@ async fn attempt_outcome(interrupted: bool, begin_reply: Result<(), Fault>) -> T
         runner: ActionRunner {
             policy: Arc::new(ArcSwap::from_pointee(policy)),
             secrets: Arc::new(SecretStore::new(Default::default())),
-            host: HostEnvironment::default(),
+            host: HostServiceEnvironment::default(),
             bind: Arc::new(|_: &Action| Ok(Box::new(MockStoppingService::default()) as Box<dyn HostAction>)),
         },
         clock: clock.clone(),
@@ -74,7 +74,7 @@ async fn attempt_outcome(interrupted: bool, begin_reply: Result<(), Fault>) -> T
     let (requests, mut receiver) = mpsc::channel(1);
     tokio::spawn(async move {
         while let Some(request) = receiver.recv().await {
-            if let TaskAttemptRequest::Begin { reply: answer, .. } = request {
+            if let AttemptToExecutorMessage::Begin { reply: answer, .. } = request {
                 let _ = answer.send(begin_reply.clone());
             }
         }
@@ -95,7 +95,7 @@ async fn attempt_outcome(interrupted: bool, begin_reply: Result<(), Fault>) -> T
 /// Regression test. One agent process stopped the database, and the restarted agent reported the task as "unchanged" or
 /// "refused". Aborting the run then left the database stopped.
 #[tokio::test]
-async fn task_resumed_after_restart_never_reports_unchanged_or_refused() {
+async fn task_resumed_after_restart_never_claims_host_was_left_untouched() {
     let stale_fence = || Err(Fault::new("BTN-0435", "the run has gone on", ""));
     assert_eq!(attempt_outcome(false, Ok(())).await, TaskOutcome::Unchanged);
     assert_eq!(attempt_outcome(true, Ok(())).await, TaskOutcome::Changed);

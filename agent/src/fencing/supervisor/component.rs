@@ -18,7 +18,7 @@ use super::{ComponentSupervisorInput, health::ProbeFailureCounter, recorder::Com
 use crate::{
     action::HostAction,
     assignments::server_of,
-    host_state::{ComponentStopReason, RequiredComponentStop, SupervisorAction},
+    host_state::{ComponentStopReason, ComponentSupervisorAction, RequiredComponentStop},
     policy::Policy,
     probe::{HealthProbe, ProbeResult},
     runner::ActionRunner,
@@ -59,24 +59,24 @@ pub(super) struct ComponentSupervisor {
     unverified_stop: Option<UnverifiedComponentStop>,
     /// When the pending stop became required. Cleared once the component is seen stopped.
     stop_required_since_ms: Option<u64>,
-    /// Whether the health probe has seen the component running while the stop action's own check reported it as
-    /// stopped. While this is set, the component does not count as stopped just because the stop action succeeds or the
-    /// probe times out.
+    /// Whether the health probe saw the component running, although the stop action's own check reported it as stopped.
+    /// While this is set, neither a successful stop action nor a probe timeout proves that the component has stopped.
     probe_disagrees: bool,
-    /// The last value seen of `allowed_count`, which increases each time the component is allowed to run again.
+    /// The last value seen of [`ComponentSupervisorInput::allowed_count`], which counts how often the component has
+    /// been allowed to run again after a stop.
     allowed: u64,
-    /// Why the last health probe was inconclusive. This is used when checking in advance whether the component can be
-    /// stopped: a server that rejects the probe may also reject the stop command.
+    /// Why the last health probe was inconclusive. The preflight check of the stop action uses this, because a server
+    /// that rejects the probe may also reject the stop command.
     probe_error: Option<String>,
     preflight: StopPreflightCache,
     /// The policy that the probe was last checked against.
     checked_policy: Option<Arc<Policy>>,
-    /// The cluster generation and Raft log index of the role assignments at the time when the list of other groups'
+    /// The version (cluster generation, Raft log index) of the role assignments from which the list of other groups'
     /// systemd units was last built.
     shared_units_version: Option<(u64, u64)>,
 }
 
-/// A stop action that succeeded but has no check to confirm that the component has exited.
+/// Records that a stop action succeeded, although that action cannot check whether the component has exited.
 #[derive(Clone, Copy)]
 struct UnverifiedComponentStop {
     index: u64,
@@ -91,8 +91,9 @@ enum ComponentRunningState {
     Running(String),
     /// It is unknown whether the component is running. The stop action is idempotent, so it can be run anyway.
     Unknown(String),
-    /// The health probe gets no response, so the component may be hung. The stop action reports it as stopped, but that
-    /// is not trusted, because the probe has contradicted it before.
+    /// The health probe gets no response, so the component may be hung. The stop action's check says that the component
+    /// is stopped. That check is not trusted, because it said the same earlier while the probe saw the component
+    /// running.
     Unresponsive(String),
 }
 
@@ -104,8 +105,8 @@ impl ComponentSupervisor {
         host_state: SharedHostState,
         random: RandomSource,
     ) -> Self {
-        // Do not let the stop action search for leftover processes with the probe's selector. A process that only the
-        // probe matches may belong to another service.
+        // Disable the stop action's search for stray processes. That search uses the health probe's process selector,
+        // which may also match processes of another service.
         performer.host.stray_process_detector = None;
         let probe = watched.probe.as_ref().map_err(Fault::clone).and_then(HealthProbe::new);
         let count = ProbeFailureCounter::new(watched.checks);
@@ -142,7 +143,7 @@ impl ComponentSupervisor {
             self.check_probe_against_policy();
             let started = Instant::now();
             let pause = match input.duty {
-                SupervisorAction::Probe(_) => {
+                ComponentSupervisorAction::Probe(_) => {
                     let pause = tokio::select! {
                         biased;
                         changed = inputs.changed() => if changed.is_ok() { continue } else { return },
@@ -154,7 +155,7 @@ impl ComponentSupervisor {
                         () = self.run_preflight() => pause,
                     }
                 }
-                SupervisorAction::Stop(stopping) => self.enforce_stop(&stopping, &inputs).await,
+                ComponentSupervisorAction::Stop(stopping) => self.enforce_stop(&stopping, &inputs).await,
             };
             tokio::select! {
                 changed = inputs.changed() => if changed.is_err() { return },
@@ -179,8 +180,8 @@ impl ComponentSupervisor {
         }
         let Ok((_, host_action)) = self.prepare_stop_action().await else { return probe_result };
         match self.performer.observe(host_action.as_ref(), self.watched.timeout.to_std()).await {
-            // `pg.stop` finds nothing to stop only if the PostgreSQL server is not writable. On a primary, that means
-            // unhealthy.
+            // Use the dry run of `pg.stop` as a writability check: it reports nothing to do only if the PostgreSQL
+            // server is not writable. On a primary, that means unhealthy.
             Ok(DryRunObservation::InPlace { note }) => ProbeResult::Unhealthy(note),
             Ok(DryRunObservation::Differs { .. } | DryRunObservation::CannotTell { .. }) | Err(_) => probe_result,
         }
@@ -195,8 +196,8 @@ impl ComponentSupervisor {
         match &probe_result {
             Some(ProbeResult::Healthy(_) | ProbeResult::Transitioning(_)) => self.mark_seen_running(),
             Some(ProbeResult::Died(_) | ProbeResult::Stopped(_)) => self.probe_disagrees = false,
-            // The probe failed before its deadline, so the component is no longer seen running. A failure after the
-            // deadline is only a timeout, and proves nothing.
+            // The probe failed outright, so it no longer contradicts a stop action that reports the component as
+            // stopped. A probe that only timed out proves nothing.
             Some(ProbeResult::Unhealthy(_)) if !context.is_overdue() => self.probe_disagrees = false,
             Some(ProbeResult::Unhealthy(_) | ProbeResult::Unknown(_)) | None => {}
         }
@@ -213,8 +214,8 @@ impl ComponentSupervisor {
         let was_down = self.health_counter.has_failures();
         let health = self.health_counter.record(&probe_result);
         if was_down && health == ComponentHealth::Healthy {
-            // The component has recovered, so it may have been restarted in a way that its stop action cannot see.
-            // Check again that it can be stopped.
+            // The component has recovered, so it may have been restarted. The stop action may not find the new process,
+            // so repeat the preflight check of whether the component can be stopped.
             self.preflight = StopPreflightCache::default();
         }
         self.report_health(health, probe_result.text(), None);
@@ -259,8 +260,8 @@ impl ComponentSupervisor {
                 self.report_health(ComponentHealth::Unknown, &format!("{reason}; stopping it as a precaution"), None);
                 false
             }
-            // The component may be hung. Running the stop action would not help, because that action cannot see the
-            // component.
+            // The component may be hung. Running the stop action would not help, because that action finds nothing to
+            // stop.
             Ok(ComponentRunningState::Unresponsive(reason)) => {
                 self.report_health(ComponentHealth::Unknown, &reason, None);
                 return self.probe_interval().min(RETRY_MAX);
@@ -349,11 +350,12 @@ impl ComponentSupervisor {
                 return Ok(ComponentRunningState::Running(change));
             }
             Ok(DryRunObservation::CannotTell { why: reason }) => reason,
-            // If the stop action cannot observe the component, stop it anyway.
+            // If the stop action cannot check the component's state, stop the component anyway.
             Err(fault) => fault.to_string(),
         };
-        // If the lease has expired, limit the probe to a short timeout, so that it cannot delay the stop. Allow the
-        // full timeout only if the stop action has already run and the component has not been seen running since.
+        // If the lease has expired, give the probe only a short timeout, so that it cannot delay the stop. The
+        // exception is when the stop action has already run and the component has not been seen running since. The
+        // probe then gets its full timeout.
         let unverified_stop = self.unverified_stop.filter(|unverified_stop| unverified_stop.index == stopping.index);
         let use_short_timeout = stopping.reason == ComponentStopReason::LeaseExpired
             && unverified_stop.is_none_or(|unverified_stop| unverified_stop.seen_running_since);
@@ -392,23 +394,24 @@ impl ComponentSupervisor {
             }
             ProbeResult::Unhealthy(_) | ProbeResult::Died(_) | ProbeResult::Unknown(_) => {
                 let message = format!(
-                    "cannot determine from stop action {1} whether component {0} is running: {reason}",
+                    "cannot determine whether component {0} is running, because its stop action {1} cannot \
+                     check this: {reason}",
                     self.watched.component,
                     action.name()
                 );
                 Err(Fault::new(
                     "BTN-0447",
                     message,
-                    "Add \"unless\" or \"creates\" to the component's stop action in the group file.",
+                    "Add an \"unless\" or \"creates\" check to the component's stop action in the group file.",
                 ))
             }
         }
     }
 
-    /// Whether the component is down, and the only processes that still match its selector belong to containers.
+    /// Whether the component is down, although its process selector still matches processes in containers.
     ///
-    /// The stop action cannot tell those processes from the component's own. The health probe can, because it saw both
-    /// kinds while the component was running.
+    /// The stop action would mistake those processes for the component. The health probe can rule them out, because it
+    /// saw them running alongside the component.
     fn only_container_processes_remain(&self, action: &Action) -> bool {
         let (Action::ProcessStop(stop), Ok(ComponentProbe::Process(selector))) = (action, &self.watched.probe) else {
             return false;

@@ -3,8 +3,9 @@
 //! This module kills only what the host's policy allows, and nothing that another group may run on this host.
 //! `SharedHostState::is_stop_overdue` decides when to kill.
 //!
-//! The component's stop action says what to kill. Only if it names no systemd unit or processes is the health probe's
-//! selector used, because that selector may also match other instances of the same program.
+//! The systemd unit or processes to kill are taken from the component's stop action. If the stop action names none, the
+//! health probe's process selector is used. That is a last resort, because the selector may also match other instances
+//! of the same program.
 
 use std::time::Duration;
 
@@ -95,13 +96,13 @@ impl ComponentKillTarget {
         Ok(killed.unwrap_or_else(|| "found nothing to kill".to_owned()))
     }
 
-    /// Fails if the probe also matches a process of another group.
+    /// Returns an error if the probe's process selector matches a process that belongs to another group.
     async fn check_no_other_group_matches(&self, probed: &ProcessSelector) -> Result<(), Fault> {
         let matched = find_matching(probed).await?;
         for ((group, component), footprint) in &self.others {
             let mut other_processes = Vec::new();
             for selector in footprint.selectors() {
-                // A selector that cannot be used matches nothing.
+                // If another group's process selector cannot be evaluated, treat it as matching no process.
                 other_processes.extend(find_matching(selector).await.unwrap_or_default());
             }
             let belongs_to_other = |process: &&ProcessInfo| {
@@ -113,8 +114,8 @@ impl ComponentKillTarget {
             if let Some(process) = matched.iter().find(belongs_to_other) {
                 let message =
                     format!("refusing to kill {process}: it belongs to component {component} of group {group}");
-                let remedy = "Use service.stop or process.stop as the stop action of the component being stopped, and \
-                 name only that component's unit or processes.";
+                let remedy = "Change the stop action of the component that is being stopped: use service.stop or \
+                 process.stop, and name only its own unit or processes.";
                 return Err(Fault::new("BTN-0512", message, remedy));
             }
         }

@@ -20,7 +20,7 @@ use tokio::{
 use crate::{
     executor::ExecutorRequest,
     host_state::{ComponentKey, ComponentStopReason, RequiredComponentStop},
-    interventions::NewAgentIntervention,
+    interventions::NewComponentStopRecord,
     ledger::PendingComponentStop,
 };
 
@@ -55,8 +55,8 @@ impl ComponentStopRecorder {
         }
     }
 
-    /// Records a stop that was made only as a precaution: the component was never seen running, and is now allowed to
-    /// run again. Nothing is recorded if the reason for the stop was that this host was a standby.
+    /// Records a precautionary stop: the component was stopped without having been seen running, and is now allowed to
+    /// run again. Precautionary stops on a standby are not recorded.
     pub fn record_precautionary_stop(&mut self, stopping: &RequiredComponentStop, summary: &str) {
         if stopping.reason != ComponentStopReason::Standby {
             let _ = self.begin(stopping);
@@ -121,7 +121,7 @@ impl ComponentStopRecorder {
 
     fn send_result(&self, message: String, failed: bool, ends: bool) {
         let (group, component) = self.key.clone();
-        let result = NewAgentIntervention {
+        let result = NewComponentStopRecord {
             group,
             component,
             at: self.now(),

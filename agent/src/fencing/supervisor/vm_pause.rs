@@ -17,16 +17,16 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// The directory through which the hardware clock is read.
 const RTC_DIRECTORY: &str = "/sys/class/rtc";
-/// Shorter VM pauses are ignored, because every lease has this much safety margin and the hardware clock has only
-/// one-second resolution.
+/// The shortest VM pause that is reported. Shorter pauses fit within the safety margin of every lease, and are hard to
+/// measure because the hardware clock counts only whole seconds.
 const MIN_PAUSE_MS: i64 = 3_000;
 /// A reading is discarded if sampling all clocks takes longer than this.
 const MAX_READ_DURATION_MS: u64 = 500;
 /// If the hardware clock jumps and ends up this close to the wall clock, the jump is assumed to be a clock adjustment
 /// and not a VM pause.
 const SYNC_TOLERANCE_MS: i64 = 2_000;
-/// Time zone offsets are multiples of 15 minutes. The hardware clock may run on local time, so a difference from the
-/// wall clock that is such a multiple is ignored. As a result, a VM pause that lasts a multiple of 15 minutes can go
+/// The granularity of time zone offsets. The hardware clock may run on local time, so it counts as matching the wall
+/// clock if the two differ by a multiple of 15 minutes. As a result, a VM pause that lasts such a multiple can go
 /// undetected.
 const ZONE_MS: i64 = 15 * 60 * 1_000;
 
@@ -109,8 +109,8 @@ fn compare_readings(last: ClockReading, now: ClockReading) -> VmPauseCheckResult
     let zone_offset_ms = passed(now.hardware_ms, now.wall_ms).rem_euclid(ZONE_MS);
     let is_in_sync = zone_offset_ms.min(ZONE_MS - zone_offset_ms) <= SYNC_TOLERANCE_MS;
     let wall_jumped = (passed(now.wall_ms, last.wall_ms) - boot_elapsed_ms).abs() >= MIN_PAUSE_MS;
-    // The hardware clock now matches the wall clock, so its jump was a clock adjustment and not a VM pause. The
-    // exception is when both clocks jumped forward, because a hypervisor may correct both after a pause.
+    // The hardware clock now matches the wall clock, so treat its jump as a clock adjustment. If both clocks jumped
+    // forward, however, treat it as a VM pause: a hypervisor may correct both clocks after a pause.
     if is_in_sync && (hardware_jump_ms < 0 || !wall_jumped) {
         return VmPauseCheckResult::Normal;
     }

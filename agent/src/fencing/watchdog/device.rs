@@ -20,14 +20,16 @@ use super::{WatchdogDevice, WatchdogOptions};
 const KEEPALIVE: &[u8] = b"\0";
 /// Writing this before closing disarms the watchdog, if the driver supports it.
 const MAGIC_CLOSE: &[u8] = b"V";
-/// `_IOR('W', 0, struct watchdog_info)` of linux/watchdog.h: two numbers, and the driver's name.
+/// The ioctl that reads `struct watchdog_info`, which holds two numbers and the driver's name. Defined in
+/// linux/watchdog.h as `_IOR('W', 0, struct watchdog_info)`.
 const WDIOC_GETSUPPORT: libc::Ioctl = 0x8028_5700_u32 as libc::Ioctl;
 const INFO_BYTES: usize = 40;
 const NAME_OFFSET: usize = 8;
 /// Option flags from linux/watchdog.h.
 const WDIOF_MAGICCLOSE: u32 = 0x0100;
 const WDIOF_ALARMONLY: u32 = 0x0400;
-/// `_IOWR('W', 6, int)` and `_IOR('W', 7, int)` of linux/watchdog.h.
+/// The ioctls that set and read the timeout. Defined in linux/watchdog.h as `_IOWR('W', 6, int)` and `_IOR('W', 7,
+/// int)`.
 const WDIOC_SETTIMEOUT: libc::Ioctl = 0xC004_5706_u32 as libc::Ioctl;
 const WDIOC_GETTIMEOUT: libc::Ioctl = 0x8004_5707_u32 as libc::Ioctl;
 
@@ -107,8 +109,8 @@ impl WatchdogDevice for KernelWatchdog {
         }
         let seconds = libc::c_int::try_from((requested.0 / 1_000).max(1)).unwrap_or(libc::c_int::MAX);
         let set = self.call(WDIOC_SETTIMEOUT, seconds);
-        // Query the timeout in effect, because the driver may have rejected the new one. If the query fails, use the
-        // result of the set request.
+        // Read back the timeout in effect, because the driver may have rejected the new one. If reading fails, use the
+        // value that `WDIOC_SETTIMEOUT` returned.
         let known = self.call(WDIOC_GETTIMEOUT, 0).or(set)?;
         Ok(TimeSpan::from_secs(u64::try_from(known).unwrap_or(0)))
     }

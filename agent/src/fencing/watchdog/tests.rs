@@ -14,7 +14,7 @@ struct MockWatchdog(Arc<Mutex<MockWatchdogState>>);
 
 #[derive(Default)]
 struct MockWatchdogState {
-    /// Whether another program holds it.
+    /// Whether another program has the device open.
     busy: bool,
     /// The only timeout that the device supports, if it is fixed.
     fixed_timeout: Option<TimeSpan>,
@@ -96,17 +96,17 @@ fn watchdog_is_fed_on_primary_and_disarmed_when_not_needed() {
         ("", ".V"),
         "armed and disarmed by the preflight check"
     );
-    watchdog.update(RequiredWatchdogMode::Off, 0);
+    watchdog.update(DesiredWatchdogState::Off, 0);
     watchdog.preflight(Some(STOP_TIMEOUT), PREFLIGHT_RETRY_MS);
     assert_eq!(mock.take_writes(), "", "it is known to work, and not started before it is needed");
-    watchdog.update(RequiredWatchdogMode::Alive(STOP_TIMEOUT), 100);
-    watchdog.update(RequiredWatchdogMode::Alive(STOP_TIMEOUT), 200);
+    watchdog.update(DesiredWatchdogState::Alive(STOP_TIMEOUT), 100);
+    watchdog.update(DesiredWatchdogState::Alive(STOP_TIMEOUT), 200);
     assert_eq!(mock.take_writes(), "..");
     assert!(mock.hardware().timeout > STOP_TIMEOUT, "the timeout leaves time for a kill");
-    watchdog.update(RequiredWatchdogMode::Fencing, 300);
+    watchdog.update(DesiredWatchdogState::Fencing, 300);
     assert_eq!(mock.take_writes(), "", "the watchdog is not fed while fencing");
-    watchdog.update(RequiredWatchdogMode::Alive(STOP_TIMEOUT), 400);
-    watchdog.update(RequiredWatchdogMode::Off, 500);
+    watchdog.update(DesiredWatchdogState::Alive(STOP_TIMEOUT), 400);
+    watchdog.update(DesiredWatchdogState::Off, 500);
     assert_eq!(mock.take_writes(), ".V");
 }
 
@@ -118,8 +118,8 @@ fn missing_watchdog_is_reported_only_in_required_mode() {
     for device in [directory.path().join("none"), file.clone()] {
         let options = |mode| WatchdogOptions { device: device.clone(), mode };
         let mut watchdog = Watchdog::new(options(WatchdogMode::Auto));
-        watchdog.update(RequiredWatchdogMode::Alive(STOP_TIMEOUT), 0);
-        watchdog.update(RequiredWatchdogMode::Off, 0);
+        watchdog.update(DesiredWatchdogState::Alive(STOP_TIMEOUT), 0);
+        watchdog.update(DesiredWatchdogState::Off, 0);
         assert_eq!(watchdog.status(), WatchdogStatus::default());
         let mut watchdog = Watchdog::new(options(WatchdogMode::Required));
         watchdog.preflight(Some(STOP_TIMEOUT), 0);
@@ -129,7 +129,7 @@ fn missing_watchdog_is_reported_only_in_required_mode() {
     assert_eq!(std::fs::read(&file).expect("read"), b"", "an ordinary file is left as it is");
     // With the mode `off`, not even a working device is opened.
     let mock = MockWatchdog::default();
-    mock.watchdog(WatchdogMode::Off).update(RequiredWatchdogMode::Alive(STOP_TIMEOUT), 0);
+    mock.watchdog(WatchdogMode::Off).update(DesiredWatchdogState::Alive(STOP_TIMEOUT), 0);
     assert_eq!(mock.take_writes(), "");
 }
 
@@ -140,9 +140,9 @@ fn watchdog_is_not_opened_without_lease() {
     let mock = MockWatchdog::default();
     mock.hardware().nowayout = true;
     let mut watchdog = mock.watchdog(WatchdogMode::Required);
-    watchdog.update(RequiredWatchdogMode::Off, 0);
+    watchdog.update(DesiredWatchdogState::Off, 0);
     watchdog.preflight(None, 0);
-    watchdog.shut_down(RequiredWatchdogMode::Off);
+    watchdog.shut_down(DesiredWatchdogState::Off);
     assert_eq!((mock.take_writes().as_str(), watchdog.status()), ("", WatchdogStatus::default()));
 }
 
@@ -153,7 +153,7 @@ fn required_watchdog_held_by_another_program_is_reported() {
     mock.hardware().busy = true;
     let (mut watchdog, problem) = mock.after_preflight();
     assert!(problem.contains("BTN-0449") && problem.contains("another program holds it"), "{problem}");
-    watchdog.update(RequiredWatchdogMode::Alive(STOP_TIMEOUT), 100);
+    watchdog.update(DesiredWatchdogState::Alive(STOP_TIMEOUT), 100);
     assert!(watchdog.status().unavailable_reason.is_some());
     mock.hardware().busy = false;
     watchdog.preflight(Some(STOP_TIMEOUT), 200);
@@ -161,10 +161,10 @@ fn required_watchdog_held_by_another_program_is_reported() {
     watchdog.preflight(Some(STOP_TIMEOUT), 100 + PREFLIGHT_RETRY_MS);
     assert_eq!(watchdog.status(), WatchdogStatus::default());
     mock.hardware().busy = true;
-    watchdog.update(RequiredWatchdogMode::Alive(STOP_TIMEOUT), 0);
+    watchdog.update(DesiredWatchdogState::Alive(STOP_TIMEOUT), 0);
     assert!(watchdog.status().unavailable_reason.is_some());
     mock.hardware().busy = false;
-    watchdog.update(RequiredWatchdogMode::Alive(STOP_TIMEOUT), OPEN_RETRY_MS);
+    watchdog.update(DesiredWatchdogState::Alive(STOP_TIMEOUT), OPEN_RETRY_MS);
     assert_eq!(watchdog.status(), WatchdogStatus::default());
 }
 
@@ -172,7 +172,8 @@ fn required_watchdog_held_by_another_program_is_reported() {
 /// an alarm and never resets the host.
 #[test]
 fn watchdog_that_cannot_reset_host_is_reported_as_unusable() {
-    // The option flags of softdog, mei_wdt, and a driver without magic close.
+    // The three values are the option flags reported by `softdog`, by `mei_wdt`, and by a driver that does not support
+    // "magic close".
     let limitations = [0x8180, 0x8480, 0x8080].map(|flags| device::driver_limitation(flags, false));
     assert!(
         limitations[0].is_none()
@@ -187,26 +188,26 @@ fn watchdog_that_cannot_reset_host_is_reported_as_unusable() {
 }
 
 #[test]
-fn watchdog_is_reported_if_its_timeout_is_too_long_for_lease() {
+fn watchdog_with_timeout_too_long_for_lease_is_reported() {
     let mock = MockWatchdog::default();
     mock.hardware().fixed_timeout = Some(TimeSpan::from_secs(60));
     let (mut watchdog, problem) = mock.after_preflight();
     assert!(problem.contains("BTN-0450") && problem.contains("a longer stop_within"), "{problem}");
     assert_eq!(mock.take_writes(), ".V");
-    watchdog.update(RequiredWatchdogMode::Alive(STOP_TIMEOUT), 0);
+    watchdog.update(DesiredWatchdogState::Alive(STOP_TIMEOUT), 0);
     assert!(watchdog.status().unavailable_reason.is_some_and(|problem| problem.contains("BTN-0450")));
-    watchdog.update(RequiredWatchdogMode::Alive(TimeSpan::from_secs(60)), 100);
+    watchdog.update(DesiredWatchdogState::Alive(TimeSpan::from_secs(60)), 100);
     assert_eq!(watchdog.status().unavailable_reason, None);
 }
 
 #[test]
-fn required_watchdog_that_resets_on_second_expiry_gets_half_the_timeout() {
+fn timeout_is_halved_for_two_stage_watchdog_in_required_mode() {
     let mock = MockWatchdog::default();
     mock.hardware().expires_twice = true;
     let (_, problem) = mock.after_preflight();
     assert_eq!((problem.as_str(), mock.hardware().timeout), ("", TimeSpan((STOP_TIMEOUT.0 + TIMEOUT_MARGIN.0) / 2)));
     let mut watchdog = mock.watchdog(WatchdogMode::Auto);
-    watchdog.update(RequiredWatchdogMode::Alive(STOP_TIMEOUT), 0);
+    watchdog.update(DesiredWatchdogState::Alive(STOP_TIMEOUT), 0);
     assert_eq!(
         mock.hardware().timeout,
         TimeSpan(STOP_TIMEOUT.0 + TIMEOUT_MARGIN.0),
@@ -221,23 +222,23 @@ fn watchdog_that_cannot_be_disarmed_is_fed_while_agent_runs() {
     let (mut watchdog, _) = mock.after_preflight();
     assert!(!mock.take_writes().contains('V'), "closing the device would reset the host");
     for now_ms in 0..3 {
-        watchdog.update(RequiredWatchdogMode::Off, now_ms);
+        watchdog.update(DesiredWatchdogState::Off, now_ms);
     }
     assert_eq!(mock.take_writes(), "...");
-    watchdog.update(RequiredWatchdogMode::Fencing, 4);
+    watchdog.update(DesiredWatchdogState::Fencing, 4);
     assert_eq!(mock.take_writes(), "");
-    watchdog.shut_down(RequiredWatchdogMode::Off);
+    watchdog.shut_down(DesiredWatchdogState::Off);
     assert_eq!(mock.take_writes(), ".V", "the agent still tries to disarm the device on exit");
 }
 
 #[test]
-fn watchdog_that_cannot_be_disarmed_is_fed_even_if_unusable() {
+fn nowayout_watchdog_is_fed_even_if_it_rejects_the_timeout() {
     let mock = MockWatchdog::default();
     mock.hardware().nowayout = true;
     mock.hardware().rejects_timeout = true;
     let mut watchdog = mock.watchdog(WatchdogMode::Auto);
     for now_ms in 0..3 {
-        watchdog.update(RequiredWatchdogMode::Alive(STOP_TIMEOUT), now_ms);
+        watchdog.update(DesiredWatchdogState::Alive(STOP_TIMEOUT), now_ms);
     }
     assert_eq!(mock.take_writes(), "...");
 }
@@ -265,12 +266,12 @@ fn watchdog_without_sysfs_entry_is_assumed_impossible_to_disarm() {
 fn agent_exit_leaves_watchdog_armed_only_while_fencing() {
     let mock = MockWatchdog::default();
     let mut watchdog = mock.watchdog(WatchdogMode::Auto);
-    watchdog.update(RequiredWatchdogMode::Alive(STOP_TIMEOUT), 0);
-    watchdog.update(RequiredWatchdogMode::Stopping(STOP_TIMEOUT), 100);
-    watchdog.shut_down(RequiredWatchdogMode::Fencing);
-    watchdog.shut_down(RequiredWatchdogMode::Stopping(STOP_TIMEOUT));
+    watchdog.update(DesiredWatchdogState::Alive(STOP_TIMEOUT), 0);
+    watchdog.update(DesiredWatchdogState::Stopping(STOP_TIMEOUT), 100);
+    watchdog.shut_down(DesiredWatchdogState::Fencing);
+    watchdog.shut_down(DesiredWatchdogState::Stopping(STOP_TIMEOUT));
     assert_eq!(mock.take_writes(), "..");
-    watchdog.shut_down(RequiredWatchdogMode::Alive(STOP_TIMEOUT));
+    watchdog.shut_down(DesiredWatchdogState::Alive(STOP_TIMEOUT));
     assert_eq!(mock.take_writes(), "V", "left running on purpose");
 }
 
@@ -283,8 +284,8 @@ fn watchdog_writes_keepalive_and_magic_close_to_fifo() {
     let mut options = std::fs::OpenOptions::new();
     let mut reader = options.read(true).custom_flags(libc::O_NONBLOCK).open(&device).expect("the reader's end");
     let mut watchdog = Watchdog::new(WatchdogOptions { device, mode: WatchdogMode::Auto });
-    watchdog.update(RequiredWatchdogMode::Alive(STOP_TIMEOUT), 0);
-    watchdog.update(RequiredWatchdogMode::Off, 0);
+    watchdog.update(DesiredWatchdogState::Alive(STOP_TIMEOUT), 0);
+    watchdog.update(DesiredWatchdogState::Off, 0);
     let mut bytes = [0; 8];
     let length = reader.read(&mut bytes).expect("written");
     assert_eq!(&bytes[..length], b"\0V");

@@ -59,8 +59,8 @@ pub(super) async fn hosts(State(console): State<Arc<WebConsole>>) -> Response {
     console.render_page(LivePageRoute::Hosts).await
 }
 
-/// Serves the page that shows when each failover runbook last succeeded. It has no live updates, because it needs every
-/// known run and rarely changes.
+/// Serves the drills page, which shows when each failover runbook last succeeded. The page has no live updates, because
+/// it rarely changes and rendering it requires fetching all runs.
 pub(super) async fn drills(State(console): State<Arc<WebConsole>>) -> Response {
     let both = async { Ok::<_, Fault>((console.backend.status().await?, console.backend.runs(None).await?)) };
     match both.await {

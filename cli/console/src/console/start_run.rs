@@ -134,8 +134,9 @@ impl WebConsole {
         (status, Html(html)).into_response()
     }
 
-    /// Requests a plan from the coordinators, with `accept_data_loss` set exactly when the plan can lose data. If the
-    /// first guess at that flag is wrong, plans again, because the flag can change the plan's steps.
+    /// Requests a plan from the coordinators. The request's `accept_data_loss` flag must be set exactly if the plan can
+    /// lose data, which is not known in advance. So this guesses the flag from the runbook's kind. If the guess was
+    /// wrong, it requests the plan again, because the flag can change the plan's steps.
     async fn request_plan(&self, plan_request: &mut PlanRequest, runbook: &RunbookView) -> Result<PlanView, Fault> {
         plan_request.accept_data_loss = runbook.kind == RunbookKind::Forced;
         let view = self.backend.plan(plan_request.clone()).await?;

@@ -89,8 +89,8 @@ pub(super) fn alert_link(alert: &Alert, groups: &[GroupView], context: &PageRend
     Some((context.url(page), format!("Plan {runbook}…")))
 }
 
-/// Returns whether the alert is about a run, which means that its key is exactly `GROUP/run`. Checking only the end of
-/// the key would also match an alert about a component named `run`.
+/// Returns whether the alert is about a run. The key of such an alert is exactly `GROUP/run`. Checking only for the
+/// suffix `/run` would also match alerts about a component named `run`.
 fn is_run_alert(alert: &Alert) -> bool {
     alert.group.as_ref().is_some_and(|group| alert.key.strip_prefix(group.as_str()) == Some("/run"))
 }
@@ -249,8 +249,8 @@ fn render_readiness(group: &GroupView, alerts: &[&Alert], now: Moment, context: 
     }
 }
 
-/// Renders the status of a group that has no alerts. The label is "ready" if any of its runbooks has been checked for
-/// readiness to run, and "healthy" if none has.
+/// Renders the status of a group that has no alerts. The label is "ready" if at least one of the group's runbooks has a
+/// readiness check result, and "healthy" otherwise.
 pub(super) fn render_healthy(group: &GroupView) -> Markup {
     let is_known = group.runbooks.iter().any(|runbook| runbook.ready.is_some());
     let moves = group.automatic.as_ref().is_some_and(|automatic| automatic.mode == "on");

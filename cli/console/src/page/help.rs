@@ -55,7 +55,8 @@ pub fn render_code(code: &str, now: Moment, context: &PageRenderContext) -> Opti
     Some(PageBody { title: code.to_owned(), now, has_form: false, parts: vec![PageFragment { id: "help", markup }] })
 }
 
-/// Renders the manual's Markdown: backticks become `<code>`, and a link becomes its label followed by the page name.
+/// Renders Markdown from the manual as HTML. Text in backticks becomes `<code>`. A link becomes plain text: its label,
+/// followed by the name of the page that it points to.
 fn render_markdown(text: &str) -> Markup {
     let text = flatten_links(text);
     html! {

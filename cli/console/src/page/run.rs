@@ -247,8 +247,8 @@ fn render_steps(view: &RunView, context: &PageRenderContext) -> Markup {
     }
 }
 
-/// Returns whether `step` moved the primary role. This is read from the note that the coordinators attached to the
-/// step.
+/// Returns whether `step` is the one that moved the primary role. Such a step is recognized by its note, which the
+/// coordinators write.
 pub(super) fn is_transfer_step(step: &StepView, view: &RunView) -> bool {
     view.transferred
         && step.state == StepDisplayState::Done

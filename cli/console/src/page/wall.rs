@@ -97,9 +97,9 @@ fn render_group_card(group: &GroupView, alerts: &[&Alert]) -> Markup {
     }
 }
 
-/// Describes an alert for the public status page. Uses the alert's key (its identifier), which contains only the names
-/// of components, members and coordinators. The alert's message is not used, because it may quote text from an operator
-/// or a host.
+/// Describes an alert for the public status page. The text is built from the alert's key, which contains only the alert
+/// type and the name of a component, member or coordinator. The alert's message is not shown, because it may quote text
+/// from an operator or a host.
 pub(super) fn public_alert_text(alert: &Alert, groups: &[GroupView]) -> String {
     let (scope, kind) = alert.key.split_once('/').unwrap_or_default();
     let (kind, subject) = kind.split_once('/').unwrap_or((kind, ""));

@@ -23,8 +23,8 @@ async fn reused_login_url_is_rejected_with_warning() {
     assert!(browser.backend.0.lock().unwrap().messages.is_empty());
     let gone = browser.get(&browser.login_path).await.expect(StatusCode::GONE).body;
     let messages = browser.backend.0.lock().unwrap().messages.join("\n");
-    // The login URL has now been opened twice. If an intruder opened it first, this response goes to the real operator,
-    // so it must warn that someone else has access.
+    // Opening the login URL a second time must warn that someone else has access. An intruder may have used the URL
+    // first, in which case the real operator sees this response.
     assert!(gone.starts_with("BTN-0280 ") && gone.contains("someone else has"), "{gone}");
     assert!(
         messages.contains("a second time") && messages.contains("someone else has access to the console"),
@@ -33,7 +33,7 @@ async fn reused_login_url_is_rejected_with_warning() {
 }
 
 #[tokio::test]
-async fn request_without_secret_key_or_with_foreign_host_is_rejected() {
+async fn request_without_secret_key_or_with_unexpected_host_header_is_rejected() {
     let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
     // Login URLs start with `/once/`. The console must not accept `once` in place of its secret key.
     let under_once = ["/once", "/once/", "/once/run/pom-17", "/once/group/pom", "/once/live/groups", "/once/0/hosts"];

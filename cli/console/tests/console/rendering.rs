@@ -219,7 +219,7 @@ fn public_status_page_hides_user_names_and_free_text() {
 }
 
 #[test]
-fn overview_uses_one_member_column_if_there_are_too_many_sites() {
+fn overview_merges_site_columns_when_there_are_too_many_sites() {
     let mut group = clusters::group_view();
     let member = group.members[0].clone();
     group.members.extend(["a", "b", "c", "d"].map(|site| {

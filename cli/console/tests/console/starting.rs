@@ -105,7 +105,7 @@ async fn outdated_plan_is_redisplayed_instead_of_started() {
 }
 
 #[tokio::test]
-async fn builtin_adopt_runbook_can_be_planned_even_if_group_omits_it() {
+async fn builtin_adopt_runbook_can_be_planned_without_being_in_group_file() {
     let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
     let page = browser.get(&format!("{base}/group/pom/plan/adopt")).await.expect(StatusCode::OK);
     assert!(page.body.contains("<code class=\"soft\">baton adopt pom --reason …</code>"), "{}", page.body);

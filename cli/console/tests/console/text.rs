@@ -17,7 +17,7 @@ pub fn extract_text(page: &str) -> String {
         if BLOCKS.contains(&name) {
             text.push('\n');
         }
-        // The stylesheet puts space between these inline elements.
+        // Add a space before these inline elements, because the stylesheet displays them with a gap.
         if ["a", "code", "small", "span"].contains(&tag.split(' ').next().unwrap_or_default()) {
             text.push(' ');
         }

@@ -11,7 +11,7 @@ use baton_platform::{
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use super::revocations::{RevocationIdArgs, alternative_names};
+use super::revocations::{AfterRevocationArgs, alternative_names};
 use crate::{command::CliSession, failure::CliError, settings::CoordinatorConnectionSettings, values::parse_duration};
 
 /// Print a one-time join token for a host or coordinator
@@ -52,7 +52,7 @@ struct CaInviteOptions {
     #[arg(long, value_name = "TIME", default_value = "24h", value_parser = parse_duration)]
     valid: Duration,
     #[command(flatten)]
-    revocation: RevocationIdArgs,
+    revocation: AfterRevocationArgs,
 }
 
 impl CaInviteArgs {

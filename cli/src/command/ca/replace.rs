@@ -31,7 +31,7 @@ use crate::{
 };
 
 /// A certificate that expires within this period is renewed at once, even if a CA rotation would otherwise delay its
-/// renewal. The period is capped at a quarter of the certificate's lifetime.
+/// renewal. For a short-lived certificate, a quarter of its lifetime is used instead if that is shorter.
 const URGENT_RENEWAL_WINDOW: Duration = Duration::from_secs(21 * 86_400);
 
 /// Rotate to a new CA
@@ -46,7 +46,8 @@ pub struct RotateCaArgs {
     /// Complete the rotation: stop trusting the old CA
     #[arg(long)]
     finish: bool,
-    /// Finish even if some hosts or coordinators have no new certificate; they must be invited again
+    /// Finish even if some hosts or coordinators have no certificate from the new CA; they must then rejoin with "baton
+    /// ca invite"
     #[arg(long, requires = "finish")]
     anyway: bool,
 }
@@ -86,8 +87,8 @@ impl CaRotationPhase {
 /// Returns whether the identity urgently needs a certificate, because it has none or its certificate expires soon. An
 /// urgent request is signed even if some peers do not trust the new CA yet, because having no certificate is worse.
 ///
-/// A request made with a join token is always urgent. It may come from the replacement for a lost coordinator, and the
-/// CA rotation may be waiting for that coordinator.
+/// A request made with a join token is always urgent. It may come from a machine that replaces a lost coordinator, and
+/// the CA rotation may be unable to continue without that coordinator.
 fn is_urgent(identity: &Identity, validity: CertificateValidity) -> bool {
     let lifetime = validity.ends_unix_s.saturating_sub(validity.begins_unix_s);
     let window = URGENT_RENEWAL_WINDOW.min(Duration::from_secs(lifetime.unsigned_abs() / 4));
@@ -125,8 +126,8 @@ impl CaRotationProgress {
             for trust in reply.trust {
                 let name = trust.identity.strip_prefix("baton://").unwrap_or_default();
                 if let Some(known) = trust_states.get_mut(name) {
-                    // Coordinators may disagree on how far this identity is in the rotation, because some hold older
-                    // reports. Keep the furthest state.
+                    // Coordinators may report different rotation progress for the same identity, because some have
+                    // older information. Keep the most advanced state.
                     *known = (*known).max(Some(rotation.progress(&trust.authorities)));
                 }
             }

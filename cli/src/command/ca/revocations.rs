@@ -24,16 +24,17 @@ use crate::{
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Args)]
-pub(super) struct RevocationIdArgs {
-    /// For a revoked identity: the ID of its latest revocation [default: ask the coordinators]
+pub(super) struct AfterRevocationArgs {
+    /// If the identity's certificates were revoked, the ID of the latest revocation, which the new certificate must
+    /// contain [default: ask the coordinators]
     #[arg(long, value_name = "ID")]
     after_revocation: Option<RevocationId>,
 }
 
-impl RevocationIdArgs {
-    /// Returns the revocation ID that a new certificate for `identity` must contain. `--after-revocation` takes
-    /// precedence, then the ID that the coordinators report. The fallback is `previous`, the ID in the certificate
-    /// being replaced.
+impl AfterRevocationArgs {
+    /// Returns the revocation ID that a new certificate for `identity` must contain. The sources, in order of
+    /// precedence, are the `--after-revocation` option, the coordinators, and `previous`. `previous` is the ID in the
+    /// certificate that is being replaced.
     pub(super) async fn resolve(
         &self,
         session: &CliSession,
@@ -81,7 +82,8 @@ pub(super) async fn fetch(coordinators: &[(HostPort, Channel)], request_timeout:
     if views.is_empty() {
         return None;
     }
-    // If two revocations have the same timestamp, the later one in the Raft log wins.
+    // Sort the responses by Raft log position. If two revocations have the same timestamp, the one from the most
+    // up-to-date coordinator then wins.
     views.sort_by_key(|view| (view.generation, view.applied));
     let mut latest: BTreeMap<&String, (Moment, Option<&String>)> = BTreeMap::new();
     for view in &views {

@@ -27,7 +27,8 @@ pub struct ForceQuorumArgs {
     /// The reason, for the audit trail
     #[arg(short, long, value_parser = parse_reason)]
     reason: String,
-    /// Proceed although this many agents are disconnected or too old; first check that they reach no other coordinator
+    /// Proceed even if up to this many agents are disconnected or too old to report their connections. First check by
+    /// hand that they reach no other coordinator
     #[arg(long = "unreachable-agents", alias = "unheard", value_name = "HOSTS")]
     unheard: Option<u32>,
     /// The cluster's name, instead of typing it to confirm
@@ -58,8 +59,8 @@ impl ForceQuorumArgs {
         Ok(CliExitStatus::Done)
     }
 
-    /// Replaces the advice in the error that occurs if the surviving coordinator does not restart within the timeout.
-    /// The default advice would suggest that force-quorum had no effect, but the coordinator has already accepted it.
+    /// Replaces the remedy in the error for a surviving coordinator that did not restart in time. The default remedy
+    /// would imply that force-quorum had no effect, but the coordinator has already accepted the command.
     fn explain_slow_restart(&self, failure: CliError) -> CliError {
         let name = &self.name;
         let remedy = format!(

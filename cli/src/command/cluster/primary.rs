@@ -11,12 +11,12 @@ use crate::{exit::CliExitStatus, failure::CliError};
 #[derive(Debug, Args)]
 pub struct ConfirmPrimaryArgs {
     group: GroupName,
-    /// The member that is primary now. Exclusive components on other members are stopped
+    /// The member that is primary now. Primary-only components on other members are stopped
     member: MemberName,
     /// The reason, for the audit trail
     #[arg(short, long)]
     reason: String,
-    /// Confirm even if an exclusive component is running on another member
+    /// Confirm even if a primary-only component is running on another member
     #[arg(long)]
     anyway: bool,
 }

@@ -1,6 +1,7 @@
-//! `baton cluster recover`: resumes operation after the coordinators were restored or reverted to an older state. The
-//! agents may remember newer counter values than the coordinators do. The command raises those counters (cluster
-//! generation, group epochs and run numbers) above the agents' values.
+//! `baton cluster recover`: resumes operation after the coordinators were restored or reverted to an older state.
+//!
+//! The agents may have seen a higher cluster generation, group epoch or run number than the restored coordinators know.
+//! The command raises each of these counters above the agents' values.
 
 use baton_model::view::MembershipChangeView;
 use baton_proto::v1::ClusterRequest;
@@ -14,7 +15,8 @@ pub struct ClusterRecoverArgs {
     /// The reason, for the audit trail
     #[arg(short, long, value_parser = parse_reason)]
     reason: String,
-    /// Proceed although this many agents are disconnected or too old; first check that they reach no other coordinator
+    /// Proceed even if up to this many agents are disconnected or too old to report their connections. First check by
+    /// hand that they reach no other coordinator
     #[arg(long = "unreachable-agents", alias = "unheard", value_name = "HOSTS")]
     unheard: Option<u32>,
     /// The cluster's name, instead of typing it to confirm

@@ -13,8 +13,8 @@ use crate::output::{
     tree::phase_paint,
 };
 
-/// How long a run must have been waiting before the footer says so. Moving the primary role or reconnecting an agent
-/// normally takes less time, and its message would disappear before it could be read.
+/// How long a run must wait before the footer reports the wait. Normal waits, such as for a change of primary or an
+/// agent reconnect, are shorter. Their message would disappear before it could be read.
 const MIN_SHOWN_WAIT: TimeSpan = TimeSpan::from_secs(3);
 /// Maximum number of host names shown in a message. Any further hosts appear only as a count.
 const HOSTS_MAX: usize = 4;

@@ -63,7 +63,7 @@ fn collect_binary_flags(part: &str, found: &mut BTreeSet<String>) {
 }
 
 /// Collects the keys of the configuration file schemas and the parameters of each action. Each is named `OWNER.KEY`,
-/// where the owner is the file, type, parent key or action that contains the key.
+/// such as `group.connections`. `OWNER` is the file, type, parent key or action that contains the key.
 fn collect_schemas(found: &mut BTreeSet<String>) {
     let catalogue = action::catalogue();
     let actions: BTreeSet<&str> = catalogue.iter().map(|action| action.name).collect();
@@ -72,7 +72,7 @@ fn collect_schemas(found: &mut BTreeSet<String>) {
     for (file, schema) in [("group", &group), ("runbook", &runbook), ("access", &access), ("notices", &notices)] {
         collect_schema(file, schema, &actions, found);
         for (name, definition) in schema["$defs"].as_object().expect("definitions") {
-            // Strip the prefix from action-specific definitions such as exec.run.Command.
+            // Use only the last part of a definition's name, so that `exec.run.Command` becomes `Command`.
             let name = name.rsplit('.').next().unwrap_or_default();
             collect_schema(name, definition, &actions, found);
         }

@@ -4,8 +4,8 @@ use super::{contains_word, read, search_term};
 
 /// The inline code and code blocks in one section of the user manual. They are searched for option names.
 pub struct UserManualSection {
-    /// The title and text of each subsection, starting with the section's introduction. `None` if the "section" is a
-    /// command's `--help` output, which clap generates.
+    /// The title and text of each subsection, starting with the section's introduction. `None` if this value was loaded
+    /// from a command's `--help` output instead of from the manual.
     parts: Option<Vec<(String, String)>>,
 }
 

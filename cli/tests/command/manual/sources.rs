@@ -15,8 +15,9 @@ struct TestSourceFile {
 }
 
 impl TestSourceCache {
-    /// Checks that `tests` mention the option keyword `word`, and returns the problem if they do not. Each test is
-    /// given as `FILE::TEST`. A mention in one of the helper files in `with` also counts.
+    /// Checks that at least one of `tests` mentions `word`, the search term for an option. Returns an error message if
+    /// none does. Each test is given as `FILE::TEST`. `with` lists helper files, and a mention in one of those also
+    /// counts.
     pub fn check_coverage(&mut self, word: &str, tests: &[String], with: &[String]) -> Option<String> {
         let mut is_mentioned = false;
         for test in tests {

@@ -1,15 +1,15 @@
 //! Parses `option-coverage.txt`, whose header describes the format.
 
 /// The entries of `option-coverage.txt` for the options that one section of the user manual documents.
-pub struct OptionCoverageSection {
+pub struct ManualOptionTable {
     pub page: String,
     /// Empty if the section covers the whole page.
     pub heading: String,
-    pub rows: Vec<OptionCoverageEntry>,
+    pub rows: Vec<ManualOptionTableRow>,
 }
 
 /// An entry of `option-coverage.txt`: a documented flag or configuration key, and the tests that exercise it.
-pub struct OptionCoverageEntry {
+pub struct ManualOptionTableRow {
     pub line: usize,
     pub option: String,
     pub coverage: OptionTestCoverage,
@@ -25,18 +25,14 @@ pub enum OptionTestCoverage {
     None(String),
 }
 
-pub fn sections(text: &str) -> Vec<OptionCoverageSection> {
-    let mut sections: Vec<OptionCoverageSection> = Vec::new();
+pub fn sections(text: &str) -> Vec<ManualOptionTable> {
+    let mut sections: Vec<ManualOptionTable> = Vec::new();
     let (mut file, mut shared, mut stand_in) = ("", "", "");
     let lines = text.lines().enumerate().filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
     for (number, line) in lines {
         if let Some(header) = line.strip_prefix('[').and_then(|line| line.strip_suffix(']')) {
             let (page, heading) = header.split_once(": ").unwrap_or((header, ""));
-            sections.push(OptionCoverageSection {
-                page: page.to_owned(),
-                heading: heading.to_owned(),
-                rows: Vec::new(),
-            });
+            sections.push(ManualOptionTable { page: page.to_owned(), heading: heading.to_owned(), rows: Vec::new() });
             (file, shared, stand_in) = ("", "", "");
         } else if let Some(what) = line.strip_prefix("stand-in: ") {
             stand_in = what;
@@ -46,7 +42,7 @@ pub fn sections(text: &str) -> Vec<OptionCoverageSection> {
             let (options, coverage_text) =
                 line.split_once("  ").unwrap_or_else(|| panic!("option-coverage.txt:{}: {line}", number + 1));
             let section = sections.last_mut().expect("a heading comes first");
-            section.rows.extend(expand_braces(options).into_iter().map(|option| OptionCoverageEntry {
+            section.rows.extend(expand_braces(options).into_iter().map(|option| ManualOptionTableRow {
                 line: number + 1,
                 option,
                 coverage: read(coverage_text.trim(), file, shared),

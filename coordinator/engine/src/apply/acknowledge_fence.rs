@@ -1,6 +1,8 @@
-//! Handles a host's acknowledgement of a new fencing token. A retry, skip or abort issues such a token when a task may
-//! still be running. The host confirms that it has stored the token and is running no older task, and the retry, skip
-//! or abort then takes effect.
+//! Handles a host's acknowledgement of a new fencing token.
+//!
+//! If a task may still be running when an operator asks to retry, skip or abort, the coordinator first issues a new
+//! token. The host acknowledges once it has stored the token and has no older task running. Only then does the
+//! operator's command take effect.
 
 use baton_model::{
     ids::{HostName, RunId, StepId},

@@ -11,8 +11,8 @@ use crate::{
 
 use super::{LogApplyContext, with_run};
 
-/// Confirms that the failure that triggered an automatic failover still exists, and lets the run proceed. This also
-/// blocks further automatic failovers of the group, whether or not this run succeeds.
+/// Confirms that the failure that triggered an automatic failover still exists, and lets the run proceed. Further
+/// automatic failovers of the group are blocked from this point, even if this run later fails.
 pub(super) fn confirm(
     state: &mut ReplicatedState,
     context: &LogApplyContext<'_>,

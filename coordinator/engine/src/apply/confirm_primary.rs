@@ -79,10 +79,11 @@ pub(super) fn confirm(
     Ok(ProposalResult::Done)
 }
 
-/// Records `member` as the primary, when the operator's confirmation contradicts the recovered state.
+/// Records `member` as the primary. Called if the operator confirms a different primary than the one in the recovered
+/// state.
 ///
-/// If the group has an unfinished run, aborting it does not reverse this change. That run can continue only if it was
-/// going to make `member` the primary.
+/// An unfinished run of the group can continue only if it was going to promote `member`. Aborting that run does not
+/// restore the previous primary.
 fn record_moved_role(
     name: &GroupName,
     group: &mut Group,
@@ -161,8 +162,9 @@ pub(super) fn check_command_allowed(state: &ReplicatedState, command: &LogComman
     ))
 }
 
-/// Returns an error if a host in the plan also belongs to another group whose primary is unconfirmed after disaster
-/// recovery. Such a host is not told its role, so its agent would stop any service that the run starts on it.
+/// Returns an error if the plan's group shares a host with another group whose primary has not been confirmed since
+/// disaster recovery. The coordinators send no role assignments to such a host, so its agent would stop any service
+/// that the run starts there.
 pub(super) fn blocked_by_other_group(state: &ReplicatedState, plan: &ExecutionPlan) -> Option<Fault> {
     let group = state.groups.get(&plan.group)?;
     if group.definition.lease.is_none() && plan.transfer_stage().is_none() {

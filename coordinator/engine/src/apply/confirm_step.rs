@@ -12,7 +12,7 @@ use crate::{
     command::ProposalResult,
     level::GatedClusterFeature,
     progress,
-    state::{ReplicatedState, Run, run::StepVerdict},
+    state::{ReplicatedState, Run, run::StepStatus},
 };
 
 use super::{LogApplyContext, with_run};
@@ -65,17 +65,17 @@ pub(super) fn confirm(
         let step_state = run.steps.get_mut(step).ok_or_else(not_waiting)?;
         let note = if approval { "approved" } else { "confirmed" };
         match &step_state.verdict {
-            StepVerdict::Waiting => {}
-            // The step is already confirmed. Add this confirmation to the history anyway if it comes from a different
-            // operator or gives a different reason.
-            StepVerdict::Done { by: Some(by), .. } if prompt.is_some() && adds_information(by, context.author) => {
+            StepStatus::Waiting => {}
+            // The step is already confirmed. Still record this second confirmation in the run's history, if it comes
+            // from a different operator or gives a different reason.
+            StepStatus::Done { by: Some(by), .. } if prompt.is_some() && adds_information(by, context.author) => {
                 run.record_event(context.author, format!("{note} step {step} as well"));
                 return Ok(ProposalResult::Done);
             }
-            StepVerdict::Done { .. } => return Ok(ProposalResult::Already),
+            StepStatus::Done { .. } => return Ok(ProposalResult::Already),
             _ => return Err(not_waiting()),
         }
-        step_state.verdict = StepVerdict::Done { note: note.to_owned(), by: Some(context.author.clone()) };
+        step_state.verdict = StepStatus::Done { note: note.to_owned(), by: Some(context.author.clone()) };
         step_state.ended = Some(context.author.when);
         let prompt = prompt.map(|text| format!(": {}", step_state.question.as_ref().unwrap_or(&text)));
         run.record_event(context.author, format!("{note} step {step}{}", prompt.unwrap_or_default()));

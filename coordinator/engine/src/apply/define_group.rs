@@ -21,8 +21,8 @@ use crate::{
 
 use super::{LogApplyContext, group_not_found, lease_holders, record_history, recover_cluster::jump_counter};
 
-/// For this long after disaster recovery, a new group is assumed to have possibly existed before. Its earlier
-/// definition may have been in the Raft log entries that were lost.
+/// A group that is created within this period after disaster recovery may not really be new. It may have been defined
+/// in Raft log entries that were lost.
 const POST_RECOVERY_PERIOD: TimeSpan = TimeSpan::from_secs(30 * 86_400);
 
 pub(super) fn define(
@@ -53,8 +53,9 @@ pub(super) fn define(
             ));
         }
         let before = state.removed.remove(name);
-        // A group that looks new soon after disaster recovery may have existed in the lost state. Its hosts may then
-        // remember its epoch and run numbers, and its real primary may differ from the one in the group file.
+        // A group that is created soon after disaster recovery may have existed before, in the state that was lost. If
+        // so, its hosts still remember its epoch and run numbers. Its real primary may also differ from the one named
+        // in the group file.
         let recent_recovery =
             state.last_recovery.filter(|recovery| context.author.when.since(recovery.at) < POST_RECOVERY_PERIOD);
         let first_number = recent_recovery.map_or(0, |recovery| jump_counter(0, recovery.leap));
@@ -111,9 +112,9 @@ pub(super) fn define(
     // After disaster recovery, no host holds a lease until an operator confirms the primary.
     let is_confirmed = group.unsettled.is_none();
     if let Some(open) = &group.open_run {
-        // Normally a group cannot be updated while it has an unfinished run. The exception is after disaster recovery,
-        // until an operator confirms the primary. The run cannot finish without that confirmation, and the real primary
-        // may be missing from the recovered group.
+        // Normally a group cannot be updated while it has an unfinished run. Allow it after disaster recovery, while
+        // the primary is still unconfirmed. The run cannot finish until an operator confirms the primary. To do that,
+        // the operator may first have to add the real primary to the recovered group.
         if is_confirmed || !state.level.has(GatedClusterFeature::RedefineDuringRecovery) {
             return Err(group_busy(name, open, context.level));
         }

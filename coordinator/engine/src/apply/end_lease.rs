@@ -12,7 +12,7 @@ use crate::{
     assign,
     command::ProposalResult,
     progress,
-    state::{ReplicatedState, RunPhase, run::StepVerdict},
+    state::{ReplicatedState, RunPhase, run::StepStatus},
 };
 
 use super::{LogApplyContext, with_run};
@@ -33,12 +33,12 @@ pub(super) fn end(
         if run.phase.is_finished() || run.phase.is_abort() {
             return Ok(ProposalResult::Already);
         }
-        let Some(StepVerdict::AwaitsLease { index, ended, .. }) = run.steps.get_mut(step).map(|step| &mut step.verdict)
+        let Some(StepStatus::AwaitsLease { index, ended, .. }) = run.steps.get_mut(step).map(|step| &mut step.verdict)
         else {
             return Ok(ProposalResult::Already);
         };
-        // Ignore a duplicate report. Also ignore one from an earlier attempt to move the primary role, because the
-        // lease has been renewed since then.
+        // Ignore a duplicate report that the lease has ended. Also ignore a report that belongs to an earlier attempt
+        // to move the primary role, because the lease has been renewed since then.
         if *index != since || ended.contains_key(host) {
             return Ok(ProposalResult::Already);
         }
@@ -76,7 +76,7 @@ pub(super) fn reopen(
         if run.phase.is_finished() || run.phase.is_abort() {
             return Ok(ProposalResult::Already);
         }
-        let Some(StepVerdict::AwaitsLease { index, ended, .. }) = run.steps.get_mut(step).map(|step| &mut step.verdict)
+        let Some(StepStatus::AwaitsLease { index, ended, .. }) = run.steps.get_mut(step).map(|step| &mut step.verdict)
         else {
             return Ok(ProposalResult::Already);
         };
@@ -104,11 +104,11 @@ pub(super) fn give_up(
     }
     with_run(state, id, |state, run| {
         let Some(current) = run.steps.get_mut(step) else { return Ok(ProposalResult::Already) };
-        let waits = matches!(current.verdict, StepVerdict::AwaitsLease { index, .. } if index == since);
+        let waits = matches!(current.verdict, StepStatus::AwaitsLease { index, .. } if index == since);
         if !waits || !matches!(run.phase, RunPhase::Running | RunPhase::Halted { .. }) {
             return Ok(ProposalResult::Already);
         }
-        current.verdict = StepVerdict::Failed { why: why.to_owned() };
+        current.verdict = StepStatus::Failed { why: why.to_owned() };
         current.ended = Some(context.author.when);
         progress::advance(state, run, context.author, context.index);
         Ok(ProposalResult::Done)

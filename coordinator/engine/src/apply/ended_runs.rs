@@ -22,8 +22,8 @@ use crate::{
     },
 };
 
-/// The name of the file that holds a task's full output on its host. A run that left files on hosts is normally kept
-/// longer. This file does not count, because every task with large output has one.
+/// The name of the file that holds a task's full output on its host. Runs that left files on hosts are kept longer, but
+/// this file is not counted for that purpose, because every task with large output has one.
 const OUTPUT_FILE: &str = "output.txt";
 
 /// Stores a summary of a finished run and updates the permanent counters.
@@ -65,8 +65,9 @@ pub(super) fn prune(state: &mut ReplicatedState, group: &GroupName) {
     }
     let referenced: BTreeSet<RunId> = referenced_runs(state, group).into_iter().rev().take(EVIDENCE_RUNS_MAX).collect();
     let mut slots = EVIDENCE_RUNS_MAX - referenced.len();
-    // Only `EVIDENCE_RUNS_MAX` runs are kept long-term. Allow at most half of them to be runs that merely overrode a
-    // safety check. Otherwise nightly runs with overrides could push out the record of a failover.
+    // At most `EVIDENCE_RUNS_MAX` runs are kept long-term. Runs that are kept only because they overrode a safety check
+    // may take up half of that number. Without this limit, nightly runs with overrides could displace the record of a
+    // failover.
     let mut override_slots = EVIDENCE_RUNS_MAX / 2;
     let (mut newer, mut tasks, mut bytes) = (0, 0, 0);
     let (mut expired, mut oversized) = (Vec::new(), Vec::new());

@@ -2,8 +2,10 @@
 //! overrides a safety check.
 //!
 //! Command handlers do not emit events. This module derives them by comparing a group before and after a Raft log
-//! entry. The event texts are part of the replicated state, so a changed text may be used only once all coordinators
-//! support it (a new feature level).
+//! entry.
+//!
+//! The event texts are part of the replicated state, so every coordinator must produce the same text. New wording may
+//! therefore be used only after all coordinators have been upgraded to support it.
 
 use baton_model::{
     author::ChangeAuthor,
@@ -20,7 +22,7 @@ use super::{LogApplyContext, notifications::raise_alert};
 
 /// The state of a group just before a Raft log entry is applied. It is compared with the state afterwards to derive
 /// notification events.
-pub(super) struct GroupSnapshotBeforeLogEntry {
+pub(super) struct GroupStateBeforeLogEntry {
     group: GroupName,
     last_run: u64,
     open_run: Option<RunId>,
@@ -30,11 +32,11 @@ pub(super) struct GroupSnapshotBeforeLogEntry {
 
 /// Takes a snapshot of the group that `command` may change. Returns `None` if no notification channel subscribes to
 /// events, or if the command changes no group.
-pub(super) fn capture(state: &ReplicatedState, command: &LogCommand) -> Option<GroupSnapshotBeforeLogEntry> {
+pub(super) fn capture(state: &ReplicatedState, command: &LogCommand) -> Option<GroupStateBeforeLogEntry> {
     state.notices.as_ref().filter(|notifications| notifications.events)?;
     let name = affected_group(command)?;
     let group = state.groups.get(name);
-    Some(GroupSnapshotBeforeLogEntry {
+    Some(GroupStateBeforeLogEntry {
         group: name.clone(),
         last_run: group.map_or(0, |group| group.last_run),
         open_run: group.and_then(|group| group.open_run.clone()),
@@ -48,7 +50,7 @@ pub(super) fn record(
     state: &mut ReplicatedState,
     context: &LogApplyContext<'_>,
     command: &LogCommand,
-    before: GroupSnapshotBeforeLogEntry,
+    before: GroupStateBeforeLogEntry,
 ) {
     let mut events = match state.groups.get(&before.group) {
         Some(group) => group_events(state, group, &before),
@@ -77,7 +79,7 @@ pub(super) fn record(
         if raise_alert(notifications, context.index, &event)
             && let Some(alert) = notifications.noted.get_mut(&key)
         {
-            // An event has no duration, so store it as an alert that is resolved as soon as it is raised.
+            // Events are stored as alerts. An event has no duration, so mark its alert as resolved immediately.
             alert.ended = Some(since);
         }
     }
@@ -86,7 +88,7 @@ pub(super) fn record(
 fn group_events(
     state: &ReplicatedState,
     group: &Group,
-    before: &GroupSnapshotBeforeLogEntry,
+    before: &GroupStateBeforeLogEntry,
 ) -> Vec<(String, Option<RunId>)> {
     let mut events = Vec::new();
     if group.record.back() != before.recorded.as_ref()

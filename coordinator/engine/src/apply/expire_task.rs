@@ -29,8 +29,8 @@ pub(super) fn expire(
         let now = context.author.when;
         let is_finished = run.phase.is_finished();
         let Some(task) = run.task_mut(id) else { return Ok(ProposalResult::Already) };
-        // Verify the deadline against the log entry's timestamp, instead of trusting the proposal. The proposing
-        // leader's clock may be ahead of the clock that recorded the task's start.
+        // Check that the deadline has really passed, using the timestamp of this Raft log entry. The leader that
+        // proposed the expiry may have a clock that is ahead of the clock that recorded the task's start.
         if is_finished
             || task.attempt != id.attempt
             || due::expiry_deadline(task, state.level).is_none_or(|at| now < at)

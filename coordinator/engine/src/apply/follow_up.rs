@@ -13,7 +13,7 @@ use baton_model::{
 use super::confirm_cause::truncate_text;
 use crate::{
     progress::changes_host,
-    state::{Group, ReplicatedState, Run, RunPhase, TaskState, TaskStatus, run::StepVerdict},
+    state::{Group, ReplicatedState, Run, RunPhase, TaskState, TaskStatus, run::StepStatus},
 };
 
 pub(super) fn record(state: &mut ReplicatedState, id: &RunId) {
@@ -29,7 +29,8 @@ pub(super) fn record(state: &mut ReplicatedState, id: &RunId) {
     } else if run.phase == RunPhase::Succeeded {
         group.rollback = None;
     }
-    // This automatic run did not move the primary role, so the cooldown between automatic failovers does not apply.
+    // This automatic failover ended without moving the primary role, so it does not start the cooldown between
+    // automatic failovers.
     if !run.transferred && group.automatic.limited.as_ref().is_some_and(|limited| limited.by == *id) {
         group.automatic.fired = None;
     }
@@ -56,8 +57,8 @@ pub(super) fn record(state: &mut ReplicatedState, id: &RunId) {
     }
 }
 
-/// Steps that were skipped on unreachable hosts are recorded so that they can be run later. Drops the recorded steps
-/// that `run` has made unnecessary or wrong.
+/// Removes entries from the group's list of skipped steps, if `run` has made them unnecessary or wrong. The list holds
+/// steps that were skipped on unreachable hosts, so that they can be run later.
 fn forget_superseded(group: &mut Group, run: &Run) {
     if run.transferred {
         return group.skipped.clear();
@@ -67,15 +68,15 @@ fn forget_superseded(group: &mut Group, run: &Run) {
     let changed: BTreeSet<&HostName> =
         mutating_tasks(run).map(|(_, task)| task).filter(is_done).map(|task| &task.host).collect();
     let has_ended =
-        |step: &&PlanStep| run.steps.get(&step.id).is_some_and(|step| matches!(step.verdict, StepVerdict::Done { .. }));
+        |step: &&PlanStep| run.steps.get(&step.id).is_some_and(|step| matches!(step.verdict, StepStatus::Done { .. }));
     let rejoined = |member| {
         run.plan
             .steps()
             .filter(has_ended)
             .any(|step| matches!(&step.work, StepOperation::Rejoin { member: back } if *back == member))
     };
-    // If a step was skipped during a change of primary, an unrelated maintenance run on that host does not replace it.
-    // Keep the step, so that it can still be run later.
+    // Keep a step that was skipped during a change of primary, even if this run has changed the same host. An unrelated
+    // maintenance run does not do that step's work; the `catch-up` runbook does.
     group.skipped.retain(|host, work| {
         let is_redone = changed.contains(host) && (is_catch_up || !work.transferred);
         !is_redone && !work.member.clone().is_some_and(rejoined)

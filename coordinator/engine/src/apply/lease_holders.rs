@@ -31,8 +31,8 @@ pub(super) fn confirm_holder(
     if group.epoch != epoch || !assign::lease_holders(group).any(|holder| holder == host) {
         return ProposalResult::Already;
     }
-    // Ignore a confirmation that is based on an older group file. The agent may never receive the current file and its
-    // lease requirements.
+    // Ignore the report if the agent's role assignment predates the current group file. The agent may never receive
+    // that file's lease requirements.
     if index < group.defined {
         return ProposalResult::Already;
     }
@@ -59,8 +59,8 @@ pub(super) fn unconfirm_holder(
     ProposalResult::Done
 }
 
-/// Prepares for a new group definition by withdrawing the lease confirmations that may no longer hold. Those hosts'
-/// agents must then acknowledge the lease again.
+/// Prepares for a new group definition. A host whose lease requirements may have changed is no longer trusted to fence
+/// itself, until its agent acknowledges the lease again.
 ///
 /// `defined` is the Raft log index of the new definition. It is `None` in older clusters, which do not record that
 /// index.

@@ -73,8 +73,8 @@ pub(super) fn raise_alert(notifications: &mut NotificationState, index: u64, rep
             notifications.noted.insert(report.key.clone(), new_alert(index, report));
             true
         }
-        // The alert is still stored: either its severity changed, or it came back before every channel was told that it
-        // was resolved. Keep its number, so that it counts as the same occurrence.
+        // The alert is still stored. Either its severity changed, or it came back before all channels were notified of
+        // its resolution. Reuse the alert's `number`, so that this counts as the same occurrence.
         Some(existing) if existing.ended.is_some() || existing.grade != report.grade => {
             let sent = std::mem::take(&mut existing.last_sent);
             *existing = OpenAlert { last_sent: sent, ..new_alert(existing.number, report) };

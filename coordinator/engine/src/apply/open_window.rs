@@ -15,7 +15,7 @@ use baton_model::{
 use crate::{
     command::ProposalResult,
     progress,
-    state::{ReplicatedState, RunPhase, run::StepVerdict},
+    state::{ReplicatedState, RunPhase, run::StepStatus},
 };
 
 use super::{LogApplyContext, with_run};
@@ -47,7 +47,7 @@ pub(super) fn open(
         }
         for (step, window) in waiting {
             let Some(current) = run.steps.get_mut(step) else { continue };
-            current.verdict = StepVerdict::Open;
+            current.verdict = StepStatus::Open;
             current.window_opened = Some(now);
             let agreeing = clocks.iter().filter(|(_, clock)| window.is_open(**clock)).map(|(name, _)| name.as_str());
             let agreeing: Vec<&str> = agreeing.collect();

@@ -83,7 +83,8 @@ pub(super) fn set_automatic(
     Ok(ProposalResult::Done)
 }
 
-/// Records what the automatic failover policy would have done if it were not in observe-only mode.
+/// Records what automatic failover would have done. Used in observe-only mode, where it detects failures but does not
+/// act.
 pub(super) fn record_decision(
     state: &mut ReplicatedState,
     context: &LogApplyContext<'_>,

@@ -1,4 +1,5 @@
-//! Raises the cluster generation, which counts disaster recoveries, after a permanent loss of quorum.
+//! Raises the cluster generation after a permanent loss of quorum. The generation is a number that increases with each
+//! disaster recovery.
 
 use baton_model::outcome::Fault;
 

@@ -1,5 +1,5 @@
-//! Records that tasks of a step with `unreachable: skip` are about to be sent to their hosts. From then on, the
-//! coordinators must assume that these tasks may be running.
+//! Records that tasks are about to be sent to their hosts, and so may be running from now on. This is needed only for
+//! steps that skip unreachable hosts (`unreachable: skip`).
 
 use baton_model::{ids::TaskId, outcome::Fault};
 

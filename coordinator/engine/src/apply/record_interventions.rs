@@ -52,7 +52,7 @@ pub(super) fn record(
     }
     let mut recorded = false;
     for intervention in interventions {
-        // Ignore the reported action if its group was removed or does not contain the reporting host.
+        // Ignore the agent's action if the group no longer exists, or if the reporting host is not in the group.
         let Some(group) = state.groups.get_mut(&intervention.group) else { continue };
         if !group.definition.hosts.contains(host) {
             continue;

@@ -32,7 +32,7 @@ pub(super) fn record(
         if existing.is_some_and(|existing| existing.readiness == readiness) {
             continue;
         }
-        // Keep the `since` timestamp if the runbook's readiness state is the same and only the reason for it changed.
+        // If only the reason changed, keep the time since which the runbook has been in this readiness state.
         let since =
             existing.filter(|existing| existing.readiness.has_same_state(&readiness)).map(|existing| existing.since);
         let verdict = LatestRunbookReadiness { since: since.unwrap_or(context.author.when), readiness };

@@ -62,8 +62,8 @@ pub(super) fn record(
         return Ok(ProposalResult::Done);
     }
     if group.samples.values().map(|hosts| hosts.len()).sum::<usize>() >= SAMPLED_HOSTS_MAX {
-        // The group has reached its limit of stored query results. Evict the oldest, which is left over from an earlier
-        // group definition.
+        // The group has too many stored query results. Evict the oldest one: it was collected under an earlier group
+        // definition.
         let all = group
             .samples
             .iter()

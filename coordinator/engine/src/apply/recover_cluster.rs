@@ -11,7 +11,7 @@ use baton_model::{
 
 use crate::{
     command::ProposalResult,
-    state::{RecoveryRecord, ReplicatedState, RunPhase, run::StepVerdict},
+    state::{RecoveryRecord, ReplicatedState, RunPhase, run::StepStatus},
 };
 
 use super::{LogApplyContext, confirm_cause, group_not_found, raise_generation, record_history, with_run};
@@ -28,8 +28,8 @@ pub(super) fn recover(
     let advance = |number: u64| if provisional { number } else { jump_counter(number, jump) };
     raise_generation::raise(state, generation)?;
     state.begun = context.index;
-    // `leap` is how far the counters jump. Add this recovery's jump to that of earlier recoveries, because the log
-    // entries that those lost are still unknown.
+    // `leap` is an upper bound on how far the counters advanced in lost log entries. Add up the bounds of all
+    // recoveries, because entries lost in an earlier recovery are still missing.
     let lost = state.last_recovery.map_or(0, |before| before.leap);
     state.last_recovery =
         Some(RecoveryRecord { at: context.author.when, leap: lost.saturating_add(jump), provisional });
@@ -37,8 +37,8 @@ pub(super) fn recover(
         removed.epoch = Epoch(advance(removed.epoch.0));
         removed.revision = advance(removed.revision);
         removed.last_run = advance(removed.last_run);
-        // Do not tell the hosts of a removed group that it was removed. The lost log entries may have recreated the
-        // group. Its hosts would then wrongly stop fencing its primary-only services.
+        // Clear the list of hosts to notify of the group's removal. The group may have been recreated in the lost log
+        // entries. If so, a removal notice would wrongly make its hosts stop fencing the primary.
         removed.hosts.clear();
     }
     let why = text!(
@@ -110,13 +110,13 @@ fn halt(state: &mut ReplicatedState, context: &LogApplyContext<'_>, id: &RunId, 
         for step in run.steps.values_mut() {
             // Fail a step that is waiting for leases to end. A lease recorded as expired may have been granted again in
             // the lost log entries.
-            if matches!(step.verdict, StepVerdict::AwaitsLease { .. }) {
-                step.verdict = StepVerdict::Failed { why: reason.to_owned() };
+            if matches!(step.verdict, StepStatus::AwaitsLease { .. }) {
+                step.verdict = StepStatus::Failed { why: reason.to_owned() };
                 step.ended = Some(context.author.when);
             }
         }
-        // Raise the run's fencing token, so that hosts treat as stale any task that was sent only because of a lost log
-        // entry. Tasks that are in the recovered state continue.
+        // Lost log entries may have sent tasks that the recovered state does not know about. Raise the run's fencing
+        // token, so that hosts reject those tasks as stale. Tasks that the recovered state knows about continue.
         run.mark = context.index;
         run.phase = match std::mem::replace(&mut run.phase, RunPhase::Running) {
             RunPhase::Running => RunPhase::Halted { why: reason.to_owned() },

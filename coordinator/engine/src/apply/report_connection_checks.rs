@@ -16,7 +16,7 @@ use crate::{
     },
     level::FeatureLevel,
     progress,
-    state::{ReplicatedState, run::StepVerdict},
+    state::{ReplicatedState, run::StepStatus},
 };
 
 use super::{LogApplyContext, with_run};
@@ -47,18 +47,18 @@ pub(super) fn report(
         }) else {
             return Ok(ProposalResult::Already);
         };
-        // Ignore results that do not belong to the step's current connection check.
+        // Ignore the results unless the step is still waiting for this round of connection attempts.
         let is_current =
-            run.steps.get(step).is_some_and(|state| state.verdict == StepVerdict::Probing { index: results.index });
+            run.steps.get(step).is_some_and(|state| state.verdict == StepStatus::Probing { index: results.index });
         if !is_current || run.phase.is_finished() || run.phase.is_abort() {
             return Ok(ProposalResult::Already);
         }
         check_size(results.checks, endpoints.len(), context.level)?;
         let verdict = match verify_unreachable(endpoints, results.checks, from, results.coordinators, context.level) {
-            Ok(note) => StepVerdict::Done { note, by: None },
-            Err(why) => StepVerdict::Failed { why },
+            Ok(note) => StepStatus::Done { note, by: None },
+            Err(why) => StepStatus::Failed { why },
         };
-        if let StepVerdict::Done { note: message, .. } | StepVerdict::Failed { why: message } = &verdict {
+        if let StepStatus::Done { note: message, .. } | StepStatus::Failed { why: message } = &verdict {
             run.record_event(context.author, format!("step {step}: {message}"));
         }
         if let Some(current) = run.steps.get_mut(step) {

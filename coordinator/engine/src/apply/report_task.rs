@@ -51,8 +51,8 @@ pub(super) fn report(
         let ended = TaskStatus::Ended { outcome: report.outcome };
         let next = match &task.status {
             TaskStatus::Due { .. } => Some(ended),
-            // A retry, skip or abort is waiting for the host to confirm that this task has stopped. The report shows
-            // that the task has ended, so that confirmation is no longer needed.
+            // An operator asked to retry, skip or abort, and that request is waiting for the host to stop this task. A
+            // report with a known outcome proves that the task has stopped, so the wait can end.
             TaskStatus::Fencing { intent, .. } => match (intent, report.outcome) {
                 (ActionAfterTaskCancellation::Abort, _) | (_, TaskOutcome::Unchanged | TaskOutcome::Changed) => {
                     Some(ended)

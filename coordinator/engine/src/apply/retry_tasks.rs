@@ -15,7 +15,7 @@ use crate::{
     progress::{self, RunBlocker},
     state::{
         ReplicatedState, Run, RunPhase, TaskState, TaskStatus,
-        run::{ActionAfterTaskCancellation, StepVerdict},
+        run::{ActionAfterTaskCancellation, StepStatus},
     },
 };
 
@@ -37,7 +37,7 @@ pub(super) fn retry(
         let mut retried = Vec::new();
         for step in run.current_steps() {
             let Some(step_state) = run.steps.get_mut(&step) else { continue };
-            if matches!(step_state.verdict, StepVerdict::Failed { .. })
+            if matches!(step_state.verdict, StepStatus::Failed { .. })
                 && target.step.as_ref().is_none_or(|selected| *selected == step)
             {
                 restart_step(run, &step);
@@ -75,8 +75,8 @@ pub(super) fn retry(
             }
         }
         if retried.is_empty() {
-            // Repeating a retry request is not an error. The earlier retry is queued until the run's other failures are
-            // resolved.
+            // It is not an error to request a retry that is already queued. A retry stays queued until all failures
+            // that halt the run are resolved.
             let is_already_requested = run.current_steps().iter().any(|step| awaits_retry(run, step, target));
             let is_already_requested = is_already_requested && state.level.has(GatedClusterFeature::StepwiseDecisions);
             return if is_already_requested {
@@ -116,7 +116,7 @@ pub(super) fn describe_steps(steps: &[(StepId, usize)], level: FeatureLevel) -> 
 /// steps that start together with it).
 pub(super) fn restart_step(run: &mut Run, step: &StepId) {
     let Some(state) = run.steps.get_mut(step) else { return };
-    state.verdict = StepVerdict::Open;
+    state.verdict = StepStatus::Open;
     state.began = None;
     state.ended = None;
     // A step that never started must wait for its maintenance window again. A step that has started may continue at any

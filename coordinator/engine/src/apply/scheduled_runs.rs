@@ -105,7 +105,8 @@ fn store_schedule(
 ) -> Result<ProposalResult, Fault> {
     let level = state.level;
     let group = state.groups.get_mut(name).ok_or_else(|| group_not_found(name))?;
-    // An existing scheduled run can be replaced only if it was missed, or if both it and the new run are drills.
+    // The new scheduled run may replace the existing one in two cases: the existing one failed to start, or both are
+    // failover drills.
     let is_replaceable = |existing: &ScheduledRun| {
         existing.missed.is_some() || (existing.is_drill_start() && scheduled.is_drill_start())
     };

@@ -22,7 +22,7 @@ use crate::{
     progress::{self, RunBlocker},
     state::{
         ReplicatedState, Run, StepState, TaskState, TaskStatus,
-        run::{ActionAfterTaskCancellation, StepVerdict},
+        run::{ActionAfterTaskCancellation, StepStatus},
     },
 };
 
@@ -85,14 +85,14 @@ pub(super) fn skip(
                 for task in step_state.tasks.iter_mut().filter(|task| task.status == TaskStatus::Pending) {
                     task.set(TaskStatus::Skipped { why: reason.clone() });
                 }
-                step_state.verdict = StepVerdict::Skipped { why: reason.clone() };
+                step_state.verdict = StepStatus::Skipped { why: reason.clone() };
                 step_state.ended = Some(context.author.when);
                 skipped.push((step, 1));
                 continue;
             }
-            // A step can fail before it sends any task, if its condition or parameters cannot be evaluated. Individual
-            // hosts of such a step can be skipped only while the run is halted.
-            let never_started = one_host && matches!(step_state.verdict, StepVerdict::Failed { .. });
+            // A step fails before sending any task if its condition or parameters cannot be evaluated. An operator may
+            // then skip a single host of that step, but only while the run is halted.
+            let never_started = one_host && matches!(step_state.verdict, StepStatus::Failed { .. });
             if never_started && !halted {
                 continue;
             }
@@ -151,7 +151,7 @@ fn single_blocker(run: &Run, target: &TaskSelector, level: FeatureLevel) -> Resu
             |step: &StepId| run.steps.get(step).is_some_and(|state| state.tasks.iter().any(|t| t.host == *host));
         blockers.retain(|entry| entry.hosts.contains(host) || (entry.hosts.is_empty() && is_of(&entry.step)));
         blockers.iter_mut().for_each(|entry| entry.hosts.retain(|blocker| blocker == host));
-        // Skipping a host also cancels a retry that is queued for that host.
+        // Also consider steps that have a retry queued for this host, because the skip cancels that retry.
         let waits = run.current_steps().into_iter().filter(|step| awaits_retry(run, step, target));
         blockers.extend(waits.map(|step| RunBlocker { step, hosts: BTreeSet::from([host.clone()]) }));
     }
@@ -237,7 +237,7 @@ fn finish_if_all_skipped(run: &mut Run, step: &StepId, reason: &str, context: &L
     let Some(state) = run.steps.get_mut(step) else { return };
     let is_skipped = |task: &TaskState| matches!(task.status, TaskStatus::Skipped { .. });
     if state.began.is_none() && !state.tasks.is_empty() && state.tasks.iter().all(is_skipped) {
-        state.verdict = StepVerdict::Skipped { why: reason.to_owned() };
+        state.verdict = StepStatus::Skipped { why: reason.to_owned() };
         state.ended = Some(context.author.when);
     }
 }
@@ -245,12 +245,12 @@ fn finish_if_all_skipped(run: &mut Run, step: &StepId, reason: &str, context: &L
 /// Whether the whole step is skipped, as opposed to individual tasks.
 fn skips_whole_step(state: &StepState, step: &StepId, target: &TaskSelector) -> bool {
     match state.verdict {
-        StepVerdict::Failed { .. } => target.step.as_ref().is_none_or(|selected| selected == step),
-        StepVerdict::Waiting
-        | StepVerdict::AwaitsWindow
-        | StepVerdict::Probing { .. }
-        | StepVerdict::AwaitsLease { .. } => target.step.as_ref() == Some(step),
-        StepVerdict::Open | StepVerdict::Done { .. } | StepVerdict::Skipped { .. } => false,
+        StepStatus::Failed { .. } => target.step.as_ref().is_none_or(|selected| selected == step),
+        StepStatus::Waiting
+        | StepStatus::AwaitsWindow
+        | StepStatus::Probing { .. }
+        | StepStatus::AwaitsLease { .. } => target.step.as_ref() == Some(step),
+        StepStatus::Open | StepStatus::Done { .. } | StepStatus::Skipped { .. } => false,
     }
 }
 

@@ -33,7 +33,7 @@ use super::{
 
 mod automatic;
 
-/// The parameters of a run start other than the plan.
+/// The options for starting a run, apart from its plan.
 pub(super) struct RunStartOptions<'a> {
     pub acceptance: Option<&'a DataLossAcceptance>,
     /// Describes the failure that triggered an automatic failover. `None` for other runs.
@@ -322,9 +322,9 @@ fn check_transfer_allowed(state: &ReplicatedState, plan: &ExecutionPlan) -> Resu
     for (member, status) in &group.standings {
         let overridden = plan.overrides.contains_key("detached");
         match status {
-            // A member that has yet to rejoin the group normally blocks the run. Allow the run if its plan rejoins that
-            // member before moving the primary role. If an operator later skips the rejoin step, the step that moves
-            // the role fails.
+            // A former primary that has not rejoined the group normally prevents the run from starting. Allow the run
+            // if its plan rejoins that member first and moves the primary role afterwards. If an operator skips the
+            // rejoin step, the move fails.
             MemberUnavailability::Detached { .. } if plan.rejoins_before_transfer(member) => {}
             MemberUnavailability::Detached { by, because, .. } if !overridden => {
                 return Err(Fault::new(

@@ -1,4 +1,4 @@
-//! Invariant: the fencing index sent with a task never decreases, and a task's action does not change after the task
+//! Invariant: a task's fencing token (a Raft log index) never decreases, and the task's action does not change after it
 //! has been sent.
 
 use std::collections::BTreeMap;

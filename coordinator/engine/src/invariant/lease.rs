@@ -8,7 +8,7 @@ use baton_model::ids::HostName;
 use crate::{
     assign::lease_holders,
     level::GatedClusterFeature,
-    state::{ReplicatedState, run::StepVerdict},
+    state::{ReplicatedState, run::StepStatus},
 };
 
 pub(super) fn check(before: &ReplicatedState, after: &ReplicatedState) -> Vec<String> {
@@ -35,11 +35,11 @@ pub(super) fn check(before: &ReplicatedState, after: &ReplicatedState) -> Vec<St
         {
             continue;
         }
-        // A single log entry both records the end of the last lease and moves the primary role. So before that entry,
-        // exactly one lease must not have ended yet.
+        // The log entry that moves the primary role also records the end of the last lease. So exactly one lease must
+        // still be outstanding in the state before that entry.
         let run = before.open_run(name);
         let waits = run.into_iter().flat_map(|run| run.steps.values()).find_map(|step| match &step.verdict {
-            StepVerdict::AwaitsLease { ended, .. } => Some(ended),
+            StepStatus::AwaitsLease { ended, .. } => Some(ended),
             _ => None,
         });
         let missing = waits.map(|ended| required.iter().filter(|host| !ended.contains_key(**host)).count());

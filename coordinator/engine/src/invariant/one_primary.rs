@@ -11,8 +11,8 @@ pub(super) fn check(before: &ReplicatedState, after: &ReplicatedState) -> Vec<St
         }
         let Some(earlier) = before.groups.get(name) else {
             let first = before.removed.get(name).map_or(1, |removed| removed.epoch.0 + 1);
-            // A new group normally starts at the first unused epoch. Soon after disaster recovery it may start higher,
-            // because the group may have existed in the lost state.
+            // A new group starts at epoch 1, and a recreated group at its last epoch plus one. After a disaster
+            // recovery the epoch may be higher, because the lost log entries may have used more epochs.
             if group.epoch.0 < first || (group.epoch.0 > first && group.unsettled.is_none()) {
                 violations.push(format!("{name}: first epoch is {}", group.epoch));
             }

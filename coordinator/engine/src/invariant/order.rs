@@ -45,8 +45,10 @@ pub(super) fn check(state: &ReplicatedState) -> Vec<String> {
     violations
 }
 
-/// Returns whether every task of the step has finished or is being cancelled by an abort. An abort may go back to an
-/// earlier step to cancel a task with an unknown outcome. That does not count as sending a task.
+/// Returns whether every task of the step has finished or is being cancelled by an abort.
+///
+/// An abort may cancel a task of an earlier step if its outcome is unknown. Such a cancellation does not violate the
+/// order of steps.
 fn only_withdrawn(step: &StepState) -> bool {
     step.tasks.iter().all(|task| {
         task.status.is_finished()

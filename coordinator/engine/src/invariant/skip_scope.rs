@@ -37,8 +37,9 @@ pub(super) fn check(before: &ReplicatedState, after: &ReplicatedState, proposal:
     violations
 }
 
-/// Returns whether the skip request `target` selects the task of `step` on `host`. Since feature level 4, a request
-/// that names no step selects only tasks that block the run or have a queued retry.
+/// Returns whether the operator's skip request (`target`) applies to the task of `step` on `host`.
+///
+/// Since feature level 4, a request that names neither a step nor a host applies only to the tasks that block the run.
 fn is_selected(run: &Run, level: FeatureLevel, target: &TaskSelector, step: &StepId, host: &HostName) -> bool {
     let is_blocker = || {
         progress::blockers(run, level)

@@ -16,7 +16,7 @@ use baton_model::{
 
 use crate::state::{
     Run, TaskState, TaskStatus,
-    run::{ActionAfterTaskCancellation, StepVerdict},
+    run::{ActionAfterTaskCancellation, StepStatus},
 };
 
 /// Whether the step's `retry` setting allows another attempt. Attempts before an operator's last retry do not count.
@@ -50,7 +50,7 @@ pub(super) fn retry_failed(run: &mut Run, step: &PlanStep, author: &ChangeAuthor
 pub(super) fn start_pending(run: &mut Run, step: &StepId, parallel: Option<u32>, now: Moment, index: u64) {
     let limit = parallel.map_or(usize::MAX, |limit| limit as usize);
     let Some(state) = run.steps.get(step) else { return };
-    if state.verdict != StepVerdict::Open || state.began.is_none() {
+    if state.verdict != StepStatus::Open || state.began.is_none() {
         return;
     }
     let running =
@@ -65,8 +65,8 @@ pub(super) fn start_pending(run: &mut Run, step: &StepId, parallel: Option<u32>,
     new_attempts(run, step, &next, now, index);
 }
 
-/// Starts another attempt of the step's task on each of `hosts`, with `index` in its fencing token. The run's other
-/// unfinished tasks on these hosts are raised to the same index. Otherwise the agents would reject them as stale.
+/// Starts another attempt of the step's task on each of `hosts`, with `index` as its fencing token. The run's other
+/// unfinished tasks on these hosts get the same token, or the agents would reject them as stale.
 fn new_attempts(run: &mut Run, step: &StepId, hosts: &BTreeSet<HostName>, not_before: Moment, index: u64) {
     if hosts.is_empty() {
         return;

@@ -22,8 +22,8 @@ const TRANSIENT_ACTIONS: [&str; 3] = ["mssql.kill_connections", "slony.caught_up
 /// Returns whether any attempt of the task may have changed its host. The last attempt alone is not enough: a retry may
 /// report no change because a failed earlier attempt already made it.
 pub(super) fn may_have_had_an_effect(step: &PlanStep, task: &TaskState, level: FeatureLevel) -> bool {
-    // Only a step with `unreachable: skip` records whether its tasks were sent. A task that was skipped before being
-    // sent cannot have changed its host.
+    // A task that was skipped before it was sent cannot have changed its host. Whether a task was sent is known only in
+    // steps with `unreachable: skip`.
     let never_sent = step.unreachable == UnreachableHostPolicy::Skip
         && !task.dispatched
         && matches!(task.status, TaskStatus::Skipped { .. })

@@ -46,7 +46,8 @@ fn render_template(run: &Run, step: &PlanStep, text: &str) -> Option<String> {
     Some(normalize_text(&template.render_for_display(&scope)))
 }
 
-/// Renders the reason why a step marks a member as detached (unusable as a standby until it rejoins).
+/// Renders the reason that a step gives for detaching a member, that is, for marking it unusable as a standby until it
+/// rejoins.
 pub(super) fn render_detach_reason(
     run: &Run,
     step: &PlanStep,
@@ -57,8 +58,8 @@ pub(super) fn render_detach_reason(
         return Ok(normalize_text(&sentence.text));
     }
     let scope = scope::step_scope(run, step);
-    // If the reason cannot be rendered, show its template unchanged. Older clusters (below feature level 4) fail the
-    // step instead. That halted the run, and a step that moves the primary role could not recover from it.
+    // If the template cannot be rendered, use its raw text as the reason. Below feature level 4 the step fails instead.
+    // If that step moves the primary role, the run then halts and cannot continue.
     if level.has(GatedClusterFeature::StepTextValues) {
         let message = StringTemplate::parse(&sentence.text).map(|template| template.render_for_display(&scope));
         return Ok(normalize_text(&message.unwrap_or_else(|_| sentence.text.clone())));

@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use crate::{
     level::{FeatureLevel, GatedClusterFeature},
-    state::{FACTS_MAX, ReplicatedState, Run, STEP_RESULT_BYTES_MAX, StepState, run::StepVerdict},
+    state::{FACTS_MAX, ReplicatedState, Run, STEP_RESULT_BYTES_MAX, StepState, run::StepStatus},
 };
 
 /// Actions that do nothing if their work is already done. The host then reports no result data, so the engine reuses
@@ -38,7 +38,7 @@ pub(super) fn store_result(state: &mut ReplicatedState, run: &mut Run, step: &Pl
             .and_then(|()| store_fact(state, &run.plan.group, name, value, step_state)),
     };
     if let Err(reason) = stored {
-        step_state.verdict = StepVerdict::Failed { why: reason };
+        step_state.verdict = StepStatus::Failed { why: reason };
         return false;
     }
     if let Some(name) = &step.register {
@@ -53,17 +53,18 @@ pub(super) fn store_result(state: &mut ReplicatedState, run: &mut Run, step: &Pl
     true
 }
 
-/// Returns the host's data for a single-task step, or a map from host to data otherwise. `None` if no host reported.
+/// Returns the result data of a step. For a step with one task, this is that task's data. Otherwise it is a map from
+/// host name to data. Returns `None` if no host reported.
 fn collect_results(step: &StepState) -> Option<Value> {
     match step.verdict {
-        StepVerdict::Open => {}
-        StepVerdict::Waiting
-        | StepVerdict::AwaitsWindow
-        | StepVerdict::Probing { .. }
-        | StepVerdict::AwaitsLease { .. }
-        | StepVerdict::Done { .. }
-        | StepVerdict::Skipped { .. }
-        | StepVerdict::Failed { .. } => return None,
+        StepStatus::Open => {}
+        StepStatus::Waiting
+        | StepStatus::AwaitsWindow
+        | StepStatus::Probing { .. }
+        | StepStatus::AwaitsLease { .. }
+        | StepStatus::Done { .. }
+        | StepStatus::Skipped { .. }
+        | StepStatus::Failed { .. } => return None,
     }
     let reported = step.tasks.iter().filter_map(|task| Some((&task.host, &task.report.as_ref()?.data)));
     let result: Vec<_> = reported.collect();
@@ -148,8 +149,8 @@ pub(crate) fn previous_result(state: &ReplicatedState, run: &Run, id: &TaskId, r
         return None;
     }
     let task = run.task(id).filter(|task| RUN_ONCE_ACTIONS.contains(&task.action.as_str()))?;
-    // Prefer the data in the report, except for `exec.run`. When that action skips its command, it reports a success
-    // code instead of the exit code from the run that executed the command.
+    // If the report has data, do not look for an earlier result. The exception is `exec.run`: when it skips its
+    // command, it reports a dummy success code. The real exit code is in the earlier run that executed the command.
     if !report.data.is_null() && task.action != "exec.run" {
         return None;
     }

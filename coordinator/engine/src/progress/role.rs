@@ -13,7 +13,7 @@ use crate::{
     level::{FeatureLevel, GatedClusterFeature},
     state::{
         Group, MemberUnavailability, ReplicatedState, Run,
-        run::{GroupStateBeforeRun, StepVerdict},
+        run::{GroupStateBeforeRun, StepStatus},
     },
 };
 
@@ -25,25 +25,25 @@ pub(super) fn transfer(
     detach_old: bool,
     because: Option<&PlanDisplayText>,
     author: &ChangeAuthor,
-) -> StepVerdict {
+) -> StepStatus {
     // Render the reason before changing state, because rendering can fail.
     let because =
         match because.map(|sentence| messages::render_detach_reason(run, step, sentence, state.level)).transpose() {
             Ok(because) => because.unwrap_or_default(),
-            Err(why) => return StepVerdict::Failed { why },
+            Err(why) => return StepStatus::Failed { why },
         };
     let Some(new) = run.plan.new.clone() else {
-        return StepVerdict::Failed { why: "the plan names no target for the role".to_owned() };
+        return StepStatus::Failed { why: "the plan names no target for the role".to_owned() };
     };
     let Some(group) = state.groups.get_mut(&run.plan.group) else {
-        return StepVerdict::Failed { why: format!("group {} is gone", run.plan.group) };
+        return StepStatus::Failed { why: format!("group {} is gone", run.plan.group) };
     };
-    // Fail if the group's epoch has changed since the plan was made, unless the cause was a disaster recovery. A
-    // recovery advances the epoch without changing the primary. It can be recognized because it also advances
-    // `last_run` past this run's number.
+    // Fail if the group's epoch has changed since the plan was made, unless a disaster recovery changed it. A recovery
+    // advances the epoch but keeps the primary. It also raises `last_run` above this run's number, which is how it is
+    // detected here.
     let is_current_epoch = group.epoch == run.plan.epoch || run.id.number < group.last_run;
     if !is_current_epoch || group.primary != run.plan.old {
-        return StepVerdict::Failed {
+        return StepStatus::Failed {
             why: text!(
                 state.level,
                 role_moved_since_plan,
@@ -60,13 +60,13 @@ pub(super) fn transfer(
         let MemberUnavailability::Detached { by, because, .. } = status else { continue };
         if *by == run.id {
             if *member == new {
-                return StepVerdict::Failed { why: format!("this run has detached {new}: {because}") };
+                return StepStatus::Failed { why: format!("this run has detached {new}: {because}") };
             }
             continue;
         }
-        // An earlier run left this member needing to rejoin the group. This run was allowed to start only because one
-        // of its steps would rejoin the member. That has not happened, so do not move the primary role, even if the
-        // member is not the target.
+        // An earlier run took this member out of replication, and it has not rejoined. This run could start only
+        // because it had a step to rejoin the member, but that step was skipped. So do not move the primary role, not
+        // even to a different member.
         if !run.plan.overrides.contains_key("detached") {
             let why = text!(
                 state.level,
@@ -75,7 +75,7 @@ pub(super) fn transfer(
                 member,
                 by
             );
-            return StepVerdict::Failed { why };
+            return StepStatus::Failed { why };
         }
     }
     let old = std::mem::replace(&mut group.primary, new.clone());
@@ -96,7 +96,7 @@ pub(super) fn transfer(
     // Discard the saved member statuses, because an abort no longer restores them once the role has moved.
     run.before = GroupStateBeforeRun::default();
     run.record_event(author, note.clone());
-    StepVerdict::Done { note, by: None }
+    StepStatus::Done { note, by: None }
 }
 
 /// Saves a member's status before this run changes it, so that an abort can restore the status if the primary role has
@@ -109,8 +109,8 @@ fn save_member_status(run: &mut Run, group: &Group, member: &MemberName, level: 
 
 /// Restores the members' statuses when a run is aborted before the primary role has moved.
 ///
-/// If the run rejoined a member, that member is marked as needing to rejoin again (detached). If the run detached a
-/// member, it becomes a standby again only if `undone` is true, which means that all the run's changes were undone.
+/// A member that the run rejoined is marked as out of replication (detached) again. A member that the run detached
+/// becomes a standby again, but only if all the run's changes were undone (`undone`).
 pub(super) fn restore_statuses(state: &mut ReplicatedState, run: &mut Run, author: &ChangeAuthor, undone: bool) {
     let GroupStateBeforeRun { standings: statuses, limited } = std::mem::take(&mut run.before);
     let Some(group) = state.groups.get_mut(&run.plan.group) else { return };
@@ -158,18 +158,18 @@ pub(super) fn restore_statuses(state: &mut ReplicatedState, run: &mut Run, autho
     }
 }
 
-pub(super) fn rejoin(state: &mut ReplicatedState, run: &mut Run, member: &MemberName) -> StepVerdict {
+pub(super) fn rejoin(state: &mut ReplicatedState, run: &mut Run, member: &MemberName) -> StepStatus {
     let level = state.level;
     let Some(group) = state.groups.get_mut(&run.plan.group) else {
-        return StepVerdict::Failed { why: format!("group {} is gone", run.plan.group) };
+        return StepStatus::Failed { why: format!("group {} is gone", run.plan.group) };
     };
     if *member == group.primary {
-        return StepVerdict::Failed { why: format!("{member} is primary; only another member can rejoin") };
+        return StepStatus::Failed { why: format!("{member} is primary; only another member can rejoin") };
     }
     save_member_status(run, group, member, level);
     group.standings.remove(member);
     group.revision += 1;
-    StepVerdict::Done { note: format!("{member} is a standby again"), by: None }
+    StepStatus::Done { note: format!("{member} is a standby again"), by: None }
 }
 
 /// Marks a member as detached: it is not a usable standby until it rejoins. A member that was declared lost stays lost.
@@ -180,22 +180,22 @@ pub(super) fn detach(
     member: &MemberName,
     because: &PlanDisplayText,
     author: &ChangeAuthor,
-) -> StepVerdict {
+) -> StepStatus {
     let because = match messages::render_detach_reason(run, step, because, state.level) {
         Ok(because) => because,
-        Err(why) => return StepVerdict::Failed { why },
+        Err(why) => return StepStatus::Failed { why },
     };
     let level = state.level;
     let Some(group) = state.groups.get_mut(&run.plan.group) else {
-        return StepVerdict::Failed { why: format!("group {} is gone", run.plan.group) };
+        return StepStatus::Failed { why: format!("group {} is gone", run.plan.group) };
     };
     if *member == group.primary || !group.definition.members.contains(member) {
-        return StepVerdict::Failed {
+        return StepStatus::Failed {
             why: text!(state.level, cannot_detach, "cannot detach {member}: it is the primary or not a member", member),
         };
     }
     if let Some(MemberUnavailability::Lost { why, .. }) = group.standings.get(member) {
-        return StepVerdict::Done { note: format!("{member} was declared lost before: {why}"), by: None };
+        return StepStatus::Done { note: format!("{member} was declared lost before: {why}"), by: None };
     }
     save_member_status(run, group, member, level);
     let note = format!("{because}: {member} is detached until it has rejoined");
@@ -204,15 +204,15 @@ pub(super) fn detach(
         .insert(member.clone(), MemberUnavailability::Detached { by: run.id.clone(), since: author.when, because });
     group.revision += 1;
     run.record_event(author, note.clone());
-    StepVerdict::Done { note, by: None }
+    StepStatus::Done { note, by: None }
 }
 
 /// Allows the group to fail over automatically again.
-pub(super) fn rearm(state: &mut ReplicatedState, run: &mut Run, author: &ChangeAuthor) -> StepVerdict {
+pub(super) fn rearm(state: &mut ReplicatedState, run: &mut Run, author: &ChangeAuthor) -> StepStatus {
     let level = state.level;
     let remembers = level.has(GatedClusterFeature::PreciseUndo) && !run.transferred;
     let Some(group) = state.groups.get_mut(&run.plan.group) else {
-        return StepVerdict::Failed { why: format!("group {} is gone", run.plan.group) };
+        return StepStatus::Failed { why: format!("group {} is gone", run.plan.group) };
     };
     let note = match group.automatic.limited.take() {
         Some(limited) => {
@@ -225,11 +225,11 @@ pub(super) fn rearm(state: &mut ReplicatedState, run: &mut Run, author: &ChangeA
             run.before.limited = remembers.then_some(limited);
             note
         }
-        // The message says only that automatic failover was armed. A member that has yet to rejoin can still prevent a
-        // failover, and this step does not change that.
+        // Do not claim in this message that a failover is now possible. Automatic failover is enabled (armed), but a
+        // member that has not rejoined can still block it.
         None if level.has(GatedClusterFeature::AlreadyArmedNote) => "automatic failover was armed already".to_owned(),
         None => released!(already_armed_before_level_5).to_owned(),
     };
     run.record_event(author, note.clone());
-    StepVerdict::Done { note, by: None }
+    StepStatus::Done { note, by: None }
 }

@@ -17,9 +17,10 @@ use crate::{
     state::{Run, RunPhase, StepState, TaskState, TaskStatus, run::ActionAfterTaskCancellation},
 };
 
-/// Returns whether a run with failed steps should roll back automatically instead of halting. If a task's outcome is
-/// unknown, the run halts for an operator. The exceptions are read-only actions, and idempotent actions that the agent
-/// has killed.
+/// Returns whether a run with failed steps should roll back automatically instead of halting.
+///
+/// It should not if a task's outcome is unknown, because an operator must then decide. An unknown outcome is ignored if
+/// the action is read-only, or if it is idempotent and the agent has killed it.
 pub(super) fn is_automatic(run: &Run, steps: &[PlanStep], level: FeatureLevel) -> bool {
     if !level.has(GatedClusterFeature::AutomaticRollback) || run.transferred {
         return false;

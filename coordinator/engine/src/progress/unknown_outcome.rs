@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn read_only_action_lists_match_action_catalog() {
+    fn actions_listed_as_read_only_change_nothing_according_to_catalog() {
         let catalogue = action::catalogue();
         for name in READ_ONLY_ACTIONS.into_iter().chain(READ_ONLY_ACTIONS_LEVEL_4).chain(READ_ONLY_ACTIONS_LEVEL_5) {
             let entry = catalogue.iter().find(|entry| entry.name == name);

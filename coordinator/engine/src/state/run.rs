@@ -47,8 +47,8 @@ pub struct Run {
     pub registered: BTreeMap<String, Value>,
     /// Whether this run has moved the primary role. An abort does not move it back; only another switchover can.
     pub transferred: bool,
-    /// The original values of the group state that this run changed. They are restored if the run is aborted before the
-    /// primary role moves. Since feature level 4.
+    /// The earlier values of the parts of the group's state that this run changed. They are restored if the run is
+    /// aborted before the primary role moves. Since feature level 4.
     #[serde(default, skip_serializing_if = "GroupStateBeforeRun::is_empty")]
     pub before: GroupStateBeforeRun,
     /// Whether the changes left by this aborted run are resolved: an operator acknowledged them, or an equivalent later
@@ -73,7 +73,7 @@ pub struct Run {
     /// The undo steps that remain; the last in the list runs next. Set during an abort, once all hosts have confirmed
     /// that their tasks have stopped.
     pub undo: Option<Vec<StepId>>,
-    /// The highest Raft log index at which this run issued or cancelled tasks.
+    /// The run's fencing token: the Raft log index of the last entry that issued or cancelled any of its tasks.
     pub mark: u64,
     pub history: VecDeque<HistoryEvent>,
 }
@@ -154,8 +154,8 @@ pub struct StepState {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub question: Option<String>,
     pub tasks: Vec<TaskState>,
-    /// The status of the step itself. It is `Open` while the status depends on the step's tasks.
-    pub verdict: StepVerdict,
+    /// The status of the step as a whole. `Open` means that the status must be derived from the step's tasks.
+    pub verdict: StepStatus,
     /// When the step's maintenance window was confirmed open. The step may start from then on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub window_opened: Option<Moment>,
@@ -165,7 +165,7 @@ pub struct StepState {
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case", tag = "verdict")]
-pub enum StepVerdict {
+pub enum StepStatus {
     /// The step's tasks determine its status.
     Open,
     /// Waiting for an operator's confirmation or approval.
@@ -229,8 +229,8 @@ pub enum TaskStatus {
         since: Moment,
         not_before: Moment,
     },
-    /// The task is being cancelled. The retry, skip or abort in `intent` takes effect once the host acknowledges the
-    /// fencing token with log index `index`.
+    /// The task is being cancelled: its host must acknowledge `index` as the new fencing token. After that, the retry,
+    /// skip or abort in `intent` takes effect.
     Fencing {
         index: u64,
         since: Moment,
@@ -275,8 +275,8 @@ impl TaskStatus {
         match (self, next) {
             (Pending, Due { .. } | Skipped { .. }) => true,
             (Due { .. }, Ended { .. } | Skipped { .. } | Fencing { .. }) => true,
-            // A task that definitely did not succeed may be attempted again: directly through the step's `retry`
-            // setting, or via `Pending` after an operator's retry.
+            // A task that definitely did not succeed may be tried again. An automatic retry goes straight to `Due`, and
+            // an operator's retry goes to `Pending` first.
             (Ended { outcome }, Due { .. } | Pending) => !outcome.is_success() && *outcome != TaskOutcome::Unknown,
             // An attempt with an unknown outcome may still be running, so the host must cancel it before the next
             // attempt.
@@ -377,7 +377,7 @@ impl Run {
         }
         let steps = plan.stages.get(self.stage).map_or(&[][..], |stage| &stage.steps).iter();
         let waits =
-            |step: &&PlanStep| self.steps.get(&step.id).is_some_and(|state| state.verdict == StepVerdict::AwaitsWindow);
+            |step: &&PlanStep| self.steps.get(&step.id).is_some_and(|state| state.verdict == StepStatus::AwaitsWindow);
         steps.filter(waits).filter_map(|step| Some((&step.id, step.window.as_ref()?))).collect()
     }
 
@@ -416,7 +416,7 @@ impl Run {
 impl StepState {
     pub fn new(tasks: Vec<TaskState>) -> Self {
         let (name, question) = (None, None);
-        Self { name, question, tasks, verdict: StepVerdict::Open, window_opened: None, began: None, ended: None }
+        Self { name, question, tasks, verdict: StepStatus::Open, window_opened: None, began: None, ended: None }
     }
 
     pub fn task_mut(&mut self, host: &HostName) -> Option<&mut TaskState> {
@@ -426,24 +426,24 @@ impl StepState {
 
     pub fn is_finished(&self) -> bool {
         match self.verdict {
-            StepVerdict::Open => !self.tasks.is_empty() && self.tasks.iter().all(|task| task.status.is_finished()),
-            StepVerdict::Waiting
-            | StepVerdict::AwaitsWindow
-            | StepVerdict::Probing { .. }
-            | StepVerdict::AwaitsLease { .. } => false,
-            StepVerdict::Done { .. } | StepVerdict::Skipped { .. } | StepVerdict::Failed { .. } => true,
+            StepStatus::Open => !self.tasks.is_empty() && self.tasks.iter().all(|task| task.status.is_finished()),
+            StepStatus::Waiting
+            | StepStatus::AwaitsWindow
+            | StepStatus::Probing { .. }
+            | StepStatus::AwaitsLease { .. } => false,
+            StepStatus::Done { .. } | StepStatus::Skipped { .. } | StepStatus::Failed { .. } => true,
         }
     }
 
     pub fn is_successful(&self) -> bool {
         match self.verdict {
-            StepVerdict::Open => self.tasks.iter().all(|task| task.status.is_successful()),
-            StepVerdict::Waiting
-            | StepVerdict::AwaitsWindow
-            | StepVerdict::Probing { .. }
-            | StepVerdict::AwaitsLease { .. }
-            | StepVerdict::Failed { .. } => false,
-            StepVerdict::Done { .. } | StepVerdict::Skipped { .. } => true,
+            StepStatus::Open => self.tasks.iter().all(|task| task.status.is_successful()),
+            StepStatus::Waiting
+            | StepStatus::AwaitsWindow
+            | StepStatus::Probing { .. }
+            | StepStatus::AwaitsLease { .. }
+            | StepStatus::Failed { .. } => false,
+            StepStatus::Done { .. } | StepStatus::Skipped { .. } => true,
         }
     }
 }

@@ -20,7 +20,7 @@ pub struct ScheduledRun {
     pub runbook: RunbookName,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<MemberName>,
-    /// The inputs as typed. The plan is rebuilt from them at the start time.
+    /// The runbook inputs as the operator typed them. The plan is rebuilt from them when the run is due to start.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub inputs: BTreeMap<String, String>,
     /// The plan that the operator reviewed. Unset for a drill.

@@ -43,7 +43,7 @@ fn undo_step_respects_parallel_limit_of_original_step() {
 }
 
 #[test]
-fn abort_does_not_undo_task_that_skipped_host_never_received() {
+fn abort_undoes_nothing_on_host_that_never_received_its_task() {
     let mut fixture = EngineFixture::at_level(4);
     let mut step = undoable("1", &["h1", "h2"]);
     step.unreachable = UnreachableHostPolicy::Skip;
@@ -60,10 +60,10 @@ fn abort_does_not_undo_task_that_skipped_host_never_received() {
     assert_eq!(fixture.phase(&run), "rolled back");
 }
 
-/// Aborting must mark a member that the run had rejoined as needing to rejoin again (detached). The primary keeps
-/// accepting writes after the abort, so that member's data becomes stale.
+/// If the run rejoined a member as a standby, the abort must mark that member as out of replication again. The primary
+/// keeps accepting writes after the abort, so the member's data becomes stale.
 #[test]
-fn abort_before_primary_moves_reverts_rejoin_of_standby() {
+fn abort_before_role_transfer_marks_rejoined_standby_as_detached_again() {
     let after = |level| {
         let mut fixture = EngineFixture::at_level(level);
         fixture.start(vec![vec![transfer("1", true)]]);
@@ -152,7 +152,7 @@ fn unresolved_run(fixture: &EngineFixture) -> Option<RunId> {
 }
 
 #[test]
-fn aborted_run_is_resolved_by_operator_or_later_successful_run() {
+fn operator_or_later_successful_run_marks_aborted_run_as_resolved() {
     let rearm = |fixture: &mut EngineFixture| {
         fixture.propose(LogCommand::SetAutomatic { group: group(), word: AutomaticFailoverAction::Rearm })
     };
@@ -164,8 +164,8 @@ fn aborted_run_is_resolved_by_operator_or_later_successful_run() {
         fixture.abort(&run);
         (fixture, run)
     };
-    // Case 1: the run is aborted after the primary role has moved. It stays unresolved after an unrelated run, and is
-    // resolved when an operator re-enables automatic failover (`rearm`).
+    // Case 1: the run is aborted after the primary role has moved. The changes that it left behind still need attention
+    // after an unrelated run. They count as resolved once an operator re-enables automatic failover (`rearm`).
     let (mut fixture, run) = aborted(
         vec![vec![transfer("1", false)], vec![action_step("2", &["h1"])], vec![action_step("3", &["h2"])]],
         "2@h1#1",
@@ -176,8 +176,8 @@ fn aborted_run_is_resolved_by_operator_or_later_successful_run() {
     assert_eq!((rearm(&mut fixture), unresolved_run(&fixture)), (ProposalResult::Done, None));
     assert_eq!(fixture.run(&run).history.back().map(|line| line.what.as_str()), Some("what it left is settled"));
     assert_eq!(rearm(&mut fixture), ProposalResult::Already);
-    // Case 2: the run is aborted before the primary role has moved, and leaves a service stopped. A later successful
-    // run resolves it.
+    // Case 2: the run is aborted before the primary role has moved, and leaves a service stopped. This counts as
+    // resolved once the same runbook succeeds or the primary role moves.
     let stopped = || vec![vec![action_step("1", &["h1"])], vec![action_step("2", &["h2"])]];
     let (mut fixture, run) = aborted(stopped(), "1@h1#1", "2@h2#1");
     assert_eq!(unresolved_run(&fixture), Some(run.clone()));
@@ -246,10 +246,10 @@ fn abandoned_undo_is_not_reported_as_rolled_back() {
     assert_eq!(fixture.halt_reason(&run), "undone: 1; not undone: 1/undo on h1");
 }
 
-/// A task that expired and was then skipped may still be running on its host. The undo action must cancel that task
-/// first.
+/// A task that timed out without a report may still be running on its host, even after an operator has skipped it. The
+/// task must be cancelled before its undo action starts.
 #[test]
-fn skipped_task_that_may_still_run_is_canceled_before_its_undo() {
+fn undoing_skipped_task_cancels_it_if_it_may_still_run() {
     let mut fixture = EngineFixture::at_level(4);
     let run = fixture.start(vec![vec![undoable("1", &["h1"])], vec![action_step("2", &["h2"])]]);
     let first = fixture.due().orders.remove(0);

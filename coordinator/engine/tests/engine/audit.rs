@@ -72,8 +72,8 @@ fn audit_line_and_replicated_state_keep_their_serialized_format() {
     let bytes = codec::encode_state(&fixture.state);
     assert_golden("state_audit.json", &bytes);
     assert_eq!(codec::decode_state(&bytes).expect("the encoded value decodes"), fixture.state);
-    // A cluster at feature level 4 has no audit trail. It may contain older coordinators, which would not store the
-    // hash of the trail's last line.
+    // There is no audit trail at feature level 4. Such a cluster may contain older coordinators, which cannot maintain
+    // the trail's hash chain.
     assert_eq!((EngineFixture::at_level(4).state.audit.trail, lines(&EngineFixture::at_level(4)).len()), (None, 0));
 }
 

@@ -147,10 +147,10 @@ fn rearm_step_allows_automatic_failover_again() {
     assert!(!is_locked_out(&fixture));
 }
 
-/// A `rearm` step re-enables automatic failover. It may find it already enabled, for example after a manual failover.
-/// The history message for that case changed at feature level 5.
+/// A `rearm` step re-enables automatic failover. If that is already enabled, for example after a manual failover, the
+/// step says so in the run's history. The wording of that message changed at feature level 5.
 #[test]
-fn rearm_step_message_for_armed_failover_depends_on_feature_level() {
+fn wording_of_already_armed_message_depends_on_feature_level() {
     for (level, expected) in [(4, "the group was not limited"), (5, "automatic failover was armed already")] {
         let mut fixture = EngineFixture::at_level(level);
         let run = fixture.start(vec![vec![step_with("1", StepOperation::Rearm)]]);
@@ -160,7 +160,7 @@ fn rearm_step_message_for_armed_failover_depends_on_feature_level() {
 }
 
 #[test]
-fn only_coordinator_can_start_automatic_failover_and_only_when_not_paused() {
+fn automatic_failover_cannot_start_while_paused_or_at_operator_request() {
     let mut fixture = with_automatic_failover();
     assert_eq!(code(&trigger_as(&mut fixture, operator("anna"))), "BTN-0180");
     assert_eq!(code(&trigger_as(&mut fixture, ChangeActor::Agent(name("h1")))), "BTN-0180");

@@ -5,7 +5,7 @@ use baton_engine::{
     command::{LogCommand, ProposalResult},
     connection_check::{ConnectionOutcome, CoordinatorConnectivityReport, EndpointConnectionResult},
     due::PendingConnectionCheck,
-    state::run::StepVerdict,
+    state::run::StepStatus,
 };
 use baton_model::{
     author::ChangeActor,
@@ -52,19 +52,19 @@ fn due(fixture: &EngineFixture) -> PendingConnectionCheck {
     probes.remove(0)
 }
 
-fn verdict(fixture: &EngineFixture, run: &RunId) -> StepVerdict {
+fn verdict(fixture: &EngineFixture, run: &RunId) -> StepStatus {
     fixture.run(run).steps[&StepId("1".to_owned())].verdict.clone()
 }
 
 #[test]
-fn unreachability_check_step_waits_for_enough_failed_connections() {
+fn step_confirms_endpoints_unreachable_once_enough_coordinators_fail_to_connect() {
     let mut fixture = EngineFixture::new();
     let run = fixture.start(vec![vec![probe("1", 2, None)], vec![action_step("2", &["h1"])]]);
     let check = due(&fixture);
     assert_eq!((check.endpoints.len(), fixture.orders().as_str()), (2, ""));
     assert_eq!(report(&mut fixture, &run, "1", check.index, "-?-"), ProposalResult::Done);
     assert_eq!((fixture.due().probes.len(), fixture.orders().as_str()), (0, "2@h1#1"));
-    let StepVerdict::Done { note, .. } = verdict(&fixture, &run) else { panic!("{:?}", verdict(&fixture, &run)) };
+    let StepStatus::Done { note, .. } = verdict(&fixture, &run) else { panic!("{:?}", verdict(&fixture, &run)) };
     assert!(
         note.starts_with("2 of 3 coordinators could connect to nothing. Seen: c1: chat1:5041 not (refused)"),
         "{note}"
@@ -107,7 +107,7 @@ fn unreachability_check_halts_run_when_a_connection_succeeds() {
     fixture.retry(&run, None, None);
     assert_eq!(fixture.orders(), "2@h1#1");
     let why = "alive is overridden: the building is on fire".to_owned();
-    assert_eq!(verdict(&fixture, &run), StepVerdict::Skipped { why });
+    assert_eq!(verdict(&fixture, &run), StepStatus::Skipped { why });
 }
 
 #[test]

@@ -24,7 +24,7 @@ fn detach(id: &str, member: &str, text: &str, deferred: bool) -> baton_model::pl
 }
 
 #[test]
-fn detached_member_blocks_role_transfer_until_it_rejoins() {
+fn member_detached_from_replication_blocks_role_transfer_until_it_rejoins() {
     let mut fixture = EngineFixture::new();
     let mut find = action_step("1", &["h1"]);
     find.register = Some("found".to_owned());
@@ -131,7 +131,7 @@ fn role_transfer_halts_if_operator_skips_rejoin_of_detached_member() {
 }
 
 #[test]
-fn detaching_lost_member_keeps_its_lost_status() {
+fn member_declared_lost_stays_lost_after_detach_step() {
     let mut fixture = EngineFixture::new();
     fixture.start(vec![vec![detach("1", "db2", &"ä ".repeat(4000), false)]]);
     let MemberUnavailability::Detached { because, .. } = member_status(&fixture, "db2") else { panic!("not detached") };

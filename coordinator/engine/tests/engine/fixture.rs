@@ -267,8 +267,9 @@ impl EngineFixture {
         let group = &self.state.groups[&group()];
         (group.primary.to_string(), group.epoch)
     }
-    /// Drives all runs to completion by playing every role: agents report success and acknowledge fencing tokens, and
-    /// an operator confirms steps, skips failures or, as a last resort, aborts. Returns whether every run has finished.
+    /// Drives all runs to completion by simulating the agents and the operator. The agents report success and
+    /// acknowledge fencing tokens. The operator confirms steps and skips failed ones, and aborts as a last resort.
+    /// Returns whether every run has finished.
     pub fn run_to_completion(&mut self) -> bool {
         for round in 0..400 {
             let Some(run) = self.state.runs.values().find(|run| !run.phase.is_finished()).map(|run| run.id.clone())
@@ -310,8 +311,8 @@ impl EngineFixture {
                 for step in waiting {
                     self.propose_as(operator("zoe"), "yes", None, LogCommand::ConfirmStep { run: run.clone(), step });
                 }
-                // Override the maintenance window check, because the plan may list no future time at which the window
-                // opens.
+                // The run may be waiting for a maintenance window that will not open again. Override that check so that
+                // the run can finish.
                 self.propose(LogCommand::OverrideGuard { run, guard: "window".to_owned() });
             }
         }

@@ -7,7 +7,7 @@ use baton_engine::{
     assign::{host_role, lease_holders, max_lease_validity},
     command::{GroupLeaseSettings, HostsWithUnchangedLeaseRequirements, LogCommand, ProposalResult},
     level::FeatureLevel,
-    state::{self, RunPhase, run::StepVerdict},
+    state::{self, RunPhase, run::StepStatus},
 };
 use baton_model::{
     assignment::HostRole,
@@ -50,7 +50,8 @@ fn group_of(fixture: &EngineFixture) -> &state::Group {
     &fixture.state.groups[&group()]
 }
 
-/// Records a host as a confirmed lease holder. `index` is the Raft log index of the host's current role assignment.
+/// Records that a host's agent has acknowledged the lease, so that the host is trusted to fence itself. `index` is the
+/// Raft log index of the role assignment that the agent received.
 pub fn confirm_holder(fixture: &mut EngineFixture, host: &str, index: u64) -> ProposalResult {
     let (host, epoch) = (name(host), group_of(fixture).epoch);
     fixture.propose(LogCommand::RecordHolding { group: group(), host, epoch, index: Some(index) })
@@ -61,7 +62,7 @@ pub fn unconfirm_holder(fixture: &mut EngineFixture, host: &str) -> ProposalResu
     fixture.propose(LogCommand::DoubtHolding { group: group(), host, epoch, why: "it ran still".to_owned() })
 }
 
-/// Formats the group's lease holders as `CONFIRMED / UNCONFIRMED`, such as `h1 / h2`.
+/// Lists the hosts that are trusted to fence themselves, then those that are not, such as `h1 / h2`.
 fn holder_status(fixture: &EngineFixture) -> String {
     let group = group_of(fixture);
     let names = |hosts: Vec<&HostName>| hosts.into_iter().map(HostName::as_str).collect::<Vec<_>>().join(" ");
@@ -116,7 +117,7 @@ fn run_halts_when_wait_for_lease_expiry_times_out() {
     assert!(again.index > index);
     assert_eq!(again.hosts, [name("h1"), name("h2")], "ended leases may have been renewed during the halt");
     assert_eq!(end_lease(&mut fixture, &run, index, "h2"), ProposalResult::Already);
-    assert!(matches!(fixture.run(&run).steps[&again.step].verdict, StepVerdict::AwaitsLease { .. }));
+    assert!(matches!(fixture.run(&run).steps[&again.step].verdict, StepStatus::AwaitsLease { .. }));
 }
 
 #[test]
@@ -203,7 +204,7 @@ fn lease_confirmations_are_cleared_when_epoch_or_lease_changes() {
 }
 
 #[test]
-fn lease_override_skips_lease_wait_at_feature_level_1() {
+fn operator_override_skips_waiting_for_lease_at_feature_level_1() {
     let mut fixture = leased();
     let mut plan = fixture.plan(vec![vec![transfer("1", false)]]);
     plan.overrides.insert("lease".to_owned(), "its power is off".to_owned());
@@ -212,11 +213,11 @@ fn lease_override_skips_lease_wait_at_feature_level_1() {
     assert_eq!(fixture.state.groups[&group()].epoch, Epoch(2));
 }
 
-/// A group file update must not stop a host from being trusted to fence itself, unless the host's lease requirements
-/// became stricter. Otherwise, if the primary was unreachable during the update, automatic failover could not treat it
-/// as fenced.
+/// A host stays trusted to fence itself after a group file update, unless its lease requirements became stricter.
+/// Without this, a primary that was unreachable during the update would never count as fenced, and automatic failover
+/// could not proceed.
 #[test]
-fn group_update_keeps_lease_confirmation_if_host_requirements_are_unchanged() {
+fn unaffected_hosts_need_not_confirm_lease_again_after_group_update() {
     let mut fixture = leased_at(FeatureLevel(3));
     let first = group_of(&fixture).defined;
     for host in ["h1", "h2"] {

@@ -173,7 +173,7 @@ fn new_leader_resends_unconfirmed_notification_with_same_id() {
 }
 
 #[test]
-fn critical_alert_repeats_until_operator_acts() {
+fn critical_alert_notification_repeats_until_operator_acts() {
     let (mut fixture, mut tracker, pager) =
         (fixture_with_notification_file(), AlertTracker::default(), channel(json!({})));
     let alerts = [alert("pom/serving/db", "critical"), alert("pom/member/db2", "warning")];

@@ -113,7 +113,7 @@ fn late_success_report_unblocks_halted_run() {
 /// A skip command that names no step must still be recognized as skipping an approval. Otherwise an operator without
 /// permission to approve could use it to bypass the approval.
 #[test]
-fn skipping_approval_step_is_detected_even_without_step_name() {
+fn attempt_to_skip_approval_is_detected_even_if_step_is_unnamed() {
     let mut fixture = EngineFixture::at_level(4);
     let mut approval = step_with("1", StepOperation::Approval { text: "The database may be erased".to_owned() });
     approval.condition = StepCondition::Deferred("found.size > 5".to_owned());

@@ -61,7 +61,7 @@ enum RandomEngineOperation {
         primary: bool,
     },
     Again,
-    /// Proposes opening a maintenance window with readings from `clocks` coordinators, whose clocks are each wrong by
+    /// Proposes that a maintenance window is open. The proposal has `clocks` coordinator clock readings, each wrong by
     /// `off` seconds.
     OpenWindow {
         clocks: u8,

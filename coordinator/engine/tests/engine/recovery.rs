@@ -35,8 +35,8 @@ fn resume(fixture: &mut EngineFixture, run: &RunId) -> String {
     code(&fixture.propose(LogCommand::ResumeRun { run: run.clone() })).to_owned()
 }
 
-/// Starts a run, and performs a disaster recovery just before the run would move the primary role. At that time, the
-/// preceding step has a report from only one of its two hosts.
+/// Starts a run and interrupts it with a disaster recovery. At that time, only one of the first step's two hosts has
+/// reported. The second step would move the primary role.
 fn recovered_mid_run(members: &[&str]) -> (EngineFixture, RunId) {
     let mut fixture = EngineFixture::at_level(5);
     fixture.propose(LogCommand::DefineGroup { group: group(), definition: definition(members), as_before: None });
@@ -49,7 +49,7 @@ fn recovered_mid_run(members: &[&str]) -> (EngineFixture, RunId) {
 }
 
 #[test]
-fn host_reporting_newer_state_halts_run_until_primary_is_confirmed() {
+fn run_halts_for_primary_confirmation_if_host_reports_newer_epoch() {
     let mut fixture = EngineFixture::at_level(7);
     let run = fixture.start(vec![vec![action_step("1", &["h1"])]]);
     let dispute = LogCommand::DisputeGroup { group: group(), evidence: "h1 has seen epoch 2".to_owned() };
@@ -140,7 +140,7 @@ fn disaster_recovery_cancels_tasks_missing_from_recovered_log() {
 }
 
 #[test]
-fn run_continues_after_recovery_if_operator_confirms_its_target_as_primary() {
+fn run_resumes_after_recovery_if_operator_confirms_promotion_target_as_primary() {
     let (mut fixture, run) = recovered_mid_run(&["db1", "db2"]);
     fixture.report(&run, "1@h2#1", Changed);
     assert_eq!(confirm(&mut fixture, "db2"), "done");
@@ -164,11 +164,13 @@ fn run_cannot_resume_after_operator_confirms_unexpected_primary() {
     assert_eq!(fixture.primary(), ("db3".to_owned(), Epoch(1001)));
 }
 
-/// Two groups share hosts, and the primary of one group is not yet confirmed after disaster recovery. The shared hosts
-/// then get no role updates for either group. A failover of the other group must be refused, because the agents would
-/// stop the services that it starts.
+/// Two groups share hosts. After a disaster recovery, an operator has confirmed the primary of only one group. Until
+/// the other is confirmed too, the shared hosts get no role updates for either group.
+///
+/// So even the confirmed group must not fail over. Its agents would not learn their new roles, and would stop the
+/// services that the failover starts.
 #[test]
-fn failover_is_blocked_while_group_sharing_hosts_has_unconfirmed_primary() {
+fn unconfirmed_primary_blocks_failover_of_other_groups_on_same_hosts() {
     let mut fixture = EngineFixture::at_level(5);
     let shop: GroupName = name("shop");
     let definition = definition(&["db1", "db2"]);
@@ -223,8 +225,9 @@ fn newer_group_file_is_accepted_while_primary_is_unconfirmed() {
     assert_eq!((confirm(&mut fixture, "db3"), fixture.primary().0), ("done".to_owned(), "db3".to_owned()));
 }
 
-/// A group may have been created and have changed its primary after the backup was taken. Its group file still names
-/// the initial primary, so an operator must confirm the real one.
+/// A group may be missing from the backup because it was created later. Its primary may also have changed since then,
+/// but its group file still names the initial one. So when the file is applied again, an operator must confirm the real
+/// primary.
 #[test]
 fn group_applied_after_disaster_recovery_starts_with_unconfirmed_primary() {
     let mut fixture = EngineFixture::at_level(5);
@@ -260,8 +263,8 @@ fn group_applied_after_disaster_recovery_starts_with_unconfirmed_primary() {
     assert_eq!(fixture.state.groups[&new].unsettled, None);
 }
 
-/// A group that the backup shows as removed may have been recreated after the backup. If its hosts were told that it
-/// was removed, they would stop fencing its services. An old primary could then run alongside the new one.
+/// The backup shows a group as removed, but the group may have been recreated since. Telling its hosts of the removal
+/// would make them stop fencing its services. An old primary could then run alongside the new one.
 #[test]
 fn disaster_recovery_forgets_hosts_of_removed_groups() {
     let mut fixture = EngineFixture::at_level(5);

@@ -32,8 +32,8 @@ fn forced_failover_run_survives_pruning_of_routine_runs() {
     plan.overrides.insert("lease".to_owned(), "power is off".to_owned());
     let forced = start(&mut fixture, plan);
     assert!(fixture.run(&forced).history.iter().any(|line| line.what == "override of lease: power is off"));
-    // Rejoin the old primary. Until then, the forced failover run is kept because that member's status refers to it.
-    // The run must still be kept afterwards.
+    // The forced failover run is protected from pruning while the old primary's status refers to it. Rejoin the old
+    // primary to remove that reference, and check that the run is still kept.
     fixture.start(vec![vec![step_with("1", StepOperation::Rejoin { member: name("db1") })]]);
     for night in 0..ENDED_RUNS_MAX + EVIDENCE_RUNS_MAX {
         let mut plan = fixture.plan(vec![]);

@@ -56,7 +56,7 @@ fn rolled_back_run_summary_shows_no_role_transfer() {
 }
 
 #[test]
-fn client_outage_record_keeps_first_reported_start_and_end_times() {
+fn repeated_outage_reports_do_not_change_recorded_start_or_end() {
     let mut fixture = EngineFixture::at_level(5);
     let run = fixture.start(vec![vec![transfer("1", false)]]);
     let known = |state: &ReplicatedState| state.groups[&group()].ended.back().and_then(|line| line.outage);
@@ -76,7 +76,7 @@ fn client_outage_record_keeps_first_reported_start_and_end_times() {
 }
 
 #[test]
-fn run_that_promoted_primary_is_found_unless_primary_was_adopted() {
+fn lookup_finds_run_that_promoted_primary_but_ignores_adopt_runs() {
     let mut fixture = EngineFixture::at_level(5);
     let mover = |fixture: &EngineFixture| fixture.state.promoting_run(&group()).map(|run| run.id.number);
     assert_eq!(mover(&fixture), None);

@@ -33,7 +33,7 @@ fn data_loss_estimate(fixture: &EngineFixture) -> DataLossEstimate {
 }
 
 #[test]
-fn last_status_reported_as_primary_is_kept_alongside_latest_status() {
+fn demoted_host_keeps_last_status_that_it_reported_as_primary() {
     let mut fixture = EngineFixture::new();
     let revision = fixture.state.groups[&group()].revision;
     assert_eq!(sample(&mut fixture, "ag", "h1", "PRIMARY"), ProposalResult::Done);

@@ -45,8 +45,8 @@ fn switchover_runs_stages_in_order_and_transfers_role_once() {
     assert_eq!(fixture.state.run_number_floor(&group()), 2);
 }
 
-/// Task reports that cannot change the state must be classified as redundant. [`EngineFixture::propose`] checks the
-/// opposite direction for every command: one that is classified as redundant changes nothing.
+/// A task report that cannot change the state must be classified as redundant. The converse, that a redundant command
+/// changes nothing, is checked for every command by [`EngineFixture::propose`].
 #[test]
 fn report_for_unknown_or_finished_task_is_classified_as_redundant() {
     let mut fixture = EngineFixture::new();
@@ -86,7 +86,7 @@ fn failed_task_halts_run_until_retry() {
 }
 
 #[test]
-fn retrying_one_host_waits_until_other_failed_hosts_are_resolved() {
+fn retry_on_one_host_waits_for_decision_on_other_failed_hosts() {
     let mut fixture = EngineFixture::new();
     let run = fixture.start(vec![vec![action_step("1", &["h1", "h2"])]]);
     fixture.report(&run, "1@h1#1", Failed);
@@ -140,7 +140,7 @@ fn halted_run_resends_delivered_tasks_but_starts_no_new_ones() {
 /// This applies from feature level 3 (the cluster-wide compatibility version). At lower levels the run halts, because
 /// old Raft logs must replay unchanged.
 #[test]
-fn continue_on_failure_step_tolerates_only_harmless_unknown_outcomes() {
+fn continue_on_failure_ignores_unknown_outcome_only_if_it_is_harmless() {
     // `reported` is the error code that the agent reports, or `None` if no report arrives.
     let ends = |level: u32, action: &str, params: &Value, reported: Option<&str>| {
         let mut fixture = EngineFixture::new();
@@ -165,8 +165,8 @@ fn continue_on_failure_step_tolerates_only_harmless_unknown_outcomes() {
     let killed = Some("BTN-0442");
     assert_eq!(ends(3, "exec.run", &repeatable, killed), "running");
     assert_eq!(ends(3, "exec.run", &repeatable, None), "halted", "it may still be running");
-    // With these error codes the command may still be running, so the run halts. The list has a task timeout, a child
-    // process that could not be killed, several agent failures, and a code that only a later version would know.
+    // These error codes do not prove that the command has stopped, so the run halts. They stand for a task timeout, a
+    // child process that could not be killed, several agent failures, and an unknown code from a later version.
     for code in ["BTN-0461", "BTN-0462", "BTN-0469", "BTN-0491", "BTN-0492", "BTN-0494", "BTN-9999"] {
         assert_eq!(ends(3, "exec.run", &repeatable, Some(code)), "halted", "{code}");
     }
@@ -177,7 +177,7 @@ fn continue_on_failure_step_tolerates_only_harmless_unknown_outcomes() {
 }
 
 #[test]
-fn skipping_running_task_takes_effect_after_fence_acknowledgment() {
+fn running_task_is_skipped_only_after_host_acknowledges_fencing_token() {
     let mut fixture = EngineFixture::new();
     let run = fixture
         .start(vec![vec![action_step("1", &["h1"]), action_step("2", &["h1"])], vec![action_step("3", &["h2"])]]);

@@ -121,10 +121,10 @@ fn stored_step_result_keeps_value_of_skipped_host() {
     assert_eq!(fixture.state.groups[&group()].facts["place"], json!({ "h1": "h1/2", "h2": "h2/1" }));
 }
 
-/// The failover records why it removes the old primary from replication, and that text quotes the old primary's last
-/// LSN. If the old primary is unreachable, the LSN is unknown. The failover must still proceed.
+/// A failover records a reason for removing the old primary from replication. Here the reason's template includes the
+/// old primary's last LSN, which is unknown if that host is unreachable. The failover must still proceed.
 #[test]
-fn primary_moves_even_if_recorded_reason_uses_missing_step_result() {
+fn role_transfer_succeeds_even_if_its_reason_text_references_missing_result() {
     let moved = |level| {
         let mut fixture = EngineFixture::at_level(level);
         let mut last = registers(action_step("1", &["h1"]), "last");

@@ -53,11 +53,11 @@ fn expired_task_has_unknown_outcome_until_late_report() {
     assert_eq!(fixture.phase(&run), "succeeded");
 }
 
-/// If a step has `unreachable: skip`, the coordinator waits extra time before it declares a sent task timed out. The
-/// reason is that the host measures the timeout on its own clock, which may run slow. This applies from feature level 3
-/// (the cluster-wide compatibility version).
+/// In a step that skips unreachable hosts (`unreachable: skip`), the coordinator waits longer before it treats a sent
+/// task as timed out. The host measures the timeout on its own clock, which may run slow. This applies from feature
+/// level 3.
 #[test]
-fn sent_task_gets_longer_timeout_if_unreachable_host_may_be_skipped() {
+fn dispatched_task_gets_longer_timeout_if_step_skips_unreachable_hosts() {
     let mut fixture = EngineFixture::new();
     fixture.state.level = FeatureLevel(3);
     let mut step = action_step("1", &["h1"]);

@@ -163,7 +163,7 @@ fn released() -> (FeatureLevel, BTreeSet<String>) {
     (level, text.lines().map(str::to_owned).collect())
 }
 
-/// Returns whether `path`, taken from `FEATURES_BY_LEVEL`, equals the schema path `entry` or is one of its ancestors.
+/// Returns whether the schema path `entry` equals `path` or is nested under it. `path` comes from `FEATURES_BY_LEVEL`.
 fn covers(path: &str, entry: &str) -> bool {
     let entry = entry.replace('?', "");
     entry.strip_prefix(path).is_some_and(|below| below.is_empty() || below.starts_with(['.', '[', '=', ':']))

@@ -2,9 +2,9 @@
 
 use baton_engine::{
     command::{LogCommand, ProposalResult},
-    due::PendingMaintenanceWindowOpening,
+    due::StageAwaitingMaintenanceWindow,
     level::FeatureLevel,
-    state::run::StepVerdict,
+    state::run::StepStatus,
 };
 use baton_model::{
     ids::{RunId, StepId},
@@ -37,7 +37,7 @@ fn within(mut step: PlanStep, openings: &[(u64, u64)]) -> PlanStep {
     step
 }
 
-fn verdict(fixture: &EngineFixture, run: &RunId, step: &str) -> StepVerdict {
+fn verdict(fixture: &EngineFixture, run: &RunId, step: &str) -> StepStatus {
     fixture.run(run).steps[&StepId(step.to_owned())].verdict.clone()
 }
 
@@ -58,14 +58,14 @@ fn step_waits_until_coordinators_confirm_maintenance_window_is_open() {
     fixture.report(&run, "1@h1#1", Changed);
     // No step of the stage starts, not even step 3, which has no maintenance window.
     assert_eq!((fixture.orders().as_str(), fixture.phase(&run)), ("", "running"));
-    assert_eq!(verdict(&fixture, &run, "2"), StepVerdict::AwaitsWindow);
+    assert_eq!(verdict(&fixture, &run, "2"), StepStatus::AwaitsWindow);
     assert_eq!(fixture.due().wake, Some(Moment((BEGIN + 100) * 1000)));
     let last = fixture.run(&run).history.back().expect("a line").what.clone();
     assert_eq!(last, "step 2 waits for window night, which opens 2023-11-14 22:15 UTC");
     fixture.advance_clock(99);
     assert_eq!((fixture.due().openings, fixture.open_window(&run, 1, &[0, 0, 0])), (vec![], ProposalResult::Already));
     fixture.advance_clock(1);
-    assert_eq!(fixture.due().openings, [PendingMaintenanceWindowOpening { run: run.clone(), stage: 1 }]);
+    assert_eq!(fixture.due().openings, [StageAwaitingMaintenanceWindow { run: run.clone(), stage: 1 }]);
     assert_eq!(fixture.orders(), "", "no task is sent without an OpenWindow entry");
     fixture.advance_clock(50);
     assert_eq!(
@@ -90,7 +90,7 @@ fn skipping_one_host_leaves_others_waiting_for_maintenance_window() {
     let run = fixture
         .start(vec![vec![within(action_step("1", &["h1", "h2"]), &[(100, 200)])], vec![action_step("2", &["h3"])]]);
     assert_eq!(fixture.skip(&run, Some("1"), Some("h1")), ProposalResult::Done);
-    assert_eq!((verdict(&fixture, &run, "1"), fixture.orders().as_str()), (StepVerdict::AwaitsWindow, ""));
+    assert_eq!((verdict(&fixture, &run, "1"), fixture.orders().as_str()), (StepStatus::AwaitsWindow, ""));
     fixture.advance_clock(100);
     fixture.open_window(&run, 0, &[0, 0, 0]);
     assert_eq!(fixture.orders(), "1@h2#1");
@@ -184,7 +184,7 @@ fn parallel_steps_start_only_when_all_maintenance_windows_are_open() {
     assert_eq!(fixture.open_window(&run, 0, &[0, 0, 0]), ProposalResult::Already, "the first has closed again");
     assert_eq!(
         (verdict(&fixture, &run, "1"), verdict(&fixture, &run, "2")),
-        (StepVerdict::AwaitsWindow, StepVerdict::AwaitsWindow)
+        (StepStatus::AwaitsWindow, StepStatus::AwaitsWindow)
     );
 }
 
@@ -239,14 +239,14 @@ fn step_waiting_for_maintenance_window_can_be_skipped_or_aborted() {
     ]);
     fixture.report_data(&run, "1@h1#1", Changed, json!(8));
     assert!(
-        matches!(verdict(&fixture, &run, "2"), StepVerdict::Skipped { .. }),
+        matches!(verdict(&fixture, &run, "2"), StepStatus::Skipped { .. }),
         "skipped without waiting for the window"
     );
-    assert_eq!(verdict(&fixture, &run, "3"), StepVerdict::AwaitsWindow);
+    assert_eq!(verdict(&fixture, &run, "3"), StepStatus::AwaitsWindow);
     let confirm = LogCommand::ConfirmStep { run: run.clone(), step: StepId("3".to_owned()) };
     assert_eq!(code(&fixture.propose(confirm.clone())), "BTN-0116", "confirming the step does not open the window");
     assert_eq!(fixture.skip(&run, Some("3"), None), ProposalResult::Done);
-    assert_eq!((verdict(&fixture, &run, "4"), fixture.primary().0.as_str()), (StepVerdict::AwaitsWindow, "db1"));
+    assert_eq!((verdict(&fixture, &run, "4"), fixture.primary().0.as_str()), (StepStatus::AwaitsWindow, "db1"));
     assert_eq!(code(&fixture.skip(&run, Some("4"), None)), "BTN-0128");
     fixture.advance_clock(150);
     fixture.abort(&run);
@@ -271,7 +271,7 @@ fn retried_step_that_never_started_waits_for_maintenance_window_again() {
     assert_eq!(fixture.retry(&run, None, None), ProposalResult::Done);
     // The retry does not halt the run at once, although step 1's condition is still invalid. The step first waits for
     // its maintenance window, and the error is reported only when the step starts.
-    assert_eq!((fixture.phase(&run), verdict(&fixture, &run, "1")), ("running", StepVerdict::AwaitsWindow));
+    assert_eq!((fixture.phase(&run), verdict(&fixture, &run, "1")), ("running", StepStatus::AwaitsWindow));
     assert_eq!(fixture.orders(), "2@h2#1");
     fixture.report(&run, "2@h2#1", Changed);
     assert_eq!(fixture.orders(), "2@h3#1");

@@ -30,8 +30,8 @@ pub struct OfflineRaftLog {
     pub proposals: Vec<LoggedProposal>,
     /// The highest term that the node has seen.
     term: u64,
-    /// The history ids (lineages) of this cluster and of the clusters that it replaced. They are used to recognise
-    /// coordinators of those clusters.
+    /// The ids (lineages) of this cluster and of the earlier clusters that it replaced through disaster recovery. They
+    /// are used to recognise coordinators of those clusters.
     ids: Vec<DiskOrClusterId>,
 }
 
@@ -71,7 +71,7 @@ pub fn read_archive(storage: StorageOptions) -> Result<OfflineRaftLog, RaftLogEr
 
 /// The initial state of a single-node cluster created by disaster recovery.
 #[derive(Debug, Clone)]
-pub struct RecoveredClusterSeed {
+pub struct RecoveredClusterInitialState {
     /// The cluster's name.
     pub cluster: String,
     /// A new id for the cluster's only node.
@@ -82,8 +82,8 @@ pub struct RecoveredClusterSeed {
     pub index: u64,
     /// The application's snapshot.
     pub state: Vec<u8>,
-    /// The ids by which the new cluster recognises coordinators of the clusters that it replaces. They are disk ids and
-    /// cluster history ids (lineages), taken from [`crate::RaftLog::ids`] of the old cluster.
+    /// The cluster ids and disk ids of the clusters that the new one replaces, from [`crate::RaftLog::ids`]. The new
+    /// cluster uses them to recognise the old coordinators.
     pub replaced_ids: Vec<String>,
 }
 
@@ -91,10 +91,10 @@ pub struct RecoveredClusterSeed {
 /// so write it to a temporary path. `previous` is the node's old log, if it had one.
 pub async fn write_recovery_log(
     storage: StorageOptions,
-    seed: RecoveredClusterSeed,
+    seed: RecoveredClusterInitialState,
     previous: Option<&OfflineRaftLog>,
 ) -> Result<(), RaftLogError> {
-    let RecoveredClusterSeed { cluster, node_id, node, index, state, replaced_ids: given_ids } = seed;
+    let RecoveredClusterInitialState { cluster, node_id, node, index, state, replaced_ids: given_ids } = seed;
     let mut store = LogStore::open(storage.inline_commit())?;
     store.claim(&cluster, node_id, DiskOrClusterId::new::<RaftRuntime>())?;
     let members =

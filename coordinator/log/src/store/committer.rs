@@ -49,15 +49,15 @@ pub(super) type WriteCallback = Box<dyn FnOnce(io::Result<()>) + Send>;
 
 pub(super) struct LogWriteJob {
     pub(super) change: LogStoreChange,
-    /// The committed log id at the time this job was queued, or `None` if it has not changed. It is safe to save with
-    /// this job, because all entries up to that id were queued earlier.
+    /// The id of the last committed entry when this job was queued, or `None` if it has not changed. Saving it with
+    /// this job is safe, because all entries up to that id were queued earlier.
     pub(super) committed: Option<Option<LogId>>,
     pub(super) done: Option<WriteCallback>,
 }
 
 pub(super) struct LogWriter {
     shared: Arc<SharedLogStoreState>,
-    /// A new committed log id, which is saved to disk with the next write.
+    /// The id of the last committed entry, if it has changed. It is saved to disk with the next write.
     committed: Option<Option<LogId>>,
     failure: Option<String>,
 }
@@ -168,8 +168,8 @@ fn apply(
         }
         LogStoreChange::Truncate(end) => {
             transaction.open_table(ENTRIES)?.retain_in(*end.., |_, _| false)?;
-            // `durable_end` need not be lowered here. No entry is appended until the truncation is durable, so the old
-            // value cannot make an unwritten entry look durable.
+            // There is no need to lower `durable_end`, the index below which entries count as on disk. No entry is
+            // appended until the truncation is durable, so the old value cannot make an unwritten entry look durable.
         }
         LogStoreChange::Purge(log_id) => {
             transaction.open_table(ENTRIES)?.retain_in(..=log_id.index, |_, _| false)?;
@@ -189,8 +189,8 @@ fn apply(
             // this one.
             let newer = current.as_ref().is_some_and(|c| c.meta.last_log_id > record.meta.last_log_id);
             let retained = if newer { current.map(|c| c.generation) } else { Some(record.generation) };
-            // Delete the parts of the other snapshots, except those with a higher generation number. Those belong to a
-            // snapshot that is still being written.
+            // Delete the stored parts of all other snapshots. Keep parts with a higher `generation`, because they
+            // belong to a later snapshot that is still being written.
             parts.retain(|(generation, _), _| Some(generation) == retained || generation > record.generation)?;
             if !newer {
                 metadata.insert(SNAPSHOT, encode(record).as_slice())?;

@@ -122,7 +122,7 @@ impl LogStore {
         self.cache().last.is_none()
     }
 
-    /// Whether the log has at most the bootstrap entry, so that no data can be lost or overwritten.
+    /// Returns whether the log is empty or contains only the cluster's initial entry. Such a log has no data to lose.
     pub(crate) fn is_at_most_bootstrapped(&self) -> bool {
         self.cache().last.next_index() <= 1
     }

@@ -62,8 +62,8 @@ impl LogStore {
             return Ok(in_memory);
         }
         let mut entries = self.read_disk(on_disk.clone(), bytes_max)?;
-        // If none of the requested entries are on disk, the log's first entry is in the cache. Treat the disk range as
-        // fully read.
+        // If the disk returned no entries, the log starts within the cached entries. Treat the on-disk range as fully
+        // read.
         let reached = entries.last().map_or(on_disk.end, |last| last.index() + 1);
         if reached == on_disk.end {
             // Append the cached entries only if they directly follow those read from disk. Exceeding `bytes_max` is

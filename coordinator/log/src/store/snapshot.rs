@@ -54,7 +54,7 @@ impl LogStore {
     pub(crate) fn load_snapshot(&self) -> io::Result<Option<(SnapshotMeta, Bytes)>> {
         let found = self.shared.with_database(|database| {
             let transaction = database.begin_read()?;
-            // Record and parts are read in one transaction, because a newer snapshot may be replacing them.
+            // Read the snapshot's metadata and data in one transaction, because a newer snapshot may be replacing them.
             let metadata = transaction.open_table(super::METADATA)?;
             let Some(value) = metadata.get(super::SNAPSHOT)? else { return Ok(None) };
             let record: StoredSnapshotMetadata = decode(value.value()).map_err(redb::Error::Io)?;

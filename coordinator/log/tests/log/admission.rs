@@ -124,8 +124,8 @@ async fn raft_request_for_replaced_disk_or_foreign_cluster_is_refused() {
 #[tokio::test]
 async fn node_with_empty_log_votes_only_during_bootstrap() {
     let (log, mut client) = start_node().await;
-    // Builds a vote request from node 2 in term 7, with the given last log entry and no leadership transfer. The
-    // encoding follows `src/golden`.
+    // Builds a vote request from node 2 in term 7, with the leadership transfer flag unset. `last` is the encoded id of
+    // the candidate's last log entry. See `src/golden` for the encoding.
     let vote_request = |last: &[u8]| {
         let payload = [&[7, 1, 2, 0][..], last, &[0]].concat().into();
         with_token(RaftRequest { route: Some(route()), payload, ..RaftRequest::default() })

@@ -198,8 +198,8 @@ fn follower_behind_purged_log_receives_snapshot() {
     let mut cluster = TestCluster::on_files(3, |o| {
         o.snapshot_every = 20;
         o.keep_entries = 5;
-        // Use a base timeout that the snapshot transfer will exceed, as on a slow link. The transfer must still
-        // succeed, because a large snapshot gets extra time for its size.
+        // Set a snapshot timeout that is too short, to simulate a slow link. The transfer must still succeed, because
+        // the timeout is extended in proportion to the snapshot's size.
         o.snapshot_deadline_ms = 1;
     });
     let follower = cluster.followers()[0].id;
@@ -274,8 +274,8 @@ fn graceful_stop_transfers_leadership() {
         let leader = cluster.leader();
         let (id, before) = (leader.id, leader.log().leadership().borrow().clone());
         cluster.member_mut(id).stop();
-        // When the graceful stop returns, a new leader must already exist in the next term, without waiting for an
-        // election timeout. The other follower may not know of it yet.
+        // A graceful stop transfers leadership. So a new leader must exist in the next term as soon as `stop` returns.
+        // The other follower may not know that leader yet.
         let successor =
             cluster.running().map(|m| m.log().leadership().borrow().clone()).max_by_key(|l| (l.term, l.leader_id));
         let successor = successor.expect("two nodes run");

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Instant;
 
 use baton_log::{
-    PeerQuarantineReason, RaftApplication as _, RecoveredClusterSeed, StorageOptions, node_id, read_archive,
+    PeerQuarantineReason, RaftApplication as _, RecoveredClusterInitialState, StorageOptions, node_id, read_archive,
     write_recovery_log,
 };
 
@@ -92,7 +92,7 @@ fn removed_voter_learns_that_it_was_removed() {
 
 /// Simulates restoring a coordinator's VM from a snapshot.
 #[test]
-fn node_whose_disk_reverted_to_old_copy_stays_quarantined_after_leader_change() {
+fn node_restored_from_old_disk_stays_quarantined_after_leader_change() {
     let mut cluster = TestCluster::on_disks(3, long_election_timeouts);
     let (leader, rolled_back) = (cluster.leader().id, cluster.followers()[0].id);
     let index = cluster.propose(b"before").index;
@@ -124,7 +124,7 @@ fn node_whose_disk_reverted_to_old_copy_stays_quarantined_after_leader_change() 
 }
 
 #[test]
-fn learner_that_missed_node_replacement_accepts_new_node_as_leader() {
+fn learner_accepts_leader_that_joined_while_the_learner_was_down() {
     let mut cluster = TestCluster::on_disks(3, long_election_timeouts);
     let old = cluster.followers()[0].id;
     let spare = cluster.add(4).node.clone();
@@ -164,7 +164,8 @@ fn recovered_node_starts_from_backup_and_refuses_old_peers() {
     let disk = SimulatedDisk::default();
     let state = RecordingRaftApplication { lines: vec![(before, b"before".to_vec())] }.snapshot();
     let (cluster_name, node, replaced_ids) = ("baton".to_owned(), member.node.clone(), Vec::new());
-    let seed = RecoveredClusterSeed { cluster: cluster_name, node_id: 1, node, index: 1 << 40, state, replaced_ids };
+    let seed =
+        RecoveredClusterInitialState { cluster: cluster_name, node_id: 1, node, index: 1 << 40, state, replaced_ids };
     block_on(write_recovery_log(StorageOptions::backend(disk.open()), seed, None))
         .expect("the recovery log is written");
     member.location = TestNodeStorage::Disk(disk);
@@ -184,8 +185,8 @@ fn recovered_node_starts_from_backup_and_refuses_old_peers() {
     wait_applied(cluster.member(new).log(), "it has caught up", |ledger| ledger.has(b"before") && ledger.has(b"after"));
 }
 
-/// Returns a two-node cluster in which node 2 was recovered from its own log with force-quorum. The recovery excluded
-/// node 1, which is still running.
+/// Returns a two-node cluster after a disaster recovery (force-quorum) that kept only node 2. Node 1 was excluded, but
+/// is still running.
 fn cluster_after_force_quorum() -> TestCluster {
     let mut cluster = TestCluster::on_disks(2, |_| {});
     cluster.propose(b"acknowledged by both");
@@ -197,7 +198,8 @@ fn cluster_after_force_quorum() -> TestCluster {
     let state = RecordingRaftApplication { lines }.snapshot();
     let (disk, node) = (SimulatedDisk::default(), member.node.clone());
     let (cluster_name, replaced_ids) = ("baton".to_owned(), Vec::new());
-    let seed = RecoveredClusterSeed { cluster: cluster_name, node_id: 2, node, index: 1 << 40, state, replaced_ids };
+    let seed =
+        RecoveredClusterInitialState { cluster: cluster_name, node_id: 2, node, index: 1 << 40, state, replaced_ids };
     block_on(write_recovery_log(StorageOptions::backend(disk.open()), seed, Some(&archive)))
         .expect("the recovery log is written");
     member.location = TestNodeStorage::Disk(disk);
@@ -217,7 +219,7 @@ fn force_quorum_recovery_notifies_the_excluded_node() {
 /// Disaster recovery excludes a node, and a new node takes over its member number. The excluded node then comes back
 /// with its old disk.
 #[test]
-fn node_excluded_by_force_quorum_is_quarantined_even_after_its_replacement() {
+fn node_excluded_by_force_quorum_stays_quarantined_after_being_replaced() {
     let mut cluster = cluster_after_force_quorum();
     let member = cluster.member_mut(1);
     let old = member.lose_disk();

@@ -134,7 +134,8 @@ async fn unsupported_log_entry_stops_node_until_it_is_upgraded() {
     assert_stopped(&log, result).await;
     drop(log);
     for _ in 0..2 {
-        // The node refuses to start until its binary supports the entry. Later entries are not applied either.
+        // The node refuses to start until it is upgraded to a version that understands the rejected entry. It does not
+        // skip ahead to later entries.
         let no_peers = |_: u64, node: &RaftNode| Err(format!("{node} is not there"));
         let opened = RaftLog::open(
             RaftOptions::new(1, "c1"),

@@ -67,8 +67,8 @@ impl RunbookStepResolver<'_> {
     /// Replaces the connection names in the `connection` and `replicas` parameters with the group's connection
     /// definitions, evaluated for the task's host.
     ///
-    /// If any parameter needs a value that is known only at run time, all parameters are evaluated again then. The
-    /// values that are already evaluated are therefore escaped.
+    /// If any parameter needs a run-time value, all parameters are evaluated again at run time. Values that are already
+    /// final are then escaped, so that the second evaluation leaves them unchanged.
     fn resolve_connections(
         &self,
         step: &StepDefinition,

@@ -51,8 +51,9 @@ impl RunbookStepResolver<'_> {
         self.registered.keys().find(|name| roots.contains(*name)).map(String::as_str)
     }
 
-    /// Reports an expression that reads a nonexistent field of a `register` variable (a step's saved result). This can
-    /// be detected if the step runs on several hosts, because the result is then a map keyed by host name.
+    /// Returns an error if an expression reads a field that an earlier step's saved result cannot have. This is
+    /// detectable only if that step runs on several hosts. Its result is then a map keyed by host name, so the field
+    /// must be one of those names.
     pub(crate) fn check_registered_fields(&self, step: &StepDefinition) -> Option<StepResolutionError> {
         if self.registered.values().all(|hosts| hosts.len() < 2) {
             return None;

@@ -48,7 +48,8 @@ impl ActionDefaults {
         Ok(())
     }
 
-    /// Merges the defaults into the action of a step and its `undo`, or into any other mapping from action to parameters.
+    /// Adds the default parameters to a step's action and to its `undo` actions. Also works on any other mapping from
+    /// action name to parameters.
     pub fn apply(&self, step: &YamlNode) -> ExpandResult<YamlNode> {
         if let YamlContent::List(items) = &step.content {
             return Ok(tree::list(step.at, items.iter().map(|item| self.apply(item)).collect::<ExpandResult<_>>()?));

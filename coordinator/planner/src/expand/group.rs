@@ -9,19 +9,19 @@ use baton_model::{
 use serde_json::json;
 
 use super::{
-    ExpansionInputs,
+    ExpansionFileSources,
     hooks::{HookSteps, SITE_OWNER},
-    output::{Expansion, format_header},
-    product::{PRODUCT_KEYS, SourceDirectory, UsedProduct, load_products},
+    output::{ExpandedFiles, format_header},
+    product::{LoadedProduct, PRODUCT_KEYS, SourceDirectory, load_products},
     runbook, settings,
     source::{ExpandResult, SourceFiles, error, unknown_name},
     steps::FileScope,
     substitute::{NamedValues, condition_source, evaluate, resolve_keys},
     tree,
-    variables::VariableReads,
+    variables::ReferencedVariables,
 };
 
-/// The keys of a group file that only the expansion reads.
+/// The group file keys that are consumed by expansion and do not appear in the expanded file.
 pub const EXPANSION_KEYS: [&str; 5] = ["use", "hooks", "let", "defaults", "blocks"];
 /// The sections in which several products can each define entries.
 const NAMED_SECTIONS: [&str; 6] = ["components", "samples", "alike", "connections", "windows", "runbooks"];
@@ -30,9 +30,10 @@ pub fn needs_expansion(root: &YamlNode) -> bool {
     EXPANSION_KEYS.iter().any(|key| root.entry(key).is_some())
 }
 
-/// A product or the group file itself, with the scope of its steps.
+/// One input to the merged group file: a product, or the user's own group file. Includes the names and defaults that
+/// its steps can use.
 struct GroupDefinitionSource {
-    /// Its contribution to the plain group file.
+    /// The keys that this file contributes to the expanded group file.
     definition: YamlNode,
     scope: FileScope,
     directory: SourceDirectory,
@@ -42,17 +43,17 @@ pub fn expand(
     sources: &mut SourceFiles,
     site: &YamlNode,
     text: &str,
-    inputs: ExpansionInputs<'_>,
-) -> ExpandResult<Expansion> {
+    inputs: ExpansionFileSources<'_>,
+) -> ExpandResult<ExpandedFiles> {
     let path = sources.user_paths().next().unwrap_or_default().to_owned();
     let beside_site = SourceDirectory::Beside(path.clone());
     let products = load_products(&path, site, sources, inputs)?;
-    let mut reads = VariableReads::default();
+    let mut reads = ReferencedVariables::default();
     reads.add(site);
     for own in tree::entries_of(site, "runbooks")?.iter().filter(|entry| !entry.node.is_null()) {
         reads.add(&beside_site.parse(tree::text_of(&own.node, "a runbook path")?, own.node.at, sources, inputs)?);
     }
-    let mut expansion = Expansion::new(site.at);
+    let mut expansion = ExpandedFiles::new(site.at);
     expansion.record_settings(tree::entries_of(site, "vars")?);
     let site = if products.is_empty() { site.clone() } else { settings::resolve(site, &products, &reads)? };
     let vars = site.get("vars").map_or_else(|| json!({}), |vars| settings::unescape(&vars.to_json()));
@@ -92,12 +93,12 @@ pub fn expand(
     Ok(expansion)
 }
 
-/// Makes a name safe to use in a path. An invalid name is reported later, by the ordinary checks.
+/// Makes a name safe to use in a file path. An invalid name is reported later, when the expanded files are validated.
 fn file_name(name: &str) -> String {
     name.replace(|c: char| !c.is_alphanumeric() && !matches!(c, '-' | '_' | '.'), "_")
 }
 
-/// Expands the keys of a product or group file that become part of the plain group file.
+/// Expands the sections of a product or group file that are copied into the resulting group file.
 fn expand_definition(file: &YamlNode, site: &YamlNode, scope: &FileScope) -> ExpandResult<YamlNode> {
     tree::map_values(&tree::without(file, &EXPANSION_KEYS), |section| {
         let node = match section.key.as_str() {
@@ -120,8 +121,8 @@ fn expand_definition(file: &YamlNode, site: &YamlNode, scope: &FileScope) -> Exp
     })
 }
 
-/// Replaces the `when` of each entry with its value. It can read only `vars`. A disabled entry keeps nothing else,
-/// because its other keys may read settings that are not set.
+/// Evaluates each entry's `when` condition to true or false. A condition can read only `vars`. If it is false, the
+/// entry's other keys are dropped, because they may read settings that are not set.
 fn evaluate_conditions(section: &YamlNode, scope: &FileScope) -> ExpandResult<YamlNode> {
     tree::map_values(section, |entry| {
         let Some(when) = entry.node.get("when") else { return Ok(entry.node.clone()) };
@@ -137,7 +138,8 @@ fn evaluate_conditions(section: &YamlNode, scope: &FileScope) -> ExpandResult<Ya
     })
 }
 
-/// Removes the entries whose `when` is false. This follows the merge, so that a site can disable a product's entry.
+/// Removes the entries whose `when` is false. This runs after the merge, so that the user's group file can disable an
+/// entry that a product defines.
 fn remove_disabled(group: &YamlNode) -> ExpandResult<YamlNode> {
     tree::map_values(group, |section| {
         if !matches!(section.key.as_str(), "components" | "samples" | "alike" | "connections") {
@@ -162,7 +164,7 @@ fn expand_connections(connections: &YamlNode, site: &YamlNode) -> ExpandResult<Y
             unknown_name(on.at, code::UNKNOWN_NAME, message, role, roles.keys().map(String::as_str))
         })?;
         expanded = tree::without(&expanded, &[&connection.key]);
-        // The ordinary checks report a host that is not defined.
+        // Skip undefined hosts. They are reported later, when the expanded files are validated.
         for host in hosts.iter().filter_map(|name| site.get("hosts")?.entry(name)) {
             let mut fields = host.node.clone();
             tree::set(&mut fields, "name", tree::string(host.at, &host.key));
@@ -175,7 +177,7 @@ fn expand_connections(connections: &YamlNode, site: &YamlNode) -> ExpandResult<Y
 }
 
 /// Merges the products in `use` order, and then the group file, which is the last of `parts`.
-fn merge_definitions(parts: &[GroupDefinitionSource], products: &[UsedProduct]) -> ExpandResult<YamlNode> {
+fn merge_definitions(parts: &[GroupDefinitionSource], products: &[LoadedProduct]) -> ExpandResult<YamlNode> {
     let (of_products, site) = (&parts[..products.len()], &parts[products.len()].definition);
     let mut merged = tree::map(site.at, Vec::new());
     for part in of_products {
@@ -197,7 +199,8 @@ fn merge_definitions(parts: &[GroupDefinitionSource], products: &[UsedProduct]) 
         merged = merge(&merged, &part.definition)?;
     }
     let merged = remove_disabled(&merge(&merged, site)?)?;
-    // The site's keys come first, in its own order, because the first key decides the type of a file.
+    // Put the keys of the user's group file first, in their original order, because a file's type is recognized by its
+    // first key.
     let mut entries = merged.entries().to_vec();
     entries.sort_by_key(|entry| site.entries().iter().position(|own| own.key == entry.key).unwrap_or(usize::MAX));
     if !products.is_empty() {
@@ -215,8 +218,11 @@ fn merge_definitions(parts: &[GroupDefinitionSource], products: &[UsedProduct]) 
     Ok(tree::map(site.at, entries))
 }
 
-/// Mappings merge, other values replace, and `null` removes. A key with no value at all changes nothing, so that
-/// commenting out a section's last entry does not remove the product's entries.
+/// Merges `over` into `under`. Mappings are merged key by key, any other value replaces the old one, and an explicit
+/// `null` removes the key.
+///
+/// A key with an empty value changes nothing. Otherwise, commenting out the last entry of a section would remove the
+/// product's entries too.
 fn merge(under: &YamlNode, over: &YamlNode) -> ExpandResult<YamlNode> {
     if !tree::is_map(under) || !tree::is_map(over) {
         return Ok(over.clone());

@@ -1,4 +1,5 @@
-//! Hooks: steps that a site or an add-on writes once, and that are inserted into every runbook that moves the role.
+//! Hooks: extra steps that are defined once, in a group file or an add-on product. They are inserted into every runbook
+//! that moves the primary role.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,10 +10,10 @@ use super::{
     source::{ExpandResult, error, unknown_name},
     steps::{EXPRESSION_KEYS, FileScope, INHERITED_KEYS, inherit, map_step, single_steps, substitute_step},
     substitute::{NamedValues, references},
-    tree::{self, SizeBudget},
+    tree::{self, ExpansionSizeBudget},
 };
 
-/// The owner of the hooks in a group file.
+/// The owner name for hooks that are defined in the user's group file and not in a product.
 pub const SITE_OWNER: &str = "site";
 
 /// A point in a runbook at which hook steps run.
@@ -43,7 +44,7 @@ fn parse_point(name: &YamlNode) -> ExpandResult<HookPoint> {
 #[derive(Debug)]
 struct HookStep {
     step: YamlNode,
-    /// The only kind of runbook that runs this step, if it is restricted.
+    /// If set, only runbooks of this kind run the step.
     only: Option<String>,
 }
 
@@ -52,11 +53,13 @@ struct HookStep {
 pub struct HookSteps(BTreeMap<HookPoint, Vec<HookStep>>);
 
 impl HookSteps {
-    /// Adds the hooks of one file. They run after the existing steps of `after_promote`, and before those of the other
-    /// hooks, so that what was started last is stopped first. `owner` prefixes the names that the steps register.
+    /// Adds the hook steps of one file. In `after_promote` they run after the steps added earlier, and in the other
+    /// hooks before them. So the service that is started last is stopped first.
+    ///
+    /// `owner` is used as a prefix for the names under which the steps save their results.
     pub fn add(&mut self, file: &YamlNode, scope: &FileScope, owner: &str) -> ExpandResult<()> {
         let Some(hooks) = file.get("hooks") else { return Ok(()) };
-        let (mut own, mut budget) = (BTreeMap::<HookPoint, Vec<HookStep>>::new(), SizeBudget::default());
+        let (mut own, mut budget) = (BTreeMap::<HookPoint, Vec<HookStep>>::new(), ExpansionSizeBudget::default());
         for hook in tree::entries_of(file, "hooks")? {
             let steps = own.entry(parse_point(&tree::string(hook.at, &hook.key))?).or_default();
             for written in tree::items_of(hooks, &hook.key)? {
@@ -87,7 +90,8 @@ impl HookSteps {
         Ok(())
     }
 
-    /// Inserts the hook steps into a runbook's expanded prechecks and steps, and removes the markers.
+    /// Inserts the hook steps into a runbook's expanded prechecks and steps. Removes the `hook` placeholder steps that
+    /// mark where they go.
     pub fn insert(
         &self,
         runbook: &YamlNode,
@@ -102,7 +106,8 @@ impl HookSteps {
         }
         let transfer = steps.iter().position(|step| step.entry("role.transfer").is_some());
         if let Some(transfer) = transfer {
-            // Later positions come first, so that each insertion leaves the remaining positions valid.
+            // Insert from the end of the runbook backwards, so that an insertion does not shift the positions still to
+            // be used.
             for (name, point) in HOOK_POINTS.into_iter().rev().filter(|(_, point)| !marked.contains(point)) {
                 let marker = tree::from_json(runbook.at, &json!({ "hook": name }));
                 match point {
@@ -115,7 +120,7 @@ impl HookSteps {
         }
         let inferred = if transfer.is_some() { "planned" } else { "maintenance" };
         let kind = runbook.get("kind").and_then(YamlNode::text).unwrap_or(inferred);
-        let (mut budget, mut available) = (SizeBudget::default(), BTreeSet::new());
+        let (mut budget, mut available) = (ExpansionSizeBudget::default(), BTreeSet::new());
         for list in [prechecks, steps] {
             for step in std::mem::take(list) {
                 let Some(point) = step.get("hook").map(parse_point).transpose()? else {
@@ -141,7 +146,8 @@ impl HookSteps {
         Ok(())
     }
 
-    /// A runbook may run only some of the hook steps. The results of the others are null, like those of skipped steps.
+    /// Replaces references to the results of hook steps that this runbook omits with null, as if those steps had been
+    /// skipped.
     fn null_missing_results(&self, step: &YamlNode, available: &BTreeSet<String>) -> ExpandResult<YamlNode> {
         let all = self.0.values().flatten().flat_map(|hook| results(&hook.step));
         let missing = all.filter(|name| !available.contains(*name) && results(step).all(|own| own != *name));
@@ -150,12 +156,13 @@ impl HookSteps {
     }
 }
 
-/// The prefix that keeps the results of one file's hook steps apart from all others.
+/// Returns the prefix for the result names of one file's hook steps. It prevents clashes with result names from other
+/// files.
 pub fn result_prefix(owner: &str) -> String {
     format!("{}_hook_", owner.replace(|c: char| !c.is_ascii_alphanumeric(), "_"))
 }
 
-/// Returns the names that a step, or the steps under its `together`, register.
+/// Returns the names under which a step saves results (`register`), including those of its parallel steps (`together`).
 fn results(step: &YamlNode) -> impl Iterator<Item = &str> {
     single_steps(step).iter().filter_map(|step| step.get("register")?.text())
 }
@@ -182,8 +189,8 @@ fn check_marker(marker: &YamlNode, is_precheck: bool) -> ExpandResult<HookPoint>
     Ok(point)
 }
 
-/// Keeps a hook step independent of the runbooks that it is inserted into. It may not change the role or the group's
-/// facts, and sees only the results that earlier hook steps of its own file registered.
+/// Makes a hook step independent of the runbooks that it is inserted into. The step must not change member roles or the
+/// values stored for later runs. It can read only the results of earlier hook steps from the same file.
 fn isolate(step: &YamlNode, registered: &NamedValues, prefix: &str) -> ExpandResult<YamlNode> {
     let is_forbidden =
         |key: &str| key.starts_with("role.") || matches!(key, "automatic.rearm" | "keep" | "hook") || loses_data(key);
@@ -215,9 +222,11 @@ fn isolate(step: &YamlNode, registered: &NamedValues, prefix: &str) -> ExpandRes
     Ok(isolated)
 }
 
-/// Adapts a step to a runbook that does not move the role, such as `start`. The current primary counts as `new` in
-/// `after_promote`, and as `old` in the other hooks. The other side does not exist, so a step that runs only there is
-/// left out.
+/// Adapts a hook step to a runbook that does not move the primary role, such as `start`. Such a runbook has only one
+/// primary instead of an old and a new one.
+///
+/// In the `after_promote` hook, `new` means the current primary, and steps that run only on `old` are dropped. In the
+/// other hooks, `old` means the current primary, and steps that run only on `new` are dropped.
 fn retarget_to_primary(step: &YamlNode, point: HookPoint) -> ExpandResult<Option<YamlNode>> {
     let mut adapted = substitute_step(step, &NamedValues::replacing([("new", tree::string(step.at, "${old}"))]))?;
     let absent = if point == HookPoint::AfterPromote { "old." } else { "new." };
@@ -244,8 +253,10 @@ fn retarget_to_primary(step: &YamlNode, point: HookPoint) -> ExpandResult<Option
     Ok(Some(adapted))
 }
 
-/// A failover must not be blocked by the hosts that have failed. Fencing is the exception: only an unreachable old
-/// primary is skipped, because its lease expires, and any other failure halts the run.
+/// Adapts a hook step for a failover, which must not be blocked by the hosts that have failed.
+///
+/// Fencing steps are stricter. They may skip only an unreachable old primary, because its lease will expire. Any other
+/// failure of a fencing step halts the run.
 fn tolerate_failed_hosts(step: &YamlNode, point: HookPoint) -> ExpandResult<YamlNode> {
     let Some(on) = step.get("on") else { return Ok(step.clone()) };
     let is_on_old_primary = tree::strings(on).iter().all(|(selector, _)| selector.starts_with("old."));

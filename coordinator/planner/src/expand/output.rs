@@ -1,6 +1,7 @@
-//! Writes expanded trees as YAML, and maps positions in that text back to the files that people edit.
+//! Writes expanded YAML trees as text, and maps positions in that text back to the user's source files.
 //!
-//! The same input must give the same bytes in every release. Otherwise a nightly `baton apply` would create revisions.
+//! The same input must give the same bytes in every release. Otherwise a nightly `baton apply` of unchanged files would
+//! create a new group revision.
 
 use std::collections::BTreeMap;
 
@@ -13,8 +14,8 @@ use serde_json::Value;
 use super::{
     hooks::{SITE_OWNER, result_prefix},
     source::{ExpandResult, ExpansionError, SourceFiles, error},
-    tree::{self, SizeBudget},
-    variables::VariableReads,
+    tree::{self, ExpansionSizeBudget},
+    variables::ReferencedVariables,
 };
 
 /// A collection is written on one line if that takes at most this many characters.
@@ -22,10 +23,10 @@ const INLINE_WIDTH: usize = 100;
 
 /// The plain files that a group file or runbook expands to.
 #[derive(Debug)]
-pub struct Expansion {
+pub struct ExpandedFiles {
     /// The path and text of each file. The first one replaces the file that was expanded.
     pub files: Vec<(String, String)>,
-    /// For each file: the source position of every key and value, by its position in the text.
+    /// For each expanded file, maps the position of every key and value to its position in the source file.
     origins: Vec<BTreeMap<SourcePosition, SourcePosition>>,
     /// The variables that the group file sets.
     settings: Vec<YamlEntry>,
@@ -33,7 +34,7 @@ pub struct Expansion {
     sources: SourceFiles,
 }
 
-impl Expansion {
+impl ExpandedFiles {
     pub(super) fn new(start: SourcePosition) -> Self {
         Self { files: Vec::new(), origins: Vec::new(), settings: Vec::new(), start, sources: SourceFiles::default() }
     }
@@ -54,7 +55,7 @@ impl Expansion {
         root: &YamlNode,
         sources: &SourceFiles,
     ) -> ExpandResult<()> {
-        SizeBudget::default().charge(root, root.at)?;
+        ExpansionSizeBudget::default().charge(root, root.at)?;
         let mut writer = YamlWriter {
             text: String::new(),
             at: SourcePosition { line: 1, column: 1 },
@@ -90,7 +91,8 @@ impl Expansion {
         Some(self.sources.diagnostic(ExpansionError { at, code, message, remedy }, cause))
     }
 
-    /// Makes a message about an expanded file use the line numbers and result names that the user wrote.
+    /// Rewrites a message about an expanded file, so that it shows the line numbers and result names from the user's
+    /// source file.
     fn restore_source_terms(&self, index: usize, text: &str, at: SourcePosition) -> String {
         let text = text.replace(&result_prefix(SITE_OWNER), "");
         let mut parts = text.split(" line ");
@@ -104,22 +106,23 @@ impl Expansion {
             let origin = self.origins[index].range(SourcePosition { line, column: 1 }..).next();
             restored += &match origin.filter(|_| index > 0 || self.files.len() == 1) {
                 Some((_, origin)) => format!(" {}{rest}", self.sources.describe_line(*origin, at)),
-                // A message about the group file quotes a line of one of its runbooks.
+                // The line number cannot be translated, because the message is about the group file but the line is in
+                // one of its runbooks.
                 None => format!(" line {line} of the expanded runbook{rest}"),
             };
         }
         restored
     }
 
-    /// Finds the setting that probably caused an error inside a built-in product: one whose value the message quotes,
-    /// or else one that the message or the failing line reads.
+    /// Finds the user's setting that probably caused an error inside a built-in product. Prefers a setting whose value
+    /// is quoted in the error message. Otherwise picks a setting that the message or the failing line refers to.
     fn likely_cause(&self, message: &str, line: &str) -> Option<&YamlEntry> {
         let is_quoted = |raw: &str| ['`', '"'].iter().any(|quote| message.contains(&format!("{quote}{raw}{quote}")));
         let quoted =
             self.settings.iter().find(|setting| setting.node.scalar().is_some_and(|value| is_quoted(&value.raw)));
         quoted.or_else(|| {
             [message, line].into_iter().find_map(|text| {
-                let mut reads = VariableReads::default();
+                let mut reads = ReferencedVariables::default();
                 reads.add(&tree::string(self.start, text));
                 self.settings.iter().find(|setting| reads.of_group(&setting.key))
             })
@@ -127,7 +130,8 @@ impl Expansion {
     }
 }
 
-/// Returns the group file as a comment, so that the coordinators and their backups keep what the site wrote.
+/// Formats the original group file as a YAML comment. This preserves the user's text on the coordinators and in their
+/// backups.
 pub fn format_header(source: &str) -> String {
     let source = source.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n");
     let lines =
@@ -168,7 +172,7 @@ impl YamlWriter<'_> {
         self.origins.insert(self.at, origin);
     }
 
-    /// Writes a collection with one key or item per line. Steps get a comment with their source.
+    /// Writes a mapping or list with one key or item per line. Each step gets a comment that says where it was defined.
     fn write_block(&mut self, node: &YamlNode, indent: usize, has_steps: bool) {
         match &node.content {
             YamlContent::Scalar(_) => self.write_value(node, indent, false),
@@ -217,7 +221,7 @@ impl YamlWriter<'_> {
         match &node.content {
             YamlContent::Scalar(scalar) => match &scalar.value {
                 Value::Null => self.push("null"),
-                // An unquoted value stays unquoted, so that the checks still warn about one that is easily misread.
+                // Keep an unquoted value unquoted, so that validation can still warn if YAML may misread it.
                 Value::String(text) if scalar.plain && is_safe_unquoted(text) => self.push(text),
                 Value::String(text) => self.push(&quote(text)),
                 _ => self.push(&scalar.raw),

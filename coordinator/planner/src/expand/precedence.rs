@@ -4,7 +4,7 @@
 
 /// How tightly an operator binds, weakest first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Precedence {
+enum OperatorPrecedence {
     Conditional,
     Or,
     And,
@@ -62,27 +62,27 @@ fn string_length(text: &str, is_raw: bool) -> usize {
     text.len()
 }
 
-fn operator_precedence(token: &str) -> Option<Precedence> {
+fn operator_precedence(token: &str) -> Option<OperatorPrecedence> {
     Some(match token {
-        "?" => Precedence::Conditional,
-        "||" => Precedence::Or,
-        "&&" => Precedence::And,
-        "==" | "!=" | "<" | "<=" | ">" | ">=" | "in" => Precedence::Comparison,
-        "+" | "-" => Precedence::Sum,
-        "*" | "/" | "%" => Precedence::Product,
-        "!" => Precedence::Negation,
+        "?" => OperatorPrecedence::Conditional,
+        "||" => OperatorPrecedence::Or,
+        "&&" => OperatorPrecedence::And,
+        "==" | "!=" | "<" | "<=" | ">" | ">=" | "in" => OperatorPrecedence::Comparison,
+        "+" | "-" => OperatorPrecedence::Sum,
+        "*" | "/" | "%" => OperatorPrecedence::Product,
+        "!" => OperatorPrecedence::Negation,
         _ => return None,
     })
 }
 
 /// Returns the precedence of the expression's weakest operator outside brackets.
-fn expression_precedence(source: &str) -> Precedence {
-    let (mut depth, mut weakest) = (0usize, Precedence::Operand);
+fn expression_precedence(source: &str) -> OperatorPrecedence {
+    let (mut depth, mut weakest) = (0usize, OperatorPrecedence::Operand);
     for (_, token) in tokens(source) {
         match token {
             "(" | "[" | "{" => depth += 1,
             ")" | "]" | "}" => depth = depth.saturating_sub(1),
-            _ if depth == 0 => weakest = weakest.min(operator_precedence(token).unwrap_or(Precedence::Operand)),
+            _ if depth == 0 => weakest = weakest.min(operator_precedence(token).unwrap_or(OperatorPrecedence::Operand)),
             _ => {}
         }
     }
@@ -94,15 +94,15 @@ pub fn parenthesize(source: &str, before: &str, after: &str) -> String {
     let own = expression_precedence(source);
     let on_left = match before {
         // A minus may be a negation, which binds more tightly than a subtraction.
-        "-" => Some(Precedence::Negation),
+        "-" => Some(OperatorPrecedence::Negation),
         _ => operator_precedence(before),
     };
     let on_right = match after {
-        "." | "[" => Some(Precedence::Negation),
-        ":" => Some(Precedence::Conditional),
+        "." | "[" => Some(OperatorPrecedence::Negation),
+        ":" => Some(OperatorPrecedence::Conditional),
         _ => operator_precedence(after),
     };
-    let is_associative = matches!(own, Precedence::Or | Precedence::And);
+    let is_associative = matches!(own, OperatorPrecedence::Or | OperatorPrecedence::And);
     match on_left.max(on_right) {
         Some(outer) if own < outer || (own == outer && !is_associative) => format!("({source})"),
         _ => source.to_owned(),

@@ -1,6 +1,7 @@
 //! Finds the products that a group file uses, and reads their files.
 //!
-//! A product is a directory with runbooks and a `product.yaml`: a group file without members and hosts, plus `settings`.
+//! A product is a reusable template for a group: a directory with runbooks and a `product.yaml`. That file is like a
+//! group file, but has no members or hosts, and declares `settings`.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +15,7 @@ use baton_model::{
 use serde_json::{Value, json};
 
 use super::{
-    ExpansionInputs,
+    ExpansionFileSources,
     group::EXPANSION_KEYS,
     settings::describe_settings,
     source::{ExpandResult, SourceFiles, error, unknown_name},
@@ -24,7 +25,7 @@ use super::{
 const MANIFEST: &str = "product.yaml";
 /// The keys of `product.yaml` that describe the product and do not become part of the group.
 pub const PRODUCT_KEYS: [&str; 4] = ["product", "version", "description", "settings"];
-/// The keys that only a site can know.
+/// The keys that a product cannot set, because they describe a specific installation.
 const SITE_KEYS: [&str; 7] = ["group", "use", "primary", "members", "roles", "hosts", "vars"];
 
 /// A product that is compiled into `baton`.
@@ -51,7 +52,7 @@ impl SourceDirectory {
         file: &str,
         at: SourcePosition,
         sources: &mut SourceFiles,
-        inputs: ExpansionInputs<'_>,
+        inputs: ExpansionFileSources<'_>,
     ) -> ExpandResult<YamlNode> {
         match self {
             Self::BuiltIn(product) => match product.files.iter().find(|(name, _)| *name == file) {
@@ -72,7 +73,7 @@ impl SourceDirectory {
 
 /// A product that a group file uses.
 #[derive(Debug)]
-pub struct UsedProduct {
+pub struct LoadedProduct {
     pub name: String,
     /// The name and version, as in `postgresql@1`.
     pub id: String,
@@ -86,14 +87,14 @@ pub fn load_products(
     path: &str,
     group: &YamlNode,
     sources: &mut SourceFiles,
-    inputs: ExpansionInputs<'_>,
-) -> ExpandResult<Vec<UsedProduct>> {
+    inputs: ExpansionFileSources<'_>,
+) -> ExpandResult<Vec<LoadedProduct>> {
     let Some(used) = group.get("use") else { return Ok(Vec::new()) };
     let references = match &used.content {
         YamlContent::List(items) if !items.is_empty() => items.as_slice(),
         _ => std::slice::from_ref(used),
     };
-    let mut products: Vec<UsedProduct> = Vec::new();
+    let mut products: Vec<LoadedProduct> = Vec::new();
     for reference in references {
         let product = load_product(path, reference, sources, inputs)?;
         if products.iter().any(|other| other.name == product.name) {
@@ -109,8 +110,8 @@ fn load_product(
     group_path: &str,
     reference: &YamlNode,
     sources: &mut SourceFiles,
-    inputs: ExpansionInputs<'_>,
-) -> ExpandResult<UsedProduct> {
+    inputs: ExpansionFileSources<'_>,
+) -> ExpandResult<LoadedProduct> {
     let written = tree::text_of(reference, "a product under \"use\"")?;
     let directory = if written.starts_with("./") || written.starts_with("../") {
         SourceDirectory::Beside(resolve_runbook_path(group_path, &format!("{written}/{MANIFEST}")))
@@ -139,7 +140,7 @@ fn load_product(
     let group_keys = schema["properties"].as_object().into_iter().flat_map(|keys| keys.keys()).map(String::as_str);
     let known: Vec<&str> = PRODUCT_KEYS.into_iter().chain(EXPANSION_KEYS).chain(group_keys).collect();
     tree::check_keys(&manifest, &known, MANIFEST)?;
-    Ok(UsedProduct { name: name.to_owned(), id: format!("{name}@{version}"), manifest, directory })
+    Ok(LoadedProduct { name: name.to_owned(), id: format!("{name}@{version}"), manifest, directory })
 }
 
 fn find_built_in(written: &str, at: SourcePosition, built_in: &[BuiltInProduct]) -> ExpandResult<BuiltInProduct> {

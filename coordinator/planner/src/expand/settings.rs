@@ -1,6 +1,7 @@
 //! Checks a group's `vars` against the settings that its products declare, and fills in their defaults.
 //!
-//! A variable that nothing declares or reads is an error, because a misspelled setting would silently disable a check.
+//! A variable is an error if no product declares it and no step reads it. It is probably a misspelled setting, which
+//! could silently disable a check.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,21 +13,21 @@ use baton_model::{
 use serde_json::{Value, json};
 
 use super::{
-    product::UsedProduct,
+    product::LoadedProduct,
     source::{ExpandResult, ExpansionError, error, unknown_name},
     substitute::evaluate,
     tree,
-    variables::VariableReads,
+    variables::ReferencedVariables,
 };
 
 const DECLARATION_KEYS: [&str; 8] = ["type", "required", "default", "choices", "description", "fields", "map_of", "on"];
 const TYPES: [&str; 6] = ["string", "integer", "boolean", "list", "choice", "any"];
-/// The value of `on` for a setting of each member. Any other value is a host role.
+/// A setting declared with `on: members` is set separately for each member. Any other value of `on` names a host role.
 const ON_MEMBERS: &str = "members";
 
-/// Returns the group file with the complete `vars` of the group, its members and its hosts. `reads` has the variables
-/// that the site's own steps use, which need no declaration.
-pub fn resolve(group: &YamlNode, products: &[UsedProduct], reads: &VariableReads) -> ExpandResult<YamlNode> {
+/// Returns the group file with defaults filled into the `vars` of the group, its members and its hosts. `reads` lists
+/// the variables that the user's own steps read. No product needs to declare those.
+pub fn resolve(group: &YamlNode, products: &[LoadedProduct], reads: &ReferencedVariables) -> ExpandResult<YamlNode> {
     let declared = collect_declarations(products)?;
     let roles = hosts_by_role(group);
     let name_of = |key: &str| group.get(key).map_or(Value::Null, YamlNode::to_json);
@@ -86,7 +87,7 @@ pub fn unescape(value: &Value) -> Value {
     }
 }
 
-fn collect_declarations(products: &[UsedProduct]) -> ExpandResult<Vec<&YamlEntry>> {
+fn collect_declarations(products: &[LoadedProduct]) -> ExpandResult<Vec<&YamlEntry>> {
     let (mut declared, mut names) = (Vec::new(), BTreeSet::new());
     for product in products {
         for setting in tree::entries_of(&product.manifest, "settings")? {
@@ -146,13 +147,13 @@ fn is_required(declaration: &YamlNode) -> bool {
 
 /// Resolves settings, and collects all errors so that the user can fix them in one go.
 struct SettingResolver {
-    /// What a default can read: `group`, `roles`, `host`, and the `vars` resolved so far.
+    /// The variables that a default's expression can read: `group`, `roles`, `host`, and the `vars` resolved so far.
     scope: ExpressionScope,
     errors: Vec<ExpansionError>,
 }
 
 impl SettingResolver {
-    /// Returns the group, a member or a host with its complete `vars`.
+    /// Returns a copy of `owner` (the group, a member or a host) with its `vars` checked and defaults filled in.
     fn resolve_owner(
         &mut self,
         owner: &YamlNode,
@@ -216,14 +217,16 @@ impl SettingResolver {
             (None, Some(default)) => match evaluate(default, &self.scope) {
                 Ok(value) => tree::from_json(default.at, &escape(&value)),
                 Err(errors) => {
-                    // A default that depends on an invalid setting fails too, which is not worth reporting.
+                    // Report this error only if it is the first. Otherwise the default may have failed just because it
+                    // reads an invalid setting.
                     if self.errors.is_empty() {
                         self.errors = errors;
                     }
                     tree::from_json(at, &Value::Null)
                 }
             },
-            // A mapping whose fields are all optional always exists, so that steps can test each field for null.
+            // If a mapping setting is omitted and all its fields are optional, create it anyway. Steps can then test
+            // each field for null.
             (None, None)
                 if type_of(declaration) == "mapping"
                     && !is_required(declaration)
@@ -263,7 +266,7 @@ impl SettingResolver {
     }
 }
 
-/// Describes the type that the value should have, or returns `None` if it has it.
+/// Returns a description of the declared type if the value does not match it, or `None` if the value is valid.
 fn expected_type(value: &YamlNode, declaration: &YamlNode) -> Option<String> {
     let json = value.to_json();
     let (is_valid, expected) = match type_of(declaration) {

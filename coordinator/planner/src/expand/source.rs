@@ -1,7 +1,7 @@
-//! The files that an expansion reads, and its errors.
+//! The source files that an expansion reads, and the errors that it reports.
 //!
-//! Nodes from several files are mixed in one tree. So that each still knows its file, the upper bits of its line number
-//! hold the file's index.
+//! One expanded tree contains YAML nodes from several files. To record a node's file, the file's index is stored in the
+//! upper bits of the node's line number.
 
 use baton_model::{
     diagnostic::{ConfigDiagnostic, closest_name, code, sort_and_limit},
@@ -52,7 +52,8 @@ pub fn unknown_name<'a>(
 #[derive(Debug)]
 struct SourceFileName {
     path: String,
-    /// The name in generated comments. It has no directory, so the output does not depend on where files are kept.
+    /// The file name shown in generated comments. It omits the directory, so that the output does not depend on where
+    /// the files are kept.
     label: String,
     is_built_in: bool,
 }
@@ -61,7 +62,7 @@ struct SourceFileName {
 #[derive(Debug, Default)]
 pub struct SourceFiles {
     files: Vec<SourceFileName>,
-    /// The position in the group file that is reported for errors inside each built-in product, by the product's id.
+    /// For each built-in product id, the position in the group file at which errors inside that product are reported.
     product_uses: Vec<(String, SourcePosition)>,
 }
 
@@ -109,7 +110,8 @@ impl SourceFiles {
         format!("{}:{line}", file.label)
     }
 
-    /// Names the line of `at` for a message about `subject`. The file is named unless the message already points to it.
+    /// Formats position `at` as "line N", for use in a message that is reported at position `subject`. Adds the file
+    /// name unless both positions are in the same user file.
     pub fn describe_line(&self, at: SourcePosition, subject: SourcePosition) -> String {
         let (file, line) = self.resolve(at);
         let is_same_file = at.line >> LINE_BITS == subject.line >> LINE_BITS && !file.is_built_in;

@@ -1,4 +1,5 @@
-//! Expands a list of steps: includes blocks, replaces named values, and merges defaults.
+//! Expands a list of steps: inlines reusable step lists (blocks), substitutes named values, and adds default
+//! parameters.
 
 use std::{collections::BTreeMap, rc::Rc};
 
@@ -14,19 +15,20 @@ use super::{
     precedence::parenthesize,
     source::{ExpandResult, error, unknown_name},
     substitute::{NamedValues, condition_source, resolve_keys},
-    tree::{self, SizeBudget},
+    tree::{self, ExpansionSizeBudget},
 };
 
 /// Maximum nesting of blocks.
 const BLOCK_DEPTH_MAX: usize = 4;
-/// The keys beside `include`, `together` or `hook` that the inner steps inherit.
+/// The options that a step with `include`, `together` or `hook` passes on to the steps that it contains.
 pub const INHERITED_KEYS: [&str; 9] =
     ["when", "window", "on", "for", "unreachable", "on_failure", "timeout", "retry", "parallel"];
 /// The inherited keys that also apply to a step without an action, such as `role.transfer`.
 const INHERITED_WITHOUT_ACTION: [&str; 2] = ["when", "window"];
 /// The step keys whose value may be an expression without `${…}`.
 pub const EXPRESSION_KEYS: [&str; 3] = ["when", "for", "overwrites_data"];
-/// The step keys that may read `vars`, although the plain file format allows no template there.
+/// The step keys in which `vars` are substituted during expansion, because the expanded format allows no templates in
+/// them.
 const RESOLVED_KEYS: [&str; 7] = ["on", "window", "unreachable", "on_failure", "timeout", "retry", "parallel"];
 
 /// The named values, defaults and blocks that the steps of one file can use.
@@ -78,7 +80,7 @@ impl FileScope {
         self.blocks.keys().map(String::as_str).chain(self.outer.iter().flat_map(|outer| outer.block_names())).collect()
     }
 
-    /// Expands steps. `hook` markers stay in the result.
+    /// Expands a list of steps. `hook` placeholder steps are left in place.
     pub fn expand_steps(&self, steps: &[YamlNode]) -> ExpandResult<Vec<YamlNode>> {
         StepExpander::default().expand_list(steps, self, &self.names)
     }
@@ -88,7 +90,7 @@ impl FileScope {
 struct StepExpander {
     /// The blocks that are being included, outermost first.
     open_blocks: Vec<String>,
-    budget: SizeBudget,
+    budget: ExpansionSizeBudget,
 }
 
 impl StepExpander {
@@ -121,7 +123,8 @@ impl StepExpander {
             };
             let options = tree::without(&own, &["include", "with", "together"]);
             for inner_step in inner {
-                // Charge even for an empty "together", or a loop of them could run without bound.
+                // Count the options toward the size limit even if the inner step is an empty "together". Otherwise
+                // repeating such steps could make the expansion run without bound.
                 self.budget.charge(&options, step.at)?;
                 expanded.push(inherit(&inner_step, &own)?);
             }
@@ -165,7 +168,8 @@ impl StepExpander {
     }
 }
 
-/// Returns the names that a block's steps see: those of its file, and its parameters.
+/// Returns the named values that the steps of an included block can use: those of the file that defines the block, plus
+/// the block's parameters.
 fn bind_arguments(name: &str, block: &YamlNode, step: &YamlNode, outer: &NamedValues) -> ExpandResult<NamedValues> {
     let (required, optional) = (tree::items_of(block, "params")?, tree::entries_of(block, "optional")?);
     let mut known =
@@ -188,8 +192,8 @@ fn bind_arguments(name: &str, block: &YamlNode, step: &YamlNode, outer: &NamedVa
     Ok(names)
 }
 
-/// Replaces names in one step, but not in the steps under its `together`. An option whose named value is null is
-/// removed, so that a block can have an optional `undo` or `register`.
+/// Substitutes named values in one step, but not in its parallel steps (`together`). If an option's value becomes null,
+/// the option is removed. This lets a reusable block have an optional `undo` or `register`.
 pub fn substitute_step(step: &YamlNode, names: &NamedValues) -> ExpandResult<YamlNode> {
     let replaced = tree::map_values(step, |entry| match entry.key.as_str() {
         "together" => Ok(entry.node.clone()),
@@ -220,7 +224,8 @@ pub fn single_steps(step: &YamlNode) -> &[YamlNode] {
     step.get("together").map_or(std::slice::from_ref(step), YamlNode::items)
 }
 
-/// Gives a step the options of the `include`, `together` or `hook` around it. Conditions are joined with `&&`.
+/// Copies options to a step from the enclosing `include`, `together` or `hook` step. If both have a `when` condition,
+/// the two are joined with `&&`.
 pub fn inherit(step: &YamlNode, outer: &YamlNode) -> ExpandResult<YamlNode> {
     map_step(step, &|step| {
         let takes_all = step.entries().iter().any(|entry| entry.key == "hook" || is_action(&entry.key));

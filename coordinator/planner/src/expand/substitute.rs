@@ -1,7 +1,7 @@
-//! Replaces the names that `let` and `with` define by their values.
+//! Substitutes values for the names that are defined with `let` or passed to a block with `with`.
 //!
-//! A value is inserted where it is used and is not evaluated here, so it may refer to `host`, `item` or a step's result.
-//! Text that has been inserted is never searched again.
+//! A value is inserted without being evaluated, so it may refer to `host`, `item` or a step's result. Inserted text is
+//! not scanned for further names.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,10 +16,10 @@ use serde_json::Value;
 use super::{
     precedence::{is_identifier, parenthesize, tokens},
     source::{ExpandResult, error, unknown_name},
-    tree::{self, SizeBudget},
+    tree::{self, ExpansionSizeBudget},
 };
 
-/// Words that expressions use in addition to [`ROOTS`].
+/// Words that cannot be used as names because expressions reserve them, in addition to [`ROOTS`].
 const RESERVED: [&str; 9] = ["candidate", "hosts", "members", "secret", "rows", "in", "true", "false", "null"];
 /// The CEL macros whose first argument declares a loop variable.
 const LOOP_MACROS: [&str; 5] = ["map", "filter", "all", "exists", "exists_one"];
@@ -29,7 +29,8 @@ const LOOP_MACROS: [&str; 5] = ["map", "filter", "all", "exists", "exists_one"];
 pub struct NamedValues(BTreeMap<String, YamlNode>);
 
 impl NamedValues {
-    /// Creates replacements for names that may be built in.
+    /// Creates a set of substitutions without validating the names, so that built-in names such as `host` can be
+    /// replaced too.
     pub fn replacing<'a>(values: impl IntoIterator<Item = (&'a str, YamlNode)>) -> Self {
         Self(values.into_iter().map(|(name, value)| (name.to_owned(), value)).collect())
     }
@@ -61,7 +62,7 @@ impl NamedValues {
     /// Defines the names of a `let` mapping. Each may use the names above it.
     pub fn define_all(&mut self, entries: &[YamlEntry]) -> ExpandResult<()> {
         let mut pending: BTreeSet<&str> = entries.iter().map(|entry| entry.key.as_str()).collect();
-        let mut budget = SizeBudget::default();
+        let mut budget = ExpansionSizeBudget::default();
         for entry in entries {
             if let Some((name, at)) =
                 references(&entry.node).into_iter().find(|(name, _)| pending.contains(name.as_str()))
@@ -83,7 +84,7 @@ impl NamedValues {
 
     /// Replaces the names in every `${…}` of a tree.
     pub fn substitute(&self, node: &YamlNode) -> ExpandResult<YamlNode> {
-        self.substitute_within(node, &mut SizeBudget::default())
+        self.substitute_within(node, &mut ExpansionSizeBudget::default())
     }
 
     /// Like [`Self::substitute`], for a key such as `when` whose value may be an expression without `${…}`.
@@ -96,7 +97,7 @@ impl NamedValues {
         Ok(if replaced == source { node.clone() } else { tree::string(node.at, replaced) })
     }
 
-    fn substitute_within(&self, node: &YamlNode, budget: &mut SizeBudget) -> ExpandResult<YamlNode> {
+    fn substitute_within(&self, node: &YamlNode, budget: &mut ExpansionSizeBudget) -> ExpandResult<YamlNode> {
         match &node.content {
             YamlContent::Map(_) => tree::map_values(node, |entry| self.substitute_within(&entry.node, budget)),
             YamlContent::List(items) => {
@@ -111,8 +112,8 @@ impl NamedValues {
         }
     }
 
-    fn substitute_template(&self, node: &YamlNode, budget: &mut SizeBudget) -> ExpandResult<YamlNode> {
-        // A template that does not parse is left for the ordinary checks to report.
+    fn substitute_template(&self, node: &YamlNode, budget: &mut ExpansionSizeBudget) -> ExpandResult<YamlNode> {
+        // Leave an invalid template unchanged. It is reported later, when the expanded files are validated.
         let Some(template) = parse_template(node) else { return Ok(node.clone()) };
         if !template.references().iter().any(|name| self.contains(name)) {
             return Ok(node.clone());
@@ -142,7 +143,7 @@ impl NamedValues {
         Ok(tree::string(node.at, text.0))
     }
 
-    /// Returns the value that the expression names, if it is only a name or a path into a named mapping.
+    /// Returns a named value if the whole expression is just that name, or one of its fields such as `server.port`.
     fn lookup_whole(&self, source: &str, at: SourcePosition) -> ExpandResult<Option<&YamlNode>> {
         let tokens = tokens(source);
         Ok(self.lookup(&tokens, at)?.filter(|(_, length)| *length == tokens.len()).map(|(value, _)| value))
@@ -300,7 +301,8 @@ pub fn evaluate(node: &YamlNode, scope: &ExpressionScope) -> ExpandResult<Value>
     rendered.map(|rendered| rendered.value).map_err(|failure| error(node.at, code::EXPRESSION, failure.to_string(), ""))
 }
 
-/// Evaluates the values under these keys if they read only `vars`. The plain file format allows no templates there.
+/// Evaluates the templates under the given keys now, if they read only `vars`. The expanded file format allows no
+/// templates in these keys.
 pub fn resolve_keys(node: &YamlNode, keys: &[&str], scope: &ExpressionScope) -> ExpandResult<YamlNode> {
     tree::map_values(node, |entry| {
         let read = if keys.contains(&entry.key.as_str()) { references(&entry.node) } else { Vec::new() };

@@ -121,16 +121,16 @@ pub fn strings(node: &YamlNode) -> Vec<(&str, SourcePosition)> {
     }
 }
 
-/// Enforces the limits of a file while a tree grows. Named values and blocks can double in size at every level, so the
-/// limits cannot wait until the end.
+/// Enforces the file size limits while a YAML tree is being expanded. Each level of named values or included blocks can
+/// double the tree's size, so checking only at the end would be too late.
 #[derive(Debug, Default)]
-pub struct SizeBudget {
+pub struct ExpansionSizeBudget {
     nodes: usize,
     bytes: usize,
 }
 
-impl SizeBudget {
-    /// Counts a tree. `at` is the position to report if a limit is exceeded.
+impl ExpansionSizeBudget {
+    /// Adds a tree's size to the running total. If that exceeds a limit, returns an error at position `at`.
     pub fn charge(&mut self, node: &YamlNode, at: SourcePosition) -> ExpandResult<()> {
         let depth = self.count(node);
         let exceeded = if self.nodes > NODES_MAX {

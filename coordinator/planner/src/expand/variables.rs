@@ -1,4 +1,4 @@
-//! Finds the variables that files read, in order to report those that nothing reads.
+//! Finds which variables the group file and runbooks read, in order to warn about unused ones.
 
 use std::collections::BTreeSet;
 
@@ -10,17 +10,18 @@ use baton_model::{
 
 use super::tree;
 
-/// Stands for every name, when an expression uses `vars` as a whole or computes the name.
+/// A wildcard that marks all variables as read. It is used when an expression reads `vars` as a whole or computes a
+/// variable's name.
 const ANY_NAME: &str = "*";
 
 /// The names of the variables that some files read.
 #[derive(Debug, Default)]
-pub struct VariableReads {
+pub struct ReferencedVariables {
     group: BTreeSet<String>,
     host_or_member: BTreeSet<String>,
 }
 
-impl VariableReads {
+impl ReferencedVariables {
     /// Adds the variables that a file reads. This searches the text of its strings, because expressions appear both
     /// inside and outside `${…}`. A mention in a message therefore counts as a read.
     pub fn add(&mut self, file: &YamlNode) {
@@ -63,7 +64,8 @@ pub fn unused_variable_warnings(path: &str, files: &[(String, String)]) -> Vec<C
         yaml::parse(path, text).ok()
     };
     let Some(group) = parse(path).filter(|root| root.entry("members").is_some()) else { return Vec::new() };
-    // With products, an unknown variable is already an error, and a setting may serve only as a default for others.
+    // Skip this warning if the group uses a product. An unknown variable is then already an error, and a setting that
+    // looks unused may supply the default of another setting.
     if group.get("product").and_then(YamlNode::text).is_some_and(|product| product.contains('@')) {
         return Vec::new();
     }
@@ -71,7 +73,7 @@ pub fn unused_variable_warnings(path: &str, files: &[(String, String)]) -> Vec<C
     let runbooks: Option<Vec<YamlNode>> =
         listed.iter().map(|entry| parse(&resolve_runbook_path(path, entry.node.text()?))).collect();
     let Some(runbooks) = runbooks.filter(|runbooks| !runbooks.is_empty()) else { return Vec::new() };
-    let mut reads = VariableReads::default();
+    let mut reads = ReferencedVariables::default();
     runbooks.iter().chain([&group]).for_each(|file| reads.add(file));
     let variables = group.get("vars").map_or(&[][..], YamlNode::entries);
     let unused = variables.iter().filter(|variable| !reads.of_group(&variable.key));

@@ -20,8 +20,8 @@ const DIRECTIONS_MAX: usize = VALIDATE_ALL_MEMBERS_MAX * (VALIDATE_ALL_MEMBERS_M
 
 pub(super) type SwitchoverDirection<'a> = (&'a MemberName, Option<&'a MemberName>);
 
-/// Returns the pairs of current primary and target member to validate, and the number of pairs that were skipped. The
-/// target is absent if the runbook takes none.
+/// Returns the (current primary, target member) pairs to validate, and the number of pairs that were left out because
+/// of the limit. The target is `None` if the runbook does not take one.
 pub(super) fn directions<'a>(group: &'a Group, runbook: &Runbook) -> (Vec<SwitchoverDirection<'a>>, usize) {
     let has_target = has_target(runbook);
     let members = || group.members.keys();

@@ -1,5 +1,5 @@
-//! A validation scenario: one runbook with one pair of old and new primary. It also fixes whether inputs are supplied,
-//! and whether values saved by earlier runs (facts) are available.
+//! A validation scenario: one runbook, planned for one pair of old and new primary. A scenario also specifies whether
+//! the operator supplies the inputs, and whether values saved by earlier runs (facts) are available.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,9 @@ use baton_model::{
     expression::{Expression, ExpressionScope},
     ids::{Epoch, MemberName},
     plan::PlanStep,
-    runbook::{HostSelector, RunbookInput, RunbookInputType, RunbookPrecondition, RunbookStepGroup, StepDefinition},
+    runbook::{
+        HostSelector, RunbookInput, RunbookInputType, RunbookPrecondition, SingleOrParallelSteps, StepDefinition,
+    },
     time::Moment,
 };
 use serde_json::Value;
@@ -26,7 +28,7 @@ const NOW: Moment = Moment(1_790_000_000_000);
 
 /// What a validation scenario assumes about facts, the values that earlier runs have stored.
 #[derive(Clone, Copy)]
-pub(super) enum StoredFactsAssumption<'a> {
+pub(super) enum AssumedStoredResults<'a> {
     Known(&'a BTreeMap<String, Value>),
     /// The stored facts are not available, so validation assumes that there are none. An error may therefore not occur
     /// in a real run.
@@ -40,7 +42,7 @@ pub(super) struct ValidationScenario<'a> {
     pub(super) validator: &'a RunbookValidator<'a>,
     pub(super) old: &'a MemberName,
     pub(super) new: Option<&'a MemberName>,
-    pub(super) facts: StoredFactsAssumption<'a>,
+    pub(super) facts: AssumedStoredResults<'a>,
     /// True if the scenario supplies all of the runbook's inputs. False if it supplies none, as in an automatic run.
     pub(super) are_inputs_given: bool,
 }
@@ -79,7 +81,7 @@ impl ValidationScenarioError {
     }
 
     /// Returns a warning if the steps can be planned but their maintenance windows never overlap.
-    fn from_disjoint_windows(block: &RunbookStepGroup, steps: &[PlanStep]) -> Option<Self> {
+    fn from_disjoint_windows(block: &SingleOrParallelSteps, steps: &[PlanStep]) -> Option<Self> {
         let fault = check_window_overlap(steps)?;
         let first = block.steps().iter().find(|step| step.window.is_some());
         let message = fault.message.trim_end_matches('.').to_owned();
@@ -99,8 +101,8 @@ fn remedy_for(subject: &str) -> &'static str {
 }
 
 impl<'a> ValidationScenario<'a> {
-    /// Returns a copy of this scenario in which all inputs are supplied. Returns `None` if that would change nothing,
-    /// because the runbook has no optional input without a default.
+    /// Returns a copy of this scenario in which all inputs are supplied. Returns `None` if the copy would behave the
+    /// same. It differs only if an optional input without a default is currently omitted.
     pub(super) fn with_inputs(self) -> Option<Self> {
         let mut inputs = self.validator.runbook.inputs.values();
         let is_new = !self.are_inputs_given && inputs.any(|input| !input.required && input.default.is_none());
@@ -182,8 +184,7 @@ impl<'a> ValidationScenario<'a> {
         Some(faults)
     }
 
-    /// Returns whether this scenario treats the input as supplied by an operator, with a value that validation cannot
-    /// know.
+    /// Returns whether the input's value is unknown in this scenario, because an operator would supply it.
     fn is_unknown(&self, input: &RunbookInput) -> bool {
         input.default.is_none() && (input.required || self.are_inputs_given)
     }
@@ -195,15 +196,15 @@ impl<'a> ValidationScenario<'a> {
 
     fn known_facts(&self) -> Option<&'a BTreeMap<String, Value>> {
         match self.facts {
-            StoredFactsAssumption::Known(facts) => Some(facts),
-            StoredFactsAssumption::AssumedEmpty | StoredFactsAssumption::Unknown => None,
+            AssumedStoredResults::Known(facts) => Some(facts),
+            AssumedStoredResults::AssumedEmpty | AssumedStoredResults::Unknown => None,
         }
     }
 
     /// Returns the variables that only an operator or another run can supply.
     fn unknown_variables(&self) -> BTreeSet<String> {
         let mut unknown = self.inputs(|input| input.kind != RunbookInputType::Member);
-        if matches!(self.facts, StoredFactsAssumption::Unknown) {
+        if matches!(self.facts, AssumedStoredResults::Unknown) {
             unknown.insert("facts".to_owned());
         }
         let known = self.known_facts();
@@ -217,7 +218,7 @@ impl<'a> ValidationScenario<'a> {
     /// arbitrary member, so an error that depends on it may not occur in a real run.
     fn guessed_variables(&self) -> BTreeSet<String> {
         let mut guessed = self.inputs(|input| input.kind == RunbookInputType::Member);
-        if matches!(self.facts, StoredFactsAssumption::AssumedEmpty) {
+        if matches!(self.facts, AssumedStoredResults::AssumedEmpty) {
             guessed.insert("facts".to_owned());
         }
         guessed

@@ -42,7 +42,7 @@ fn tasks(step: &PlanStep) -> &[PlannedTask] {
     }
 }
 
-/// Returns the tasks of the steps with `refuse`, which must pass before the run is created.
+/// Returns the tasks of the blocking prechecks (steps with a `refuse` key), which must pass before the run is created.
 fn preflight_tasks(plan: &ExecutionPlan) -> Vec<&PlannedTask> {
     plan.steps().filter(|step| step.refusal.is_some()).flat_map(tasks).collect()
 }
@@ -157,8 +157,8 @@ fn switchover_only_warns_about_sql_server_automatic_failover_mode() {
 /// The availability group must belong to a Windows failover cluster (WSFC). Without a precheck, a different cluster
 /// type would only be noticed after Avaya POM is stopped.
 ///
-/// The precheck passes if the availability group has already failed over, because then only Baton's record needs
-/// updating.
+/// The precheck also passes if the availability group has already failed over. The run then only has to record the new
+/// primary.
 #[test]
 fn switchover_precheck_rejects_non_wsfc_availability_group() {
     let plan = plan_shipped("switchover", &[]);
@@ -225,9 +225,9 @@ fn switchover_rollback_restores_old_primary_before_starting_pom() {
     assert_eq!(first.params["ready"]["services"].as_array().map(Vec::len), Some(10), "the others wait for all of it");
 }
 
-/// A rollback must not suspend a replica whose data movement was never suspended.
+/// Undoing a resume step must suspend data movement only where it was suspended before the run.
 #[test]
-fn undoing_resume_suspends_only_databases_that_were_suspended_before() {
+fn undo_of_resume_step_suspends_only_previously_suspended_databases() {
     let plan = plan_shipped("resume-data-movement", &[("member", "db2")]);
     let undo = plan.steps().flat_map(|step| &step.undo).next().expect("the step has an undo action");
     let paused = |before: Value| {
@@ -296,8 +296,8 @@ fn unreachable_old_primary_does_not_block_pom_start() {
     assert_eq!(halting(&plan, given_up, "pomdb2"), [""; 0]);
 }
 
-/// Each case gives a replica state, as returned by `mssql.ag.role`, and whether the old primary then counts as a
-/// healthy standby.
+/// Each test case has a replica state, in the format that `mssql.ag.role` returns. It also says whether an old primary
+/// in that state counts as a healthy standby.
 #[test]
 fn old_primary_rejoins_only_when_data_movement_is_active() {
     let plan = plan_shipped("switchover", &[]);
@@ -336,8 +336,8 @@ fn data_movement_resumes_before_pom_starts() {
     assert_eq!(actions(&plan_shipped("switchover", &[("resume", "true")]))[..3], resumed);
     let member = ("member", "db2");
     assert_eq!(actions(&plan_shipped("resume-data-movement", &[member, ("give_up", "true")])), resumed);
-    // Without the `give_up` input, the plan has no suspend step. If synchronization fails, the run halts so that the
-    // operator can decide.
+    // Unless the operator sets the `give_up` input, the plan has no step that suspends data movement again. If
+    // synchronization fails, the run halts so that the operator can decide.
     let halting = plan_shipped("resume-data-movement", &[member]);
     assert_eq!(actions(&halting), ["mssql.ag.resume", "mssql.ag.synchronized", "service.start"]);
     assert_eq!(rollback_actions(&halting), ["mssql.ag.suspend POMDB2"]);

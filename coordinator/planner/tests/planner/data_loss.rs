@@ -1,4 +1,4 @@
-//! Tests plans that can lose data, and the hosts that samples query.
+//! Tests plans that can lose data, and which hosts are queried for their replication status.
 
 use std::collections::BTreeMap;
 
@@ -51,7 +51,7 @@ fn params(plan: &ExecutionPlan) -> Vec<&Value> {
 }
 
 #[test]
-fn forced_plan_passes_data_loss_acceptance_to_step() {
+fn plan_tells_step_whether_operator_accepted_data_loss() {
     let (without, with) = (forced_plan("true", false), forced_plan("true", true));
     assert!(without.loses_data && with.loses_data);
     assert_eq!((params(&without), params(&with)), (vec![&json!(false)], vec![&json!(true)]));

@@ -32,7 +32,7 @@ fn value_substituted_during_planning_is_not_evaluated_again() {
         (tasks[0].deferred, tasks[0].params["connection"]["password"].clone())
     };
     assert_eq!(password(0), (false, json!("${secret('other')}")));
-    // The `$` stays escaped, because this step's parameters are rendered again when the step starts.
+    // The `$` stays escaped as `$$`, because this step's parameters are rendered a second time when the step starts.
     assert_eq!(password(1), (true, json!("$${secret('other')}")));
     let asked = |step: usize| match &steps[step].work {
         StepOperation::Confirm { text } => text.as_str(),

@@ -45,8 +45,8 @@ fn check_passes(plan: &ExecutionPlan, name: &str, output: Value) -> bool {
     Expression::parse(expect).expect("an expression").holds(&scope).expect("a value")
 }
 
-/// The availability group may take hours to synchronize Node 1. A Genesys Configuration Server must stay available
-/// during that time, so Site 2 is stopped only afterwards.
+/// The availability group may take hours to synchronize Node 1, the database server at Site 1. A Genesys Configuration
+/// Server must stay available during that time, so the services at Site 2 are stopped only afterwards.
 #[test]
 fn switchback_stops_site_2_only_after_node_1_is_synchronized() {
     let steps = step_names("switchback.yaml", "site2", &shipped("group.yaml"), &[]);
@@ -92,7 +92,7 @@ fn dns_update_is_scripted_manual_or_skipped_as_configured() {
 /// After a power failure, the other site may still be down. With `alone=true`, the start runbook does not require that
 /// site's database node to be a connected secondary.
 #[test]
-fn start_runbook_can_start_one_site_while_other_is_down() {
+fn one_site_can_be_started_while_the_other_is_down() {
     let group = shipped("group.yaml");
     let databases = |inputs: &[(&str, &str)]| -> Vec<String> {
         let mut steps = step_names("start.yaml", "site2", &group, inputs);
@@ -137,8 +137,8 @@ fn failed_dns_precheck_does_not_halt_failover() {
     }
 }
 
-/// Node 2 may go down right after the database has failed over to Site 1. At that moment, neither site runs a Master
-/// Configuration Server. The runbook must still start Site 1.
+/// Node 2, the database server at Site 2, may go down right after the database has failed over to Site 1. At that
+/// moment, neither site runs a Master Configuration Server. The runbook must still start the services at Site 1.
 #[test]
 fn switchback_starts_site_1_even_if_node_2_is_unreachable() {
     let plan = plan_of("switchback.yaml", "site2", &shipped("group.yaml"), &[]);
@@ -202,8 +202,8 @@ fn switchback_rollback_needs_no_agent_at_site_1() {
         let StepOperation::Act { tasks } = &step.work else { panic!("{} has no tasks", step.name) };
         let hosts: Vec<&str> = tasks.iter().map(|task| task.host.as_str()).collect();
         assert!(["node2", "conf2", "conf2b"].contains(&hosts[0]), "{}: {hosts:?}", step.name);
-        // If a step runs on several hosts, it must run on one host at a time. The second host then finds the work
-        // already done, and has nothing to undo in a rollback.
+        // A step with several hosts must run on one host at a time. The first host does the work. The second finds it
+        // already done, so a rollback has nothing to undo there.
         assert!(hosts.len() == 1 || step.parallel == Some(1), "{}: {hosts:?}", step.name);
     }
 }

@@ -316,7 +316,7 @@ fn coordinators_unreachable_step_expands_and_validates_endpoints() {
 }
 
 #[test]
-fn plan_is_accepted_while_a_steps_maintenance_window_is_closed() {
+fn planning_succeeds_even_while_maintenance_window_is_closed() {
     let group = test_group();
     let text = "runbook: move\nsteps:\n  - { confirm: ready?, window: night }\n  - { confirm: ready?, window: night, when: 'false' }\n";
     let at = |time: &str| {

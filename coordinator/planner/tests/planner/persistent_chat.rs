@@ -48,8 +48,9 @@ fn step_position(plan: &ExecutionPlan, name: &str) -> usize {
     plan.steps().position(is_match).unwrap_or_else(|| panic!("no step does {name}"))
 }
 
-/// The runbook checks two things before it changes anything. The topology store must be available, although it may have
-/// been in the lost site. The management shell must also use the same names as the group file.
+/// The runbook checks two things before it changes anything. The topology store must be available, because it may have
+/// been at the site that was lost. And the names that the PowerShell management shell reports must match the group
+/// file.
 #[test]
 fn topology_check_and_confirmations_run_before_first_change() {
     for (runbook, first_change) in [("failover.yaml", "mssql.log_shipping.remove"), ("failback.yaml", "mssql.backup")] {
@@ -151,9 +152,9 @@ fn failover_without_mirrors_skips_mirror_steps() {
     assert!(matches!(mirror.condition, StepCondition::Never(_)), "{:?}", mirror.condition);
 }
 
-/// Before it starts, the failback must detect state that was left over at the site that had failed. For example, SQL
-/// Server cannot restore a database that is still mirrored (error 3104). And without a precheck, a wrong log shipping
-/// directory would be noticed only after the primary role has moved.
+/// The failback's prechecks must detect leftovers at the site that had failed. For example, SQL Server cannot restore a
+/// database that is still mirrored (error 3104). A wrong log shipping directory must also be found before the primary
+/// role moves.
 #[test]
 fn failback_prechecks_detect_leftover_state_at_previously_failed_site() {
     let plan = plan_shipped("failback.yaml", |text| text);
@@ -206,8 +207,8 @@ fn failback_terminates_connections_only_if_old_database_exists() {
     }
 }
 
-/// The pool name prefix is configurable, because the vendor's procedure and its cmdlet reference write pool names in
-/// different formats.
+/// The prefix of the pool name is configurable, because the vendor's failover guide and its cmdlet reference disagree
+/// on the format.
 #[test]
 fn configured_pool_prefix_is_added_to_powershell_identity_parameter() {
     let named = |text: String| text.replace("\nvars:\n", "\nvars:\n  pool_prefix: 'PersistentChatServer:'\n");
@@ -221,8 +222,8 @@ fn configured_pool_prefix_is_added_to_powershell_identity_parameter() {
     }
 }
 
-/// The target site may be lost again during the failback. The rollback must therefore set the active servers without
-/// that site's management shell, or Persistent Chat would stay down.
+/// The target site may be lost again during the failback. The rollback must restore the list of active chat servers
+/// without running any command at that site. Otherwise Persistent Chat would stay down.
 #[test]
 fn failback_rollback_needs_no_agent_at_target_site() {
     let plan = plan_shipped("failback.yaml", |text| text);

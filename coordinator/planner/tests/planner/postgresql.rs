@@ -49,7 +49,7 @@ fn describe_step(step: &PlanStep) -> String {
 /// Both PostgreSQL servers may have shut down cleanly while one of them is a week behind. A clean shutdown therefore
 /// does not prove that a server is up to date, so the runbook compares timelines.
 #[test]
-fn return_runbook_compares_postgresql_timelines_before_moving_primary() {
+fn runbook_named_return_compares_postgresql_timelines_before_moving_primary() {
     let plan = plan_shipped("return.yaml", &[]);
     let steps: Vec<&PlanStep> = plan.steps().collect();
     let transfer = steps.iter().position(|step| describe_step(step) == "transfer").expect("the role moves");
@@ -67,11 +67,13 @@ fn active_steps(plan: &ExecutionPlan) -> Vec<&PlanStep> {
     plan.steps().filter(|step| !matches!(step.condition, StepCondition::Never(_))).collect()
 }
 
-/// The runbook saves a value named `waited` to record that replication is synchronous. A failover uses it as proof that
-/// no data is lost. The runbook must clear this value before it disables synchronous replication. Otherwise, if the
-/// primary failed between the two steps, a standby would be promoted on outdated proof.
+/// The saved value `waited` records that commits wait for a synchronous standby. A failover uses it as proof that no
+/// data is lost.
+///
+/// The runbook must clear this value first, and only then disable synchronous replication. Otherwise, if the primary
+/// failed between the two steps, a standby would be promoted on outdated proof.
 #[test]
-fn proof_of_synchronous_replication_is_cleared_before_switching_to_async() {
+fn record_of_synchronous_replication_is_cleared_before_switching_to_async() {
     let stored_facts = |inputs: &[(&str, &str)]| {
         let plan = plan_shipped("synchronous.yaml", inputs);
         let steps = active_steps(&plan).into_iter();
@@ -80,8 +82,8 @@ fn proof_of_synchronous_replication_is_cleared_before_switching_to_async() {
             .collect::<Vec<_>>()
     };
     assert_eq!(stored_facts(&[("on", "false")]), ["pg.state pg1: waited", "pg.synchronous pg1: synchronous"]);
-    // When synchronous replication is enabled, the value named `synchronous` is saved before `waited`. It is needed to
-    // re-enable synchronous replication after a promotion.
+    // Enabling synchronous replication saves two values, in this order. `synchronous` is needed to re-enable
+    // synchronous replication after a promotion. `waited` is the proof that commits wait for the standby.
     assert_eq!(
         stored_facts(&[]),
         ["pg.state pg1 pg2: ", "pg.synchronous pg1: synchronous", "pg.synchronous pg1: waited"]
@@ -196,7 +198,7 @@ fn failover_with(facts: &Value) -> ExecutionPlan {
 /// When it failed again, the standby took over without those writes. The cause was a value saved by an earlier run,
 /// which still said that replication was synchronous.
 #[test]
-fn failover_ignores_proof_of_synchronous_replication_from_before_last_promotion() {
+fn failover_ignores_synchronous_replication_recorded_before_last_promotion() {
     let waited = |timeline: u32, standby: &str| json!({ "system": "7", "timeline": timeline, "standbys": [standby] });
     let (before, now) = (waited(1, "pg2"), waited(2, "pg2"));
     let promoted = json!({ "role": "primary", "system": "7", "timeline": 2, "wal": null });
@@ -215,7 +217,8 @@ fn failover_ignores_proof_of_synchronous_replication_from_before_last_promotion(
         // The saved values describe a different primary, pg3. The current primary was added after synchronous
         // replication was enabled, so they prove nothing about it.
         (json!({ "synchronous": of_another, "waited": of_another }), &Value::Null),
-        // The previous Baton version saved only the value named `synchronous`, and not the one named `waited`.
+        // State written by the previous Baton version, which saved only the `synchronous` value and had no separate
+        // proof (`waited`).
         (json!({ "synchronous": before }), &before),
         (json!({ "synchronous": waited(1, "pg1") }), &Value::Null),
     ] {
@@ -225,14 +228,16 @@ fn failover_ignores_proof_of_synchronous_replication_from_before_last_promotion(
 }
 
 #[test]
-fn every_promotion_invalidates_stored_proof_of_synchronous_replication() {
+fn every_promotion_invalidates_stored_record_of_synchronous_replication() {
     for file in ["switchover.yaml", "switch-site.yaml", "patch.yaml", "failover.yaml", "force.yaml", "start.yaml"] {
         let plan = plan_shipped(file, &[]);
         let steps: Vec<&PlanStep> = plan.steps().collect();
         let promotes = steps.iter().position(|step| describe_step(step).contains("promote")).expect("a promotion");
-        // Every promotion must overwrite the saved value `waited`, which proves that replication was synchronous. If
-        // the primary role has moved before the promotion, that move already invalidates the value, so the promotion
-        // step itself may overwrite it. Otherwise an earlier step must overwrite it, before the server accepts writes.
+        // The saved value `waited` proves that replication was synchronous, so every promotion must overwrite it.
+        //
+        // Normally a step before the promotion must do that, before the server accepts writes. But if the run has
+        // already moved the primary role, the proof is already invalid. The promotion step itself may then overwrite
+        // it.
         let moves = steps[..promotes].iter().any(|step| describe_step(step) == "transfer");
         let ends = if moves { &steps[promotes..=promotes] } else { &steps[..promotes] };
         assert!(ends.iter().any(|step| step.keep.as_deref() == Some("waited")), "{file}");

@@ -164,13 +164,13 @@ steps:
     mssql.ag.force_failover: { connection: { host: a, user: b, password: c }, group: ag, replicas: [], accepted: [] }
 ";
     let read = baton_model::parse::parse_runbook("move.yaml", text);
-    // Only the action's name matters in this test. If the parser rejects its parameters, parse a `service.stop` step
-    // instead and rename the action below.
+    // The test needs only the action's name, not valid parameters. If the parser rejects them, parse a `service.stop`
+    // step instead, and then change its action name.
     let mut runbook = read.unwrap_or_else(|_| {
         test_runbook(&text.replace("mssql.ag.force_failover: { connection: { host: a, user: b, password: c }, group: ag, replicas: [], accepted: [] }", "service.stop: { name: POM }"))
     });
     for block in &mut runbook.steps {
-        let baton_model::runbook::RunbookStepGroup::One(step) = block else { continue };
+        let baton_model::runbook::SingleOrParallelSteps::One(step) = block else { continue };
         if let baton_model::runbook::StepOperationDefinition::Action(action) = &mut step.work {
             action.name = "mssql.ag.force_failover".to_owned();
         }
@@ -192,7 +192,7 @@ steps:
 }
 
 #[test]
-fn invalid_standby_can_become_primary_only_if_runbook_rejoins_it() {
+fn standby_detached_from_replication_must_rejoin_before_becoming_primary() {
     let returning = |status: &'static str, steps: &str| {
         let text = same_site_runbook().replace("  - role.transfer", &format!("{steps}  - role.transfer"));
         plan_outcome(&text, move |_, situation| {

@@ -96,8 +96,8 @@ fn promote_and_rejoin_runbooks_refuse_to_overwrite_healthy_member() {
     }
 }
 
-/// The av-setup step needs the av-manager service. A Horizon DaaS service provider appliance has that service only if
-/// its group file lists it.
+/// The av-setup step needs the av-manager service. A Horizon DaaS service provider server counts as having that service
+/// only if the group file lists it.
 #[test]
 fn av_setup_step_is_skipped_without_av_manager_service() {
     let of_services = |services: &str| {
@@ -114,7 +114,7 @@ fn av_setup_step_is_skipped_without_av_manager_service() {
 /// The switchover checks each service in advance. Otherwise a wrong port would only be noticed during the outage, when
 /// rollback is no longer possible.
 #[test]
-fn appliance_switchover_checks_services_before_and_after_outage() {
+fn horizon_switchover_checks_same_services_before_and_after_outage() {
     for group in ["group-provider.yaml", "group-tenant.yaml"] {
         let plan = plan_shipped("switchover.yaml", &appliances(group, false), &[]).expect("a plan");
         let services = |precheck: bool| -> BTreeSet<String> {
@@ -133,7 +133,7 @@ fn appliance_switchover_checks_services_before_and_after_outage() {
 /// When a service start times out, the agent kills the start command and the half-started service. A retry would start
 /// from scratch and time out too, so the timeout must be long.
 #[test]
-fn appliance_service_start_has_ten_minute_timeout() {
+fn starting_horizon_service_has_ten_minute_timeout() {
     let cases: [(&str, RunbookInputPairs<'_>); 5] = [
         ("enable-writes.yaml", &[]),
         ("promote-provider.yaml", &[]),
@@ -154,20 +154,20 @@ fn appliance_service_start_has_ten_minute_timeout() {
 
 /// Parallel edits shorten the outage, which lasts from the first service stop until the services are running again.
 #[test]
-fn appliance_switchover_edits_files_in_parallel() {
+fn horizon_switchover_edits_files_in_parallel() {
     for group in ["group-provider.yaml", "group-tenant.yaml"] {
         let plan = plan_shipped("switchover.yaml", &appliances(group, false), &[]).expect("a plan");
         let steps = plan.stages.iter().filter(|stage| !stage.precheck).map(|stage| stage.steps.len());
         let files = if group == "group-tenant.yaml" { 4 } else { 2 };
-        // The expected numbers are the step counts of these stages: ordered service stops, file edits, Slony origin
-        // move, role transfer, service starts, HTTP checks and final verification.
+        // Each expected number is the count of parallel steps in one stage. The stages are, in order: service stops,
+        // file edits, Slony origin move, change of primary, service starts, HTTP checks and final verification.
         assert_eq!(steps.collect::<Vec<_>>(), [1, 1, 1, files, 1, 1, 1, 1, 1, 3, 1], "{group}");
     }
 }
 
 /// If the Slony origin moved first, an unwritable file would only be noticed when rollback is no longer possible.
 #[test]
-fn appliance_switchover_edits_files_before_moving_slony_origin() {
+fn horizon_switchover_edits_files_before_moving_slony_origin() {
     for group in ["group-provider.yaml", "group-tenant.yaml"] {
         let plan = plan_shipped("switchover.yaml", &appliances(group, false), &[]).expect("a plan");
         // Returns, for each file-editing step, the number of hosts on which a rollback restores the old file.
@@ -226,7 +226,7 @@ fn promotion_rollback_starts_application_service_only_on_primary() {
 /// The lost appliance's services may still be running although its agent is unreachable. The failover therefore checks
 /// that the service ports are unreachable too.
 #[test]
-fn failover_verifies_old_appliance_is_unreachable_before_transfer() {
+fn horizon_failover_verifies_old_primary_is_unreachable_before_role_transfer() {
     let plan = plan_shipped("enable-writes.yaml", &appliances("group-tenant.yaml", false), &[]).expect("a plan");
     let works: Vec<&StepOperation> = plan.steps().map(|step| &step.work).collect();
     let proof = works.iter().position(|work| match work {
@@ -242,7 +242,7 @@ fn failover_verifies_old_appliance_is_unreachable_before_transfer() {
 /// The failed Horizon DaaS appliance (server) may be reachable while its databases are down. Its slon daemons then
 /// cannot start, which halts the rollback. The rollback must therefore start the secondary appliance first.
 #[test]
-fn failover_rollback_starts_secondary_before_lost_appliance() {
+fn horizon_failover_rollback_starts_services_on_secondary_before_failed_primary() {
     let plan = plan_shipped("enable-writes.yaml", &appliances("group-provider.yaml", false), &[]).expect("a plan");
     let steps: Vec<&PlanStep> =
         plan.steps().filter(|step| !matches!(step.condition, StepCondition::Never(_))).collect();
@@ -270,8 +270,8 @@ fn permanent_failover_runs_its_sql_update_on_service_provider_host() {
     }
 }
 
-/// Promoting a tenant and failing it over permanently both change the same database rows on the service provider
-/// appliance. The two runbooks must therefore check the `provider` input in the same way.
+/// A Horizon DaaS tenant can be promoted or failed over permanently. Both runbooks change the same database rows on the
+/// service provider server, so they must validate their `provider` input in the same way.
 #[test]
 fn promotion_and_permanent_failover_run_same_checks_on_service_provider() {
     let tenant = appliances("group-tenant.yaml", false);
@@ -280,7 +280,8 @@ fn promotion_and_permanent_failover_run_same_checks_on_service_provider() {
         let queries = plan.tasks().filter(|task| task.params["sql"].to_string().contains("'promoted'"));
         queries.map(|task| format!("{} {}", task.params["sql"], task.params["expect"])).collect()
     };
-    // Only the first two queries are compared, because the third just re-reads the provider and always passes.
+    // Compare only the promotion's first two queries. Its third query just reads the service provider's state again and
+    // always passes.
     let promotion = checks("promote-tenant.yaml", &[("provider", "sp-b")]);
     assert_eq!(checks("enable-writes.yaml", &[("permanent", "true"), ("provider", "sp-b")]), promotion[..2]);
 }

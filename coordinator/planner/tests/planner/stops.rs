@@ -64,7 +64,7 @@ fn stop_action_with_undefined_host_variable_is_rejected() {
 
 /// A closed port does not prove that a server has stopped: it may close the port first and finish its jobs afterwards.
 #[test]
-fn new_component_is_rejected_if_stop_is_verified_only_by_port() {
+fn new_component_is_rejected_if_only_closed_port_proves_it_stopped() {
     const STOP: &str = "{ exec.run: { argv: [/opt/web/stop], repeatable: true } }";
     for probe in [PORT, "{ http: { url: \"http://127.0.0.1/\" } }"] {
         let refused = group(LEASE, probe, STOP);

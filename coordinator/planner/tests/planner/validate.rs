@@ -111,8 +111,8 @@ fn validation_reports_planning_errors_at_source_position() {
             WARNING,
             "and cannot be inserted into a string",
         ),
-        // The step reads `facts.mode`, a saved value that none of the group's runbooks saves. This is only a warning,
-        // because a runbook that has since been removed may have saved it.
+        // The step reads `facts.mode`, a value from an earlier run, but none of the group's runbooks saves it. This is
+        // only a warning, because a runbook that has since been removed may have saved it.
         (
             "",
             on_app(&format!("when: \"facts.mode == 'sync'\", {stop}")),
@@ -204,8 +204,8 @@ fn validation_accepts_unusual_but_plannable_runbooks() {
         ("", "  - { on: app, file.properties: { path: /etc/x, set: { a: \"${vars.port}\" } } }\n"),
         // An undo action may read the result of its own step.
         ("", undone),
-        // These cases are valid because the operator must supply the missing value, or a `require` rule rejects the run
-        // that would lack it.
+        // These cases are valid although a value is unknown. Either the operator must supply it, or a `require` rule
+        // prevents the run from starting without it.
         (
             "inputs: { host: { type: string, required: true } }\n",
             "  - { on: \"host:${input.host}\", service.stop: { name: \"${host.vars.what}\" } }\n",
@@ -226,7 +226,7 @@ fn validation_accepts_unusual_but_plannable_runbooks() {
 }
 
 #[test]
-fn warning_about_disjoint_maintenance_windows_points_at_first_window_key() {
+fn warning_about_non_overlapping_maintenance_windows_points_to_the_first_one() {
     let windows = "windows:
   saturday: { days: [sat], from: '20:00', to: '22:00', time_zone: UTC }
   sunday: { days: [sun], from: '20:00', to: '22:00', time_zone: UTC }

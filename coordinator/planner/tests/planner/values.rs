@@ -53,7 +53,7 @@ fn numbers_are_coerced_to_strings_only_for_string_parameters() {
 }
 
 #[test]
-fn runbook_can_use_hosts_of_member_given_as_input() {
+fn step_can_target_hosts_of_member_named_in_runbook_input() {
     let runbook = "inputs: { back: { type: member, required: true } }
 steps:
   - { on: input.back.database, service.stop: { name: \"${input.back.database.address}\" } }

@@ -1,8 +1,10 @@
-//! Checks that each product behaves exactly like the plain runbooks in `deploy/runbooks`.
+//! Checks that each product (a reusable group template) behaves exactly like the hand-written runbooks in
+//! `deploy/runbooks`.
 //!
-//! Every runbook is planned from both, for each direction, input and set of facts. `cases/PRODUCT.yaml` lists further
-//! facts, values for required inputs, and variants of the group file. A variant is merged into the product's example
-//! (`short`), the plain group file (`plain`), or `both`.
+//! Every runbook is planned in both forms, for each pair of old and new primary, each input, and each set of values
+//! saved by earlier runs (facts). `cases/PRODUCT.yaml` lists extra facts, values for required inputs, and variants of
+//! the group file. A variant changes the product's example file (`short`), the hand-written group file (`plain`), or
+//! `both`.
 
 use std::{
     cell::RefCell,
@@ -26,47 +28,47 @@ use serde_json::{Value, json};
 
 use crate::{expand, repository_path};
 
-/// The maximum length of a site's group file, without comments.
+/// The maximum number of lines in a product's example group file, not counting comments.
 const EXAMPLE_LINES_MAX: usize = 30;
 const RULE_NOT_MET: &str = "BTN-0139";
 
 #[test]
-fn postgresql_product_plans_equal_plain_runbooks() {
+fn postgresql_product_yields_same_plans_as_standalone_runbooks() {
     assert_equivalent("postgresql", "");
 }
 
 #[test]
-fn avaya_pom_product_plans_equal_plain_runbooks() {
+fn avaya_pom_product_yields_same_plans_as_standalone_runbooks() {
     assert_equivalent("avaya-pom", "");
 }
 
 #[test]
-fn genesys_framework_product_plans_equal_plain_runbooks() {
+fn genesys_framework_product_yields_same_plans_as_standalone_runbooks() {
     assert_equivalent("genesys-framework", "");
 }
 
 #[test]
-fn horizon_daas_provider_plans_equal_plain_runbooks() {
+fn horizon_daas_provider_product_yields_same_plans_as_standalone_runbooks() {
     assert_equivalent("horizon-daas", "-provider");
 }
 
 #[test]
-fn horizon_daas_tenant_plans_equal_plain_runbooks() {
+fn horizon_daas_tenant_product_yields_same_plans_as_standalone_runbooks() {
     assert_equivalent("horizon-daas", "-tenant");
 }
 
 #[test]
-fn persistent_chat_product_plans_equal_plain_runbooks() {
+fn persistent_chat_product_yields_same_plans_as_standalone_runbooks() {
     assert_equivalent("persistent-chat", "");
 }
 
 #[test]
-fn teradata_data_mover_product_plans_equal_plain_runbooks() {
+fn teradata_data_mover_product_yields_same_plans_as_standalone_runbooks() {
     assert_equivalent("teradata-data-mover", "");
 }
 
 #[test]
-fn mariadb_product_plans_equal_plain_runbooks() {
+fn mariadb_product_yields_same_plans_as_standalone_runbooks() {
     assert_equivalent("mariadb", "");
 }
 
@@ -79,12 +81,12 @@ fn to_json(text: &str) -> Value {
 }
 
 /// A group with its runbooks by name.
-struct Definition {
+struct GroupWithRunbooks {
     group: Group,
     runbooks: BTreeMap<String, Runbook>,
 }
 
-impl Definition {
+impl GroupWithRunbooks {
     fn parse(text: &str, read_runbook: impl Fn(&str) -> String) -> Self {
         let group = parse_group("group", text).unwrap_or_else(|errors| panic!("{errors:#?}"));
         let parse =
@@ -94,7 +96,8 @@ impl Definition {
     }
 }
 
-/// `suffix` selects one of several group files, as in `example-tenant.yaml` and `group-tenant.yaml`.
+/// Asserts that the product gives the same plans as the hand-written runbooks. `suffix` selects which group files to
+/// compare: `-tenant` selects `example-tenant.yaml` and `group-tenant.yaml`.
 fn assert_equivalent(product: &str, suffix: &str) {
     let example = read(&format!("deploy/products/{product}/1/example{suffix}.yaml"));
     assert!(example.lines().filter(|line| !line.trim_start().starts_with('#')).count() <= EXAMPLE_LINES_MAX);
@@ -109,11 +112,12 @@ fn assert_equivalent(product: &str, suffix: &str) {
         };
         let expansion = expand(&[("example.yaml", &patched(&example, "short"))])
             .unwrap_or_else(|errors| panic!("variant {number}:\n{errors}"));
-        let short = Definition::parse(&expansion.files[0].1, |file| {
+        let short = GroupWithRunbooks::parse(&expansion.files[0].1, |file| {
             expansion.files.iter().find(|(path, _)| path == file).expect("an expanded runbook").1.clone()
         });
-        let plain =
-            Definition::parse(&patched(&plain_group, "plain"), |file| read(&format!("{plain_directory}/{file}")));
+        let plain = GroupWithRunbooks::parse(&patched(&plain_group, "plain"), |file| {
+            read(&format!("{plain_directory}/{file}"))
+        });
         assert_same(&format!("variant {number}"), &describe_group(&plain), &describe_group(&short));
         for (name, runbook) in &plain.runbooks {
             for (state, request) in scenarios(&plain.group, name, runbook, &cases) {
@@ -130,7 +134,7 @@ fn assert_equivalent(product: &str, suffix: &str) {
     assert_eq!(planned, listed, "every runbook must be planned successfully at least once");
 }
 
-/// Returns an empty mapping, followed by the items of a list.
+/// Yields an empty mapping, which stands for the unmodified case, and then each item of `list`.
 fn after_empty(list: &Value) -> impl Iterator<Item = Value> {
     std::iter::once(json!({})).chain(list.as_array().cloned().unwrap_or_default())
 }
@@ -209,9 +213,9 @@ fn input_combinations(group: &Group, runbook: &Runbook, given: &Value) -> Vec<BT
     combinations
 }
 
-/// Returns what agents and coordinators do with a group apart from runs: probes, stop actions, samples and policies.
-fn describe_group(definition: &Definition) -> Value {
-    let Definition { group, runbooks } = definition;
+/// Describes the group's behaviour outside runs: its probes, stop actions, periodic queries and policies.
+fn describe_group(definition: &GroupWithRunbooks) -> Value {
+    let GroupWithRunbooks { group, runbooks } = definition;
     let state = group_state(&group.primary, json!({}));
     let samples = sample_queries(group, &state).into_iter().map(|query| {
         let action = query.action.expect("the sample is valid");
@@ -246,8 +250,14 @@ fn describe_group(definition: &Definition) -> Value {
     })
 }
 
-/// Returns a plan, or its error, in a form that does not depend on how its expressions are spelled.
-fn describe_plan(definition: &Definition, runbook: &str, state: &GroupPlanningState, request: &PlanRequest) -> Value {
+/// Plans a runbook and returns the plan or error as JSON. The JSON is normalized, so that equivalent expressions
+/// compare equal.
+fn describe_plan(
+    definition: &GroupWithRunbooks,
+    runbook: &str,
+    state: &GroupPlanningState,
+    request: &PlanRequest,
+) -> Value {
     let mut plan = match plan(&definition.group, &definition.runbooks[runbook], state, request) {
         Ok(plan) => json!(plan),
         Err(fault) => return describe_refusal(&fault),

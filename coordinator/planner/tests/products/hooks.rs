@@ -25,7 +25,7 @@ fn outline(steps: &Value) -> Vec<String> {
 }
 
 #[test]
-fn site_hooks_stop_before_add_ons_and_start_after_them() {
+fn user_hooks_run_before_pgbouncer_pauses_and_after_it_resumes() {
     let runbook = postgresql_runbook("[postgresql@1, pgbouncer@1]", "switchover");
     assert_eq!(outline(&runbook["prechecks"]), ["Check that", "H precheck"]);
     let expected = "H stop|Pause PgBouncer|Stop the|Check that|H fence|transfer|Promote the|Point PgBouncer|Reload and|H start|H planned|Point the";
@@ -39,9 +39,9 @@ fn hook_results_do_not_overwrite_results_of_the_runbook() {
     assert_eq!(steps[7]["when"], "site_hook_stopped != null");
 }
 
-/// The `start` runbook runs `after_promote` but not `before_stop`.
+/// The `start` runbook includes the steps of the `after_promote` hook, but omits those of the `before_stop` hook.
 #[test]
-fn result_of_hook_step_that_a_runbook_omits_is_null() {
+fn reference_to_result_of_omitted_hook_step_becomes_null() {
     let group = format!("{SITE}use: postgresql@1\nvars: {{ version: 15 }}\n{}", HOOKS.replace("only: planned, ", ""));
     let start = expanded_file(&expand(&[("orders.yaml", &group)]).expect("valid"), "start");
     let step = start["steps"].as_array().expect("steps").iter().find(|step| step["name"] == "H planned");
@@ -49,7 +49,7 @@ fn result_of_hook_step_that_a_runbook_omits_is_null() {
 }
 
 #[test]
-fn forced_runbook_tolerates_failed_hosts_but_not_failed_fencing() {
+fn forced_failover_continues_if_stop_hook_fails_but_not_fence_hook() {
     let runbook = postgresql_runbook("postgresql@1", "force");
     assert_eq!(
         outline(&runbook["steps"]),
@@ -62,7 +62,7 @@ fn forced_runbook_tolerates_failed_hosts_but_not_failed_fencing() {
 }
 
 #[test]
-fn runbook_without_transfer_runs_marked_hook_on_current_primary() {
+fn start_runbook_runs_hook_for_new_primary_on_current_primary() {
     let steps = postgresql_runbook("postgresql@1", "start")["steps"].clone();
     let hooks: Vec<&Value> =
         steps.as_array().expect("steps").iter().filter(|step| step["name"].to_string().starts_with("\"H ")).collect();
@@ -72,9 +72,10 @@ fn runbook_without_transfer_runs_marked_hook_on_current_primary() {
     );
 }
 
-/// Otherwise `start` would add the address to the primary, and then remove it again.
+/// The `start` runbook has only one primary. If it ran the hook steps for both the new and the old primary, it would
+/// add the IP address to that host and then remove it again.
 #[test]
-fn runbook_without_transfer_omits_after_promote_steps_for_the_old_primary() {
+fn start_runbook_omits_promotion_hooks_that_target_only_old_primary() {
     let hooks = "hooks:
   after_promote:
     - { name: H add, on: [new.database, old.database], service.start: { name: ip } }
@@ -100,7 +101,7 @@ fn warning_about_hook_uses_the_names_and_lines_of_the_group_file() {
 }
 
 #[test]
-fn hooks_are_inserted_into_a_sites_own_plain_runbook() {
+fn hooks_are_inserted_into_user_written_runbook() {
     let group = format!("{SITE}runbooks: {{ move: move.yaml }}\n{HOOKS}");
     let runbook = "runbook: move\ndefaults: { service.stop: { manager: sysv } }\nsteps: [role.transfer: {}]";
     let expansion = expand(&[("orders.yaml", &group), ("move.yaml", runbook)]).expect("valid");

@@ -17,7 +17,7 @@ pub fn steps(body: &str) -> Result<Value, String> {
 }
 
 #[test]
-fn runbook_without_new_keys_is_not_expanded() {
+fn runbook_without_expansion_syntax_is_left_unchanged() {
     let plain = "runbook: test\ndefaults: { exec.run: { user: x } }\nsteps:\n  - together: [{ on: app, service.stop: { name: a } }]\n";
     assert!(expand_runbook("test.yaml", plain).expect("no errors").is_none());
 }
@@ -61,7 +61,7 @@ steps:
 }
 
 #[test]
-fn wildcard_defaults_give_each_action_only_its_own_parameters() {
+fn wildcard_defaults_set_only_parameters_that_the_action_accepts() {
     let expanded = steps(
         "defaults:
   pg.start: { server: exact }
@@ -117,7 +117,7 @@ fn invalid_names_and_includes_are_reported_with_their_position() {
 
 /// Without limits, each of these small files would expand to more than memory can hold.
 #[test]
-fn exponential_growth_is_refused_at_the_size_limit() {
+fn exponentially_growing_runbook_expansion_stops_at_size_limit() {
     let doubling = |value: &str| {
         let names = (1..60).map(|n| format!("  v{n}: {}\n", value.replace('@', &format!("v{}", n - 1))));
         format!("let:\n  v0: x\n{}steps: [{{ x: \"${{v59}}\" }}]", names.collect::<String>())

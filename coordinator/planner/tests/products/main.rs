@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use baton_model::{diagnostic::ConfigDiagnostic, lint::check_files};
 use baton_planner::{
-    expand::{BuiltInProduct, Expansion, ExpansionInputs, expand_group},
+    expand::{BuiltInProduct, ExpandedFiles, ExpansionFileSources, expand_group},
     validate::validate_files,
 };
 
@@ -41,7 +41,7 @@ fn shipped_products() -> &'static [BuiltInProduct] {
 }
 
 /// Expands the first file as a group file, and validates the result as `baton check` does. Errors are one per line.
-fn expand(files: &[(&str, &str)]) -> Result<Expansion, String> {
+fn expand(files: &[(&str, &str)]) -> Result<ExpandedFiles, String> {
     let read_file = |path: &str| {
         files
             .iter()
@@ -50,7 +50,7 @@ fn expand(files: &[(&str, &str)]) -> Result<Expansion, String> {
             .ok_or("no such file".to_owned())
     };
     let format = |errors: Vec<ConfigDiagnostic>| errors.iter().map(|error| format!("{error}\n")).collect::<String>();
-    let inputs = ExpansionInputs { read_file: &read_file, built_in: shipped_products() };
+    let inputs = ExpansionFileSources { read_file: &read_file, built_in: shipped_products() };
     let expansion = expand_group(files[0].0, files[0].1, inputs).map_err(format)?.expect("the file needs expansion");
     let mut errors = check_files(&expansion.files);
     if errors.is_empty() {
@@ -65,13 +65,13 @@ fn expand(files: &[(&str, &str)]) -> Result<Expansion, String> {
 }
 
 /// Returns an expanded file as JSON. `name` is a runbook's name, or empty for the group file.
-fn expanded_file(expansion: &Expansion, name: &str) -> serde_json::Value {
+fn expanded_file(expansion: &ExpandedFiles, name: &str) -> serde_json::Value {
     let suffix = if name.is_empty() { String::new() } else { format!("/{name}.yaml") };
     let (path, text) = expansion.files.iter().find(|(path, _)| path.ends_with(&suffix)).expect("an expanded file");
     baton_model::yaml::parse(path, text).expect("valid YAML").to_json()
 }
 
-/// The first seven lines of a group file, without products or runbooks.
+/// The common start of the test group files. It defines no products or runbooks.
 const SITE: &str = "group: orders
 primary: a1
 members:

@@ -1,4 +1,5 @@
-//! Seeded property tests: substitution keeps the meaning of expressions, and any text survives the expansion.
+//! Property tests with fixed seeds. Substituting named values must not change an expression's meaning, and expansion
+//! must preserve any string.
 
 use baton_model::expression::{Expression, ExpressionScope, render};
 use proptest::{prelude::*, test_runner::RngSeed};
@@ -33,7 +34,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 1000, rng_seed: RngSeed::Fixed(40), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn substituted_expression_means_the_same_as_with_parentheses(value in expression("2 3 true false"), user in expression("x x 5 true")) {
+    fn substitution_into_expression_preserves_operator_precedence(value in expression("2 3 true false"), user in expression("x x 5 true")) {
         let expanded = steps(&format!("let: {{ x: \"${{{value}}}\" }}\nsteps: [{{ a: \"${{{user}}}\" }}]")).expect("valid");
         let text = expanded[0]["a"].as_str().expect("a template");
         let source = &text[2..text.len() - 1];

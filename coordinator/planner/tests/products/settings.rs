@@ -25,7 +25,7 @@ fn use_own_product(rest: &str) -> Result<serde_json::Value, String> {
 }
 
 #[test]
-fn setting_defaults_follow_earlier_settings_and_hosts() {
+fn default_of_setting_can_depend_on_earlier_settings_and_hosts() {
     let group = use_own_product("vars: { port: 81 }").expect("valid");
     let expected =
         json!({ "port": 81, "url": "http://orders:81/", "servers": ["pg1", "pg2"], "checks": { "status": null } });
@@ -53,7 +53,7 @@ site/orders.yaml:12:23: BTN-0003 unknown setting vars.checks.status.comand; did 
 }
 
 #[test]
-fn undeclared_variable_is_accepted_if_the_sites_steps_read_it() {
+fn undeclared_variable_is_accepted_if_user_hook_reads_it() {
     let hook = "hooks: { fence: [{ on: app, service.stop: { name: \"${vars.shop}\" } }] }";
     assert_eq!(use_own_product(&format!("vars: {{ shop: x }}\n{hook}")).expect("valid")["vars"]["shop"], "x");
 }
@@ -71,7 +71,7 @@ fn group_file_overrides_and_removes_parts_of_a_product() {
 }
 
 #[test]
-fn errors_about_products_point_into_the_group_file() {
+fn product_errors_report_their_position_in_the_group_file() {
     for (rest, expected) in [
         ("use: postgresql", "8:6: BTN-0005 product postgresql needs a version; write postgresql@1"),
         ("use: postgresql@9", "8:6: BTN-0007 this baton does not have postgresql@9"),

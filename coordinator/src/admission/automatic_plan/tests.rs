@@ -45,7 +45,7 @@ fn disabled_automatic_failover_reports_reason_without_warning() {
 /// In observe mode, automatic failover only reports what it would do. The report must mention a runbook that cannot be
 /// planned, or that runbook could look usable for weeks.
 #[test]
-fn observe_mode_reports_when_failover_runbook_could_not_start() {
+fn observe_only_failover_mode_reports_that_runbook_would_be_blocked() {
     let file = UNFENCED.replace("mode: on", "mode: observe");
     let expected = |failover: &str| {
         let (definition, group) = stored(&file, failover);

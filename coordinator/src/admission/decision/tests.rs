@@ -32,7 +32,7 @@ fn outcome(decision: &RunAdmissionDecision) -> &str {
 }
 
 #[test]
-fn unready_standby_blocks_run_depending_on_trigger_and_runbook_kind() {
+fn run_trigger_and_kind_determine_whether_unready_standby_blocks_start() {
     use RunTrigger::{Automatic, Operator};
     for (steps, trigger, primary, target, problem, expected) in [
         (PLANNED, Operator, "primary", "standby", Value::Null, "starts"),

@@ -137,7 +137,7 @@ fn run_may_finish_a_switchover_that_began_outside_baton() {
 }
 
 #[test]
-fn adopt_command_targets_actual_primary_even_if_a_standby_is_invalid() {
+fn adopt_command_targets_actual_primary_even_if_standby_needs_rejoin() {
     let file =
         format!("{UNFENCED}{PRIMARY_SAMPLE}").replace("members:\n", "members:\n  c: { hosts: { database: db3 } }\n");
     let file = file.replace("db2: {", "db3: { address: 10.0.0.3 }, db2: {");

@@ -22,7 +22,7 @@ fn validate_files(file: (&str, &str), before: Option<(&str, &str)>) -> Result<us
 }
 
 #[test]
-fn unplannable_runbook_is_rejected_unless_already_stored_unchanged() {
+fn invalid_runbook_is_rejected_unless_identical_copy_is_already_stored() {
     let refused = || Err(vec!["failover.yaml:3:48 BTN-0014".to_owned()]);
     let broken = (UNFENCED, BROKEN);
     assert_eq!(validate_files(broken, None), refused());

@@ -12,8 +12,8 @@ use tokio::time::Instant;
 
 /// The maximum number of agent process starts that are remembered per host.
 const MAX_INCARNATIONS: usize = 8;
-/// How many times an earlier agent process must reappear after a newer one before the two count as duplicates. A single
-/// reappearance could be a machine restored from a snapshot.
+/// Two agents count as duplicates once an older agent process has reappeared this many times after a newer one was
+/// seen. A single reappearance could be a machine restored from a snapshot.
 const DUPLICATE_THRESHOLD: u32 = 2;
 
 /// The recently seen process starts of one host's agent, identified by boot id.
@@ -30,8 +30,8 @@ pub(super) struct AgentBootHistory {
 }
 
 impl AgentBootHistory {
-    /// Records that a session has opened. If the previous session was opened at least `settled` ago, the evidence for a
-    /// duplicate agent is reset. A duplicate would have taken over that session sooner.
+    /// Records that a session has opened. If the previous session opened at least `settled` ago, discards any evidence
+    /// of a duplicate agent. A duplicate would have reconnected and replaced that session sooner.
     pub fn open(&mut self, settled: Duration, now: Instant) {
         if self.opened.is_some_and(|opened| now.duration_since(opened) >= settled) {
             self.reappearances = 0;
@@ -69,7 +69,8 @@ pub(super) fn duplicate_agent_error(host: &HostName) -> Fault {
     Fault::new(
         "BTN-0155",
         format!("two agents are connected as {host} and keep taking over each other's session: neither gets a lease."),
-        "Stop the agent on the cloned machine, and give it its own name and certificate.",
+        "One of the two machines is probably a clone. Stop the agent on the clone, and give it its own name \
+         and certificate.",
     )
 }
 

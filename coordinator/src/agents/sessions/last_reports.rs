@@ -20,8 +20,8 @@ pub struct LastGroupReport {
     pub lease_report: LeaseReport,
     /// When the report arrived. Both timestamps use this process's monotonic clock.
     pub received_at: Instant,
-    /// When the host was first seen running a component that it must not run, if it still runs one. The agent is trying
-    /// to stop that component.
+    /// Set while the host runs a primary-only service that it must not run. Holds the time when this was first seen.
+    /// The agent is trying to stop the service.
     pub misplaced_since: Option<Instant>,
 }
 

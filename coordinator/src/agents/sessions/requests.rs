@@ -78,7 +78,7 @@ impl AgentSessionRegistry {
         pending(&mut self.lock()).insert(request, (host.clone(), sender));
         let response = match self.send(host, session, message) {
             true => tokio::time::timeout(timeout + Duration::from_secs(1), receiver).await,
-            // The message was not sent, so the receiver gets an error at once.
+            // The message could not be sent. Drop the pending request, so that waiting for the response fails at once.
             false => {
                 drop(pending(&mut self.lock()).remove(&request));
                 Ok(receiver.await)

@@ -112,8 +112,8 @@ async fn try_call(client: &mut TestOperatorClient, channel: &Channel, call: Oper
         ],
         OperatorApiCall::Plan => vec![client.plan(plan_request("failover")).await.err()],
         OperatorApiCall::QueryHosts => {
-            // Without this permission, the call still succeeds and returns the plan. Only the dry-run results from the
-            // hosts are left out.
+            // Without permission to query hosts, the call still succeeds and returns the plan. Only the dry-run results
+            // from the hosts are left out.
             let shown = client.plan(plan_request("failover")).await;
             let denial = shown.map(|shown| String::from_utf8_lossy(&shown.get_ref().document).into_owned());
             return vec![denial.is_ok_and(|denial| !denial.contains("requires the operator role"))];

@@ -18,16 +18,16 @@ use crate::{
 const MAX_ANNOUNCEMENT_AGE: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Clone, Default)]
-pub struct AgentConnectionSurvey {
-    /// Every host that is in a group or connected, with the coordinators that it has sessions with. `None` if the
-    /// host is disconnected, or its agent is too old to report them.
+pub struct AgentConnectionReports {
+    /// Maps each host to the coordinators that its agent is connected to. Includes all hosts that are in a group or
+    /// connected. The value is `None` if the host is disconnected, or its agent is too old to report this.
     pub hosts: BTreeMap<HostName, Option<Vec<String>>>,
-    /// The coordinators that cannot belong to another cluster: this coordinator, the members that respond to it, and
-    /// coordinators that have no Raft log.
+    /// The coordinators that certainly do not belong to another running cluster. These are this coordinator, the
+    /// cluster members that respond to it, and coordinators that have no Raft log.
     pub known_safe: BTreeSet<String>,
 }
 
-impl AgentConnectionSurvey {
+impl AgentConnectionReports {
     /// Collects which coordinators each agent is connected to. `answering` lists the node ids of the members that have
     /// just responded to this coordinator.
     pub fn gather(
@@ -88,7 +88,7 @@ impl AgentConnectionSurvey {
             return Err(Fault::new(
                 "BTN-0297",
                 format!(
-                    "these hosts cannot confirm that no other coordinator is running, because their agents are disconnected or too old: {}.",
+                    "cannot rule out that these hosts reach another coordinator, because their agents are disconnected or too old: {}.",
                     unreporting.join(", ")
                 ),
                 format!(
@@ -108,7 +108,9 @@ mod tests {
     fn check(sessions: Option<&[&str]>, unheard: u32) -> Result<(), String> {
         let names = sessions.map(|names| names.iter().map(|name| (*name).to_owned()).collect());
         let hosts = [("db1".parse().expect("a name"), names)].into();
-        AgentConnectionSurvey { hosts, known_safe: ["c3".to_owned()].into() }.check(unheard).map_err(|fault| fault.code)
+        AgentConnectionReports { hosts, known_safe: ["c3".to_owned()].into() }
+            .check(unheard)
+            .map_err(|fault| fault.code)
     }
 
     #[test]
@@ -118,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn recovery_with_unreported_host_requires_operator_consent() {
+    fn recovery_requires_operator_consent_if_a_host_has_not_reported() {
         assert_eq!([check(None, 0), check(None, 1)], [Err("BTN-0297".to_owned()), Ok(())]);
     }
 }

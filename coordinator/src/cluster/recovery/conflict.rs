@@ -59,8 +59,8 @@ pub(super) fn recorded_numbers(state: &ReplicatedState, marks: &GroupMarks) -> O
     present.or_else(|| state.removed.get(&name).map(|removed| (removed.epoch.0, removed.last_run)))
 }
 
-/// Returns the groups to stop because this host has seen newer state. A group is affected only if it lists the host and
-/// the host also reports the group, so that an agent cannot stop unrelated groups.
+/// Returns the groups to block because this host has seen newer state than the coordinators. A group is included only
+/// if the host belongs to it and reports on it, so that an agent cannot block unrelated groups.
 pub(super) fn affected_groups<'a>(
     state: &'a ReplicatedState,
     host: &'a HostName,
@@ -93,7 +93,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn agent_conflicts_with_leader_only_if_it_saw_newer_state() {
+    fn conflict_is_reported_only_if_agent_saw_newer_state_than_leader() {
         type Case = (fn(&mut HighWaterMarks), Option<&'static str>);
         let cases: [Case; 12] = [
             (|_| {}, None),
@@ -124,7 +124,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn host_cannot_mark_unrelated_group_as_outdated() {
+    fn newer_state_reported_by_host_affects_only_its_own_groups() {
         let (state, marks) = in_agreement();
         let count = |host: &str| affected_groups(&state, &host.parse().expect("a name"), &marks).count();
         assert_eq!([count("db1"), count("stranger")], [1, 0]);

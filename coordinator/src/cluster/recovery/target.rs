@@ -11,8 +11,9 @@ use super::conflict::recorded_numbers;
 
 /// How many extra run numbers to skip in a recovery, to cover runs that had started but had not yet reached any host.
 const RUN_MARGIN: u64 = 100;
-/// Keeps two coordinators from choosing the same generation. Each chooses one for which `generation % GENERATION_SPREAD
-/// == member_id % GENERATION_SPREAD`. This works as long as their member ids differ by less than this value.
+/// Prevents two coordinators that recover independently from choosing the same cluster generation. Each picks a
+/// generation that equals its member id modulo this value. This works as long as their member ids differ by less than
+/// this value.
 const GENERATION_SPREAD: u64 = 8;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,12 +51,12 @@ impl RecoveredClusterCounters {
                 state.last_recovery.filter(|recovery| recovery.provisional).map_or(0, |recovery| recovery.leap);
             leap = leap.max(before_restore + Self::estimate_runs(state, now));
         }
-        // Make the generation depend on the member id. If two coordinators recover independently, their generations
-        // differ, and all hosts follow the same one.
+        // Derive the generation from the member id, so that two coordinators that recover independently get different
+        // generations. All hosts then follow the same coordinator: the one with the higher generation.
         Self { generation: generation + number.wrapping_sub(generation) % GENERATION_SPREAD, leap }
     }
 
-    /// The most runs that can have started since the state's last entry.
+    /// Returns an upper bound on the number of runs that may have started since the last log entry in `state`.
     pub fn estimate_runs(state: &ReplicatedState, now: Moment) -> u64 {
         now.since(state.latest).0 / 1000 + RUN_MARGIN
     }

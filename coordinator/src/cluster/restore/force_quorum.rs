@@ -22,7 +22,9 @@ use baton_platform::{
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
-use super::{AbandonedCluster, LOG_FILE, apply_recovery_commands, log_creation_error, surviving_logs, write_new_log};
+use super::{
+    ClusterBeingReplaced, LOG_FILE, apply_recovery_commands, log_creation_error, surviving_logs, write_new_log,
+};
 use crate::{
     cluster::recovery::RecoveredClusterCounters,
     config::CoordinatorConfig,
@@ -48,7 +50,8 @@ pub struct ForceQuorumRequest {
     /// The generation of the new cluster (every recovery increases it). If the Raft log already has this generation,
     /// the request has been executed.
     pub generation: u64,
-    /// The minimum increase of all epochs and run numbers. Older versions do not write this field.
+    /// The minimum amount by which the recovery increases every epoch and run number. Older versions do not write this
+    /// field.
     #[serde(default)]
     pub leap: Option<u64>,
 }
@@ -96,8 +99,8 @@ pub fn is_requested(data: &Path) -> bool {
     data.join(REQUEST_FILE).exists()
 }
 
-/// Returns the coordinators that a pending force-quorum request would exclude, but that are running again with their
-/// Raft logs. The request may be days old, for example after a power loss.
+/// Returns the coordinators that a pending force-quorum request would exclude, but that are running again and still
+/// have their Raft logs. They may have come back since the request was made, which can be days ago after a power loss.
 pub async fn returned_peers(
     config: &CoordinatorConfig,
     node: &RaftNode,
@@ -150,8 +153,8 @@ async fn execute_request(
     let audit = AuditTrail::in_directory(Some(data.join("audit")));
     let mut replica = replay(&archive, audit).map_err(|reason| log_creation_error(data, &reason))?;
     if replica.state.generation < request.generation {
-        // Refuse if this coordinator and the excluded ones that are running again form a quorum. The old cluster can
-        // then still work, and forcing a quorum would make hosts abandon it.
+        // Count this coordinator plus the excluded coordinators that are running again. If they form a quorum, refuse
+        // the request. The old cluster can still work, and forcing a quorum would make hosts abandon it.
         let all = request.gone.len() + 1;
         if !returned.is_empty() && returned.len() + 1 > all / 2 {
             let message = format!(
@@ -179,7 +182,7 @@ async fn execute_request(
         replica.audit.flush();
         // Keep the complete old Raft log, under a name that includes its generation.
         let old_log_path = data.join(format!("{LOG_FILE}.generation-{old}"));
-        write_new_log(config, node, &replica, AbandonedCluster::FromOwnLog(&archive, &old_log_path)).await?;
+        write_new_log(config, node, &replica, ClusterBeingReplaced::FromOwnLog(&archive, &old_log_path)).await?;
     }
     fs::remove_file(path).map_err(|error| log_creation_error(data, &error))
 }

@@ -31,7 +31,8 @@ pub async fn check_surviving_logs(
     evaluate_statuses(&node.name, query_peers(config, node, connector, &[]).await)
 }
 
-/// Returns the reachable peers that have a Raft log, including the given peers that the configuration may not list.
+/// Returns the reachable peers that have a Raft log. Queries both the configured peers and those passed by the caller,
+/// which may be missing from the configuration.
 pub(super) async fn peers_with_logs(
     config: &CoordinatorConfig,
     node: &RaftNode,
@@ -78,8 +79,8 @@ async fn query_peer(connector: &MtlsConnector, address: &str, announcement: Gree
     if let Some((_, reply)) = identify_peer(connector, address, announcement).await {
         return if reply.empty { PeerLogStatus::Empty } else { PeerLogStatus::HasLog };
     }
-    // The peer did not answer the announcement, but it may run an older version that does not support announcements. If
-    // it accepts a connection, assume that it has a Raft log.
+    // The peer did not reply when this coordinator announced its name and address. It may run an older version that
+    // does not support such announcements. If it accepts a connection, assume that it has a Raft log.
     let Ok(address) = address.parse::<HostPort>() else { return PeerLogStatus::Unreachable };
     if connector.fetch_peer_name(&address).await.is_ok() { PeerLogStatus::HasLog } else { PeerLogStatus::Unreachable }
 }
@@ -105,7 +106,7 @@ mod tests {
 
     /// Scenario: coordinator c2 was replaced by c4, but the local configuration file was not updated.
     #[test]
-    fn recovery_check_queries_peers_missing_from_configuration() {
+    fn recovery_also_queries_peers_that_are_not_in_config_file() {
         let sample = include_str!("../../../../deploy/samples/coordinator.toml");
         let config: CoordinatorConfig =
             baton_platform::config::parse(sample, Path::new("coordinator.toml")).expect("read");

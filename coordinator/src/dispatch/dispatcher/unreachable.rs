@@ -13,10 +13,10 @@ use super::{AgentTaskDispatcher, CompletedDispatcherProposal};
 use crate::leases::fencing::FencingContext;
 
 impl AgentTaskDispatcher {
-    /// Skips the tasks of hosts that a majority of coordinators has not reached for long enough, if their step allows
-    /// it.
+    /// Skips the tasks on unreachable hosts, if the runbook step allows that. A host counts as unreachable once a
+    /// majority of coordinators has failed to reach it for long enough.
     ///
-    /// Returns the delay until the next check, or `None` if waiting alone would change nothing.
+    /// Returns the delay until the next check, or `None` if waiting alone would make no task skippable.
     pub(super) async fn skip_unreachable(&mut self, absent: Vec<PendingTaskOrder>) -> Option<Duration> {
         let state = self.term_state.as_ref()?;
         let context = FencingContext {
@@ -72,8 +72,9 @@ impl AgentTaskDispatcher {
         next
     }
 
-    /// Proposes again to skip tasks whose earlier proposal was not committed. This is safe even though their hosts have
-    /// reconnected. The tasks are never sent again, so they cannot be running.
+    /// Retries the Raft proposals to skip these tasks, because the earlier proposals were not committed. Skipping is
+    /// still safe although the hosts have reconnected: the dispatcher never sends these tasks again, so they cannot be
+    /// running.
     pub(super) fn retry_skips(&mut self, skipped: Vec<(TaskId, String)>) {
         for (task, evidence) in skipped {
             let Some(state) = &mut self.term_state else { return };

@@ -149,7 +149,7 @@ pub(super) fn write_metrics(page: &mut MetricsWriter, status: &SystemStatusView)
             Some(([name, view.component.as_str(), view.host.as_str()], healthy))
         }),
     );
-    // Hosts that belong only to lost members are omitted, because they are not expected to connect.
+    // Omit hosts that belong only to group members marked as lost, because those hosts are not expected to connect.
     let members = status.groups.iter().flat_map(|group| &group.members).filter(|member| member.standing != "lost");
     let shared = status.groups.iter().flat_map(|group| group.roles.values().flatten());
     let hosts = members.flat_map(|member| &member.hosts).chain(shared);
@@ -208,8 +208,8 @@ impl GroupAlerts<'_> {
     fn serving(&self) -> Option<f64> {
         let is_unreachable =
             self.has_alert(|alert| alert.grade == AlertSeverity::Critical && alert_kind(alert) == "hosts");
-        // If no coordinator can reach the primary, its last healthy probe is outdated, so report the serving state as
-        // unknown.
+        // If no coordinator can reach the primary, its last successful health check is outdated. Report that it is
+        // unknown whether the group is serving.
         is_serving(self.group).filter(|serving| !(*serving && is_unreachable)).map(f64::from)
     }
 }

@@ -53,7 +53,7 @@ fn sample(role: &str, commit: usize, last_commit: usize) -> HostSamples {
     ))
 }
 
-/// The status of a group with two members, with this health of the primary's database.
+/// Builds the status of a group with two members. `primary` is the health of the primary's database.
 fn status(primary: ComponentHealth) -> SystemStatusView {
     let file = UNFENCED.replace("name: db } } }", "name: db } }, exclusive: true }\nlease: 10s");
     let (group, shop) = stored(&file, FAILOVER);

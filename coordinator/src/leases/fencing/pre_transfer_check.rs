@@ -1,8 +1,9 @@
-//! The last check before the primary role moves. It looks for a host that has disconnected since the run started, and
-//! that the run needs after the move.
+//! The last check before the primary role moves. It looks for a host that a later step needs, but that has disconnected
+//! since the run started.
 //!
-//! The run would halt at that host. It is better to halt now, because the move cannot be rolled back. A host that was
-//! already unreachable at the start is ignored, because the operator was warned and started the run anyway.
+//! The run would halt when it reaches that step. It is better to halt now, because the role transfer cannot be rolled
+//! back. A host that was already unreachable at the start is ignored, because the operator was warned and started the
+//! run anyway.
 
 use std::time::Duration;
 
@@ -52,10 +53,10 @@ impl FencingTracker {
     }
 }
 
-/// Checks whether a host that the run needs after the role transfer has been lost. `lost_for` returns how long ago a
-/// host was lost, if that happened after the run started.
+/// Checks that the hosts needed after the role transfer are still connected. `lost_for` returns how long ago a host
+/// disconnected, or `None` if it has not disconnected since the run started.
 fn check_required_hosts(run: &Run, lost_for: impl Fn(&HostName) -> Option<Duration>) -> RoleTransferClearance {
-    // In a forced run, a partial failover is better than none.
+    // Never halt a forced failover here, because a partial failover is better than none.
     if run.plan.kind == RunbookKind::Forced {
         return RoleTransferClearance::Clear;
     }

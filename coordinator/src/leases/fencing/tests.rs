@@ -69,7 +69,8 @@ impl FencingFixture {
         self.define_on(lease, &["h1", "h2"]).await;
     }
 
-    /// Defines the group with exclusive components on these hosts of the primary.
+    /// Defines the test group. `hosts` are the primary's hosts that run primary-only components and therefore hold the
+    /// lease.
     async fn define_on(&self, lease: Option<Lease>, hosts: &[&str]) {
         let held = hosts.iter().map(|host| name(host)).collect();
         let holders = BTreeMap::from([(name("a"), held), (name("b"), BTreeSet::from([name("h3")]))]);
@@ -189,7 +190,7 @@ impl FencingTestLeader {
     }
 }
 
-/// The report of a host that holds its lease and can stop its exclusive components.
+/// Builds the report of a host that has a valid lease and is able to stop its primary-only components.
 fn lease_report(index: u64) -> LeaseReport {
     let (group, lease_left) = (name("g"), TimeSpan::from_secs(5));
     let (epoch, quiet, unable, starts_at_boot, untried, outdated) = (Epoch(1), false, None, None, false, None);
@@ -219,7 +220,7 @@ fn describe_command(command: &LogCommand) -> String {
 }
 
 #[tokio::test]
-async fn fencing_is_not_assumed_after_transfer_retry_or_leader_change() {
+async fn retry_or_leader_change_does_not_make_host_count_as_fenced() {
     let fixture = FencingFixture::new().await;
     let mut leader = fixture.leader();
     leader.receive_report("h1", fixture.index(), 5, false);
@@ -276,7 +277,7 @@ async fn lengthening_the_lease_invalidates_earlier_agent_reports() {
 }
 
 #[tokio::test]
-async fn host_with_nothing_to_stop_blocks_transfer_until_lease_expires() {
+async fn host_with_nothing_to_stop_still_blocks_failover_until_lease_expires() {
     let fixture = FencingFixture::new().await;
     let mut leader = fixture.leader();
     fixture.define_on(Some(LEASE), &["h1"]).await;
@@ -290,7 +291,7 @@ async fn host_with_nothing_to_stop_blocks_transfer_until_lease_expires() {
 }
 
 #[tokio::test]
-async fn host_unable_to_stop_components_is_not_fenced_by_expiry() {
+async fn lease_expiry_does_not_fence_host_that_cannot_stop_components() {
     let fixture = FencingFixture::new().await;
     let mut leader = fixture.leader();
     leader.receive_report("h1", fixture.index(), 5, false);
@@ -407,10 +408,10 @@ async fn dispatched_task_timeout_allows_for_slow_host_clock() {
     assert!(has_task_stopped(&context, &order));
 }
 
-/// Uses the lease settings of the bundled Teradata Data Mover group. The host loses its network connection some time
-/// after it receives the task.
+/// Scenario: the host loses its network connection some time after it receives the task. The lease settings are those
+/// of the Teradata Data Mover group file that ships with Baton.
 #[test]
-fn unreachable_hosts_task_can_be_skipped_before_its_result_deadline() {
+fn task_on_unreachable_host_can_be_skipped_before_it_times_out() {
     let lease = Lease { lasts: TimeSpan::from_secs(15), stop_within: TimeSpan::from_secs(15) };
     let task = TaskState {
         host: name("dm1"),

@@ -20,7 +20,8 @@ use crate::agents::sessions::LastGroupReport;
 /// Whether an unreachable host could still be serving as its group's primary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UnreachableHostRisk {
-    /// The host holds no lease that the run has to wait for.
+    /// The run does not have to wait for a lease on this host: the host holds none, or an operator has overridden the
+    /// lease check.
     NoLease,
     /// The host's lease may still be valid, or a component may still be running there.
     MayServe,
@@ -29,14 +30,14 @@ pub enum UnreachableHostRisk {
 }
 
 impl FencingTracker {
-    /// Assesses whether a pending task's unreachable host could still be serving as primary.
+    /// Assesses whether the host of a pending task could still be serving as primary while it is unreachable.
     pub fn unreachable_risk(&self, context: &FencingContext<'_>, order: &PendingTaskOrder) -> UnreachableHostRisk {
         let (group, host) = (&order.task.run.group, &order.task.host);
         let awaited = context.log.with(|replica| {
             let state = &replica.state;
             let holds =
                 state.groups.get(group).is_some_and(|group| assign::lease_holders(group).any(|holder| holder == host));
-            // An operator has overridden the lease for this run.
+            // The run does not wait for the lease if an operator has overridden the lease check.
             let overridden = state.runs.get(&order.task.run).is_some_and(|run| run.overridden("lease").is_some());
             holds && !overridden
         });
@@ -71,8 +72,8 @@ impl FencingTracker {
         }
     }
 
-    /// Returns how long ago the last lease of an unreachable holder expired, or why the host does not count as fenced
-    /// yet.
+    /// For an unreachable host, returns how long ago its last lease expired. The error says why the host does not count
+    /// as fenced yet.
     pub(super) fn fenced_for(
         &self,
         context: &FencingContext<'_>,
@@ -109,7 +110,7 @@ impl FencingTracker {
     }
 }
 
-/// Why a holder cannot be fenced by lease expiry, according to the Raft log.
+/// Returns the reason, as recorded in the Raft log, why lease expiry is not enough to fence this host.
 pub fn recorded_fencing_risk(group: &Group, host: &HostName) -> Option<String> {
     let never = || "its agent has never acknowledged the lease".to_owned();
     group.doubted.get(host).cloned().or_else(|| (!group.holding.contains(host)).then(never))
@@ -138,18 +139,19 @@ pub fn has_task_stopped(context: &FencingContext<'_>, order: &PendingTaskOrder) 
     ago >= remaining
 }
 
-/// Returns how long a task may still be running after its host's lease counts as expired.
+/// Returns how long a task may keep running after the leader considers the host's lease expired.
 ///
-/// In the worst case, the task started at the very end of the lease and runs for its whole timeout. A lease counts as
-/// expired only after an additional stop timeout, so that time has already passed and is subtracted.
+/// In the worst case, the task started at the very end of the lease and runs for its whole timeout. The leader waits
+/// for one stop timeout after the end of the lease before it considers the lease expired. The result is therefore the
+/// task timeout minus the stop timeout.
 pub(super) fn task_time_after_expiry(timeout: TimeSpan, granted: Option<Lease>, level: FeatureLevel) -> TimeSpan {
     let (needed, elapsed) = if level.has(GatedClusterFeature::ClockDriftAllowance) {
         // Add a clock drift margin to the task timeout and the stop timeout, because the host measures both on its own
         // clock, which may run slow.
         (with_clock_drift(timeout), granted.map_or(TimeSpan(0), |lease| with_clock_drift(lease.stop_within)))
     } else {
-        // An older cluster (below feature level 3) allows no margin for slow clocks. It declares the task's outcome
-        // unknown sooner.
+        // An older cluster (below feature level 3) allows no margin for slow clocks, and so gives up on the task's
+        // result sooner. Add no margin here either.
         (timeout, granted.map_or(TimeSpan(0), |lease| TimeSpan(lease.guaranteed_expiry().0 - lease.lasts.0)))
     };
     TimeSpan(needed.0.saturating_sub(elapsed.0))

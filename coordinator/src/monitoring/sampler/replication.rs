@@ -14,10 +14,10 @@ use baton_model::{
 };
 use baton_planner::sample::HostStatusQuery;
 
-/// The times of a group's last primary change and last runs. They determine which replication status samples are still
-/// valid.
+/// When a group's primary last changed, and when its last runs ended. These times determine which replication status
+/// samples are still valid.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct ReplicationSampleCutoffs {
+pub(super) struct ReplicationSampleCutoffTimes {
     pub primary_since: Moment,
     /// When the last run ended. Earlier samples may be outdated.
     pub last_run_end: Moment,
@@ -31,7 +31,7 @@ pub(super) fn progress(
     response: &TimestampedHostSample,
     queries: &[HostStatusQuery],
     samples: &GroupSamples,
-    times: ReplicationSampleCutoffs,
+    times: ReplicationSampleCutoffTimes,
     now: Moment,
 ) -> Option<ReplicationProgress> {
     let source = &query.replication.as_ref()?.source;
@@ -58,7 +58,7 @@ pub(super) fn assess_group<'a>(
     samples: &'a GroupSamples,
     failure: impl Fn(&HostStatusQuery) -> Option<&'a Fault>,
     primary: &MemberName,
-    times: ReplicationSampleCutoffs,
+    times: ReplicationSampleCutoffTimes,
     now: Moment,
 ) -> BTreeMap<MemberName, MemberReplicationStatus> {
     let mut evidence: BTreeMap<&SampleName, GroupReplicationSamples<'a>> = BTreeMap::new();

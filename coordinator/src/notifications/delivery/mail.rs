@@ -105,8 +105,8 @@ fn tls(server: &HostPort, has_password: bool, ca_file: Option<&Path>) -> Result<
     let is_local = server.host() == "localhost" || server.host().parse::<IpAddr>().is_ok_and(|host| host.is_loopback());
     let allows_plaintext =
         !has_password && (is_local || server.port() == RELAY_PORT) && server.port() != IMPLICIT_TLS_PORT;
-    // Mail relays often use self-signed certificates. Accepting them where TLS is optional is no worse than sending in
-    // clear text.
+    // Accept a self-signed certificate if TLS is optional for this server. Mail relays often use one, and accepting it
+    // is no worse than sending in clear text.
     let mut parameters = TlsParameters::builder(server.host().to_owned())
         .dangerous_accept_invalid_certs(allows_plaintext)
         .dangerous_accept_invalid_hostnames(allows_plaintext);

@@ -1,5 +1,5 @@
-//! Delivers a notification to a program on this host. The program must be listed in `coordinator.toml`, so that
-//! operators who may apply files cannot run arbitrary commands here.
+//! Delivers a notification to a program on this host. The program must be listed in `coordinator.toml`. Otherwise, any
+//! operator with permission to run `baton apply` could execute arbitrary commands on this host.
 
 use std::{process::Stdio, time::Duration};
 

@@ -100,7 +100,7 @@ async fn leader_without_quorum_does_not_resend_delivered_notification() {
 /// Regression test: alert scans could be 20 seconds apart, so a notification that was due after 5 seconds arrived after
 /// 40.
 #[test]
-fn slow_alert_scan_delays_next_scan_at_most_five_seconds() {
+fn pause_between_alert_scans_grows_with_scan_time_up_to_limit() {
     let paused = [10, 300, 2_100].map(|took| scan_delay(Duration::from_millis(took)).as_millis());
     assert_eq!(paused, [2_000, 3_000, 5_000]);
 }

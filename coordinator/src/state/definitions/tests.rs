@@ -1,4 +1,4 @@
-//! Tests of errors that reject a new group but are tolerated in a stored one.
+//! Tests for group file problems that are errors in a new file, but are tolerated in a file that is already applied.
 
 use baton_engine::{
     apply::{LogPosition, apply},

@@ -1,6 +1,7 @@
-//! Tracks the last log entry that changed each group, so that views of its runs are rebuilt only after a change.
+//! Tracks the last Raft log entry that changed each group, so that the status views of the group's runs are rebuilt
+//! only after a change.
 //!
-//! This is not part of the replicated state. After a restart every group counts as changed once.
+//! This is not part of the replicated state. After a restart, every group is treated as changed once.
 
 use std::collections::BTreeMap;
 
@@ -8,13 +9,13 @@ use baton_engine::command::LogCommand;
 use baton_model::ids::GroupName;
 
 #[derive(Debug, Default)]
-pub struct LastChangeLogIndexes {
+pub struct LastChangeIndexByGroup {
     groups: BTreeMap<GroupName, u64>,
     /// The index of the last entry that may affect all groups.
     all: u64,
 }
 
-impl LastChangeLogIndexes {
+impl LastChangeIndexByGroup {
     /// Treats every group as changed at `index`.
     pub fn at(index: u64) -> Self {
         Self { groups: BTreeMap::new(), all: index }
@@ -68,10 +69,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn change_to_one_group_leaves_other_groups_unchanged() {
+    fn log_entry_for_one_group_does_not_mark_others_as_changed() {
         let [shop, bank]: [GroupName; 2] = ["shop", "bank"].map(|name| name.parse().expect("a name"));
         let judged = |group: &GroupName| LogCommand::RecordJudgement { group: group.clone(), what: String::new() };
-        let mut changes = LastChangeLogIndexes::at(4);
+        let mut changes = LastChangeIndexByGroup::at(4);
         changes.record(5, &judged(&shop));
         assert_eq!([changes.last_change(&shop), changes.last_change(&bank)], [5, 4]);
         changes.record(6, &LogCommand::RaiseLevel { level: FeatureLevel(2) });

@@ -27,7 +27,7 @@ fn scheduled_run(plan: ExecutionPlan) -> ScheduledRun {
 }
 
 #[test]
-fn scheduled_run_is_due_until_marked_missed() {
+fn scheduled_run_stays_due_from_start_time_until_marked_as_missed() {
     let (mut group, plan) = planned(UNFENCED, STEPS);
     group.booking = Some(scheduled_run(plan));
     let mut state =

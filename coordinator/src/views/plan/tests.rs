@@ -44,7 +44,7 @@ fn plan_warns_about_steps_certain_to_fail_after_role_transfer() {
 }
 
 #[test]
-fn dry_run_failure_is_ignored_if_earlier_step_creates_resource() {
+fn plan_ignores_dry_run_failure_that_earlier_step_may_resolve() {
     let edit = "file.replace: { path: /etc/app/db.conf, find: a, with: b }";
     let query = "sql.query: { connection: { host: h, database: d, user: u }, sql: select 1 }";
     for (earlier, later, is_predicted) in [
@@ -67,7 +67,7 @@ fn dry_run_failure_is_ignored_if_earlier_step_creates_resource() {
 }
 
 #[test]
-fn missing_program_is_ignored_if_earlier_step_creates_it() {
+fn plan_ignores_missing_executable_that_earlier_step_may_create() {
     for action in ["exec.run", "exec.check", "wait.until"] {
         for (earlier, is_predicted) in [
             ("service.start: { name: db }", true),

@@ -13,8 +13,8 @@ fn start(steps: &str) -> RunFixture {
     RunFixture::start(&group_file(), &format!("steps:\n{steps}"))
 }
 
-/// Returns the commands offered for the run, without "baton", the run id and the reason. Also checks that the engine
-/// accepts each of them from a second operator.
+/// Returns the commands offered for the run, with "baton", the run id and `--reason` stripped. Also checks that the
+/// engine accepts each command from an operator other than the one who started the run.
 fn offered_commands(fixture: &RunFixture) -> Vec<String> {
     let commands = available_commands(fixture.run(), fixture.state.level);
     for offered in &commands {
@@ -97,7 +97,7 @@ fn skip_is_not_offered_for_step_that_continues_on_failure() {
 }
 
 #[test]
-fn skip_command_description_says_that_the_check_failed() {
+fn offer_to_skip_failed_check_mentions_the_failure() {
     let description = |step: &str, fail: &dyn Fn(&mut RunFixture)| {
         let mut fixture = RunFixture::start(&group_file(), step);
         fail(&mut fixture);
@@ -111,7 +111,7 @@ fn skip_command_description_says_that_the_check_failed() {
     let gone = check("coordinators.unreachable: { tcp: [\"10.0.0.1:5432\"], from: 1 }");
     let answers = |fixture: &mut RunFixture| {
         let index = match fixture.run().steps[&StepId("p1".to_owned())].verdict {
-            StepVerdict::Probing { index } => index,
+            StepStatus::Probing { index } => index,
             ref other => panic!("the step should be probing the endpoint: {other:?}"),
         };
         let observed = vec![EndpointConnectionResult {

@@ -17,8 +17,8 @@ pub(crate) fn coerce_scalars(root: &Value, schema: &Value, value: &Value) -> Val
             None => value.clone(),
         },
         Value::Object(fields) => {
-            // Ignore `additionalProperties: false`, because one schema alternative may forbid a key that another
-            // allows.
+            // Find the schema for keys that are not listed by name. Ignore `additionalProperties: false`, because one
+            // schema alternative may forbid a key that another allows.
             let any = variants
                 .iter()
                 .filter_map(|variant| variant.get("additionalProperties"))

@@ -8,7 +8,8 @@ use serde_json::Value;
 
 use crate::text::TextWithSecrets;
 
-/// Ambiguous exit codes: clients also return them when authentication fails, and shells when the command is not found.
+/// Exit codes that do not show the state of a server. Client programs also return them when authentication fails, and
+/// shells when the command is not found.
 pub const AMBIGUOUS_EXIT_CODES: [i32; 5] = [1, 2, 126, 127, 255];
 
 /// A program and its arguments.
@@ -122,8 +123,8 @@ pub struct ExecPowershellParams {
     #[serde(default)]
     pub modules: Vec<String>,
     pub run: PowershellCmdlet,
-    /// A cmdlet that reads the state which the `run` cmdlet changes. Without it, Baton cannot check whether the task
-    /// took effect.
+    /// A cmdlet that reads the current state of whatever the `run` cmdlet changes. If omitted, Baton cannot check
+    /// whether the task took effect.
     #[serde(default)]
     pub get: Option<PowershellCmdlet>,
     /// A CEL expression over `result` (the output of `get`: an object, a list or null) that is true in the desired

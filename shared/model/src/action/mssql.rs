@@ -129,7 +129,7 @@ pub enum AgFailoverMode {
 pub enum AgSynchronizationState {
     #[default]
     Synchronized,
-    /// Synchronizing or synchronized.
+    /// The replica is either SYNCHRONIZING or already SYNCHRONIZED.
     Synchronizing,
 }
 
@@ -144,7 +144,8 @@ pub enum AgReplicaRole {
 of_database!(
 /// Backs up a database to a file. The server must also be able to read that file.
 MssqlBackupParams {
-    /// The path on the server. An existing file must be a valid backup of the same database, no older than the run.
+    /// The path of the backup file on the server. If the file already exists, it must be a valid backup of the same
+    /// database, taken since this run started.
     pub path: String,
     #[serde(default)]
     pub kind: MssqlBackupKind,
@@ -165,9 +166,10 @@ MssqlRestoreParams {
     /// Overwrite a database that comes from a different backup set.
     #[serde(default)]
     pub replace: bool,
-    /// Skip a log backup that cannot be proven to continue the log chain, instead of stopping the restore. This applies
-    /// if the backup neither begins nor ends in the recovery fork of the previous backup. Use it only for a database
-    /// that stays in the restoring state to join an availability group. The server then checks that no log is missing.
+    /// Skip a log backup that cannot be proven to continue the log chain, instead of stopping the restore. Continuity
+    /// cannot be proven if the backup neither begins nor ends in the recovery fork of the previous backup. Use this
+    /// option only if the database stays in the restoring state and then joins an availability group, because the
+    /// server then checks that no log is missing.
     #[serde(default)]
     pub leave_out_unproven: bool,
 });
@@ -178,8 +180,8 @@ of_database!(
     /// Reads the secondary's log shipping state: directories, last files and last applied LSN.
     LogShippingStateParams {});
 of_database!(
-    /// Removes the secondary's log shipping configuration. The log shipping state is first saved on the host. It is
-    /// also the step's result, which later steps can read through `register`.
+    /// Removes the secondary's log shipping configuration, after saving the log shipping state on the host. The step
+    /// also returns that state, so that later steps can read it if the step sets `register`.
     LogShippingRemoveParams {});
 of_database!(
 /// Copies missing backup files from the share to the secondary's directory. Files are compared by header and LSN.

@@ -91,8 +91,8 @@ params!(PgReadyParams {
     /// Maximum amount of WAL left to receive or replay.
     #[serde(default = "lag")]
     pub lag: ByteSize,
-    /// The result of an earlier step that proves that no commit will be lost. The action waits until this server has
-    /// all the WAL that the proof requires.
+    /// The result of an earlier step, as proof that no commit will be lost. The action waits until this server has
+    /// received WAL up to the position given in that result.
     #[serde(default, deserialize_with = "deserialize_present", skip_serializing_if = "Option::is_none")]
     pub proof: Option<Value>,
 });
@@ -100,8 +100,8 @@ params!(PgStopParams {
     /// Run a checkpoint first, while clients are still connected, to shorten the shutdown.
     #[serde(default = "default_true")]
     pub checkpoint: bool,
-    /// If the server has crashed, read its WAL to find where it ends. The server will be a standby when it is next
-    /// started.
+    /// If the server has crashed, read its WAL files to find the end of WAL. The server will be a standby when it is
+    /// next started.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub read_log: bool,
 });
@@ -119,8 +119,8 @@ params!(PgFollowParams {
     pub upstream: PgUpstream,
     /// The standby's name on its upstream, e.g. `${host.name}`. Synchronous replication refers to it by this name.
     pub name: String,
-    /// The most destructive method allowed for making this server a standby, if it cannot simply start streaming from
-    /// the upstream.
+    /// The most destructive method that may be used to make this server a standby: `follow`, `rewind` or `copy`. It
+    /// matters only if the server cannot simply start streaming from the upstream.
     #[serde(default)]
     pub at_worst: PgRejoinMethod,
 });
@@ -172,7 +172,7 @@ fn default_true() -> bool {
 pub struct PgLogicalStateParams {
     pub connection: Connection,
     pub publication: String,
-    /// The subscription's name. A database in which this subscription exists counts as a standby.
+    /// The subscription's name. Baton treats the database that has this subscription as the standby.
     pub subscription: String,
     /// The subscription's replication slot on the publisher.
     pub slot: String,
@@ -181,8 +181,8 @@ pub struct PgLogicalStateParams {
     pub ignore_tables: Vec<String>,
 }
 
-/// The fields of the `pg.state` result that an `expect` expression may use. The result has three more fields. They are
-/// not listed, because older coordinators would reject a group file that uses them.
+/// The fields of the `pg.state` result that an `expect` expression may use. Three newer result fields are deliberately
+/// left out, because older coordinators would reject a group file that uses them.
 pub const EXPECT_FIELDS: [&str; 11] = [
     "role",
     "system",
@@ -203,10 +203,11 @@ mod tests {
 
     use super::*;
 
-    /// Regression test: `pg.ready` treated `proof: null` as if no proof were required. The primary role then moved to a
-    /// standby that was still streaming from an unreachable primary, and only the later promotion was refused.
+    /// Regression test: `pg.ready` treated `proof: null` like an omitted `proof`, and did not check for data loss. The
+    /// primary role then moved to a standby that was still streaming from an unreachable primary. The error came only
+    /// afterwards, when the promotion was refused.
     #[test]
-    fn pg_ready_distinguishes_null_proof_parameter_from_omitted_one() {
+    fn pg_ready_action_distinguishes_null_parameter_from_omitted_one() {
         let proof = |params: Value| serde_json::from_value::<PgReadyParams>(params).expect("parameters").proof;
         assert_eq!(proof(json!({ "server": "15/main" })), None);
         assert_eq!(proof(json!({ "server": "15/main", "proof": null })), Some(Value::Null));

@@ -33,11 +33,12 @@ pub enum ServiceManagerSpec {
 pub struct ServiceReadiness {
     #[serde(default)]
     pub probe: Option<ReadinessProbe>,
-    /// Other services of the same manager that must be running, such as those that this service starts.
+    /// Other services that must be running too, such as those that this service starts. They must use the same service
+    /// manager as this service.
     #[serde(default)]
     pub services: Vec<String>,
-    /// How long to wait for the service to become ready. Default: 5m after starting it. An action that only checks the
-    /// service does not wait unless this is set.
+    /// How long to wait for the service to become ready. An action that starts the service waits 5m by default. An
+    /// action that only checks the service waits only if this is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub within: Option<TimeSpan>,
 }

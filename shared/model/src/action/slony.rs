@@ -91,7 +91,7 @@ macro_rules! params {
 
 params!(SlonyStateParams { pub server: SlonyServer, });
 params!(SlonyCopyParams {
-    /// The old origin. Its databases must be readable and must no longer receive writes.
+    /// The old Slony origin, to copy from. Its databases must be readable and must no longer receive writes.
     pub from: SlonyServer,
     /// The new origin. Its databases are replaced entirely.
     pub to: SlonyServer,
@@ -113,8 +113,8 @@ params!(SlonyDropParams {
     /// Terminate sessions that hold blocking locks. Off by default.
     #[serde(default)]
     pub end_blockers: bool,
-    /// The result of an earlier `slony.evidence` step. The Slony schema is not dropped unless this result covers every
-    /// database that still has the schema.
+    /// The result of an earlier `slony.evidence` step, which records the replication position. The Slony schema is
+    /// dropped only if this result covers every database that still has the schema.
     #[serde(default, skip_serializing_if = "NullableActionParam::is_absent")]
     pub evidence: NullableActionParam,
 });
@@ -147,7 +147,8 @@ params!(SlonyStopParams {
     pub grace: TimeSpan,
 });
 params!(SlonyInitParams {
-    /// The new Slony origin. It gets node id 1, so that a leftover slon daemon of the old origin is refused.
+    /// The new Slony origin. It gets node id 1, so that it refuses a slon daemon that is still running for the old
+    /// origin.
     pub origin: SlonyServer,
     /// The subscriber node, if it is reachable now. If omitted, the cluster starts with one node, and `slony.join` adds
     /// the subscriber later.
@@ -155,7 +156,7 @@ params!(SlonyInitParams {
     pub subscriber: Option<SlonyServer>,
     #[serde(default = "set_comment")]
     pub set_comment: String,
-    /// The group's recorded primary. Must equal `origin.name`.
+    /// The name of the member that Baton records as the group's primary. Must equal `origin.name`.
     pub primary: String,
 });
 params!(SlonyJoinParams {
@@ -166,7 +167,8 @@ params!(SlonyJoinParams {
 params!(SlonySubscribeParams {
     pub origin: SlonyServer,
     pub subscriber: SlonyServer,
-    /// The group's recorded primary. Must equal `origin.name` and match the origin of the replication set.
+    /// The name of the member that Baton records as the group's primary. It must equal `origin.name`, and that node
+    /// must be the origin of the replication set.
     pub primary: String,
 });
 params!(SlonyCaughtUpParams { pub origin: SlonyServer, pub subscriber: SlonyServer, });
@@ -194,7 +196,7 @@ params!(SlonyVerifyParams {
     pub subscriber: Option<SlonyServer>,
 });
 params!(SlonyLostRowsParams {
-    /// The old origin, whose slon must not run.
+    /// The old Slony origin. No slon daemon may be running for it.
     pub server: SlonyServer,
     /// The result of the failover's `slony.evidence` step.
     pub evidence: serde_json::Value,

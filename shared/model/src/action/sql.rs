@@ -25,8 +25,8 @@ pub struct Connection {
     pub user: String,
     #[serde(default)]
     pub password: Option<TextWithSecrets>,
-    /// The TLS mode. If unset and `ca_file` is given, TLS is used when the server's certificate is valid, but is not
-    /// required. If both are unset, nothing is encrypted except the SQL Server login.
+    /// The TLS mode. If unset, the behaviour depends on `ca_file`. With `ca_file`, TLS is optional, and is used if the
+    /// server's certificate is valid. Without it, nothing is encrypted except the SQL Server login.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<SqlTlsMode>,
     /// Path on the host of the CA certificate for `verify` and `strict`.
@@ -140,8 +140,8 @@ pub struct SqlQueryParams {
     /// Retry until `expect` is true or the step times out.
     #[serde(default)]
     pub wait: bool,
-    /// Maximum number of rows in the step's result, which later steps read through `register`. Further rows are
-    /// dropped.
+    /// Maximum number of rows to keep in the step's result. Further rows are dropped. Later steps can read the result
+    /// if the step sets `register`.
     #[serde(default = "rows_max")]
     pub rows_max: u32,
 }

@@ -153,8 +153,8 @@ fn check_program(context: &str, argv: &[String]) -> Option<InvalidActionParams> 
     }
 }
 
-/// Checks that a regular expression compiles, using the CEL expression evaluator, which has the same regex syntax as
-/// the agent. CEL lacks flags such as `(?-u)`, so patterns with flags are accepted unchecked.
+/// Checks that a regular expression compiles. The check uses the CEL evaluator, which accepts the same regex syntax as
+/// the agent, except for flags such as `(?-u)`. Patterns with flags are therefore accepted unchecked.
 fn check_regex(matching: &str) -> Option<InvalidActionParams> {
     let scope: ExpressionScope = [("pattern".to_owned(), json!(matching))].into();
     let compiles = || Expression::parse("''.matches(pattern)").and_then(|matches| matches.evaluate(&scope)).is_ok();

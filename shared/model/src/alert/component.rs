@@ -28,9 +28,9 @@ fn is_of_primary(group: &GroupView, view: &ComponentView) -> bool {
     view.member.as_ref() == Some(&group.primary)
 }
 
-/// Returns an alert for each exclusive component (primary-only service) that runs on a non-primary member. This is a
-/// split brain only if the component also runs on the primary. Otherwise, it may be the only serving instance and must
-/// not simply be stopped.
+/// Returns an alert for each primary-only (`exclusive`) component that runs on a member that is not primary. This is a
+/// split brain only if the component also runs on the primary. Otherwise, it may be the only instance that is serving
+/// clients, and must not simply be stopped.
 pub(super) fn active_elsewhere(group: &GroupView) -> Vec<Alert> {
     let alert = |found: &String| {
         // The message starts with the component name: "daemon runs on dm1 and dm2 at once".
@@ -67,7 +67,8 @@ pub(super) fn health_alerts(group: &GroupView) -> Vec<Alert> {
         .collect()
 }
 
-/// Groups the views by component, omitting components that are configured to be down.
+/// Groups the per-host status entries by component. Omits a component that is down on a host where the configuration
+/// expects it to be down.
 fn by_component(group: &GroupView) -> BTreeMap<&ComponentName, Vec<&ComponentView>> {
     let mut by_name: BTreeMap<&ComponentName, Vec<&ComponentView>> = BTreeMap::new();
     let is_off = |view: &ComponentView| view.expected_down == Some(ExpectedDowntimeReason::Configured) && !is_up(view);
@@ -83,15 +84,16 @@ pub fn is_serving(group: &GroupView) -> Option<bool> {
     if has_failed { Some(false) } else { all_exclusive_are_up(group) }
 }
 
-/// Whether a component that the automatic failover policy watches is down on all of the primary's hosts. The policy's
-/// mode does not matter. This is an outage even if the primary-only services are still running, for example if the
-/// server hangs.
+/// Whether this component triggers automatic failover and is down on all of the primary's hosts. It does not matter
+/// whether automatic failover is enabled. Such a failure is an outage even if the primary-only services are still
+/// running, for example if the server hangs.
 fn primary_has_failed(group: &GroupView, views: &[&ComponentView]) -> bool {
     let is_watched = |view: &ComponentView| {
         group.automatic.as_ref().is_some_and(|automatic| automatic.watches_any.contains(&view.component))
     };
     let mut required = views.iter().filter(|view| view.member.is_none() || is_of_primary(group, view)).peekable();
-    // If an exclusive component runs on another member, that member may be serving. A separate alert covers that case.
+    // If a primary-only component runs on another member, that member may be serving clients. A separate alert covers
+    // that case.
     group.dual_active.is_empty()
         && required.peek().is_some()
         && required.all(|view| is_watched(view) && is_unexpectedly_down(view))

@@ -3,11 +3,12 @@
 use super::{Alert, AlertSeverity};
 use crate::time::TimeSpan;
 
-/// Notification delay for critical alerts. It is longer than a restart takes.
+/// Notification delay for critical alerts. It is long enough that a brief restart pages no one.
 const CRITICAL: TimeSpan = TimeSpan::from_secs(30);
 /// Delay for warnings: gives the operator who started a run time to answer its prompts.
 const WARNING: TimeSpan = TimeSpan::from_secs(60);
-/// Notification delays for specific alert kinds that tend to flap or must be sent at once.
+/// Notification delays that override the default for specific alert kinds. Kinds that tend to flap get a longer delay,
+/// and the most urgent kind gets a shorter one.
 const KINDS: [(&str, TimeSpan); 3] =
     [("active", TimeSpan::from_secs(5)), ("hosts", TimeSpan::from_secs(120)), ("ready", TimeSpan::from_secs(30 * 60))];
 /// Notification delay for alerts about coordinators. It is longer than upgrading a coordinator takes.

@@ -15,8 +15,8 @@ pub(super) fn expected_hosts(group: &GroupView) -> BTreeMap<&HostName, &HostView
     of_members.chain(group.roles.values().flatten()).map(|host| (&host.name, host)).collect()
 }
 
-/// Alerts about hosts that no coordinator can reach. If these include all of the primary's hosts, the service state is
-/// unknown.
+/// Returns an alert for hosts that no coordinator can reach. If all of the primary's hosts are unreachable, the alert
+/// is critical, because it is unknown whether the primary is serving.
 pub(super) fn unreachable_hosts(group: &GroupView) -> Option<Alert> {
     let is_unreachable = |host: &HostView| host.reached_by.is_empty() && !host.not_reached_by.is_empty();
     let unreachable: Vec<&HostView> = expected_hosts(group).into_values().filter(|host| is_unreachable(host)).collect();

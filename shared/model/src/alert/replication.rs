@@ -41,7 +41,8 @@ fn label(standby: &MemberReplicationStatus) -> Option<&'static str> {
     }
 }
 
-/// Returns the standbys that are not ready. Detached and lost members are excluded, because they have their own alerts.
+/// Returns the standbys that are not ready for promotion. Members marked as detached (not replicating) or lost are
+/// excluded, because they have their own alerts.
 fn unready_standbys(group: &GroupView) -> impl Iterator<Item = (&MemberView, &MemberReplicationStatus)> {
     let standbys = || {
         let standbys = group.members.iter().filter(|member| member.standing == "standby");

@@ -6,8 +6,8 @@ use crate::view::GroupView;
 pub(super) fn missed(group: &GroupView) -> Option<Alert> {
     let booking = group.booking.as_ref()?;
     let reason = booking.missed.as_ref()?;
-    // Find out whether the missed run is the failback of a failover drill. Of a drill's two scheduled runs, only the
-    // failback names a target member.
+    // Find out whether the missed run is the failback of a failover drill. A drill consists of a switchover and a
+    // failback, and only the failback names a target member.
     let home = booking.to.as_ref().filter(|_| booking.drill);
     let drill_note =
         home.map_or_else(String::new, |_| format!("; after the drill, {} is still primary", group.primary));

@@ -72,7 +72,7 @@ fn outage_alert_stays_open_until_probe_is_healthy() {
 }
 
 #[test]
-fn failed_failover_trigger_components_raise_only_one_outage_alert() {
+fn failed_components_that_trigger_failover_raise_only_one_outage_alert() {
     for (db, host, member, watched, critical, serving) in [
         ("healthy", "db1", "a", "answers", vec!["shop/serving/answers"], false),
         ("failed", "db1", "a", "answers", vec!["shop/serving/db"], false),
@@ -209,7 +209,7 @@ fn every_alert_has_severity_and_suggested_command() {
     let (lines, messages) = alert_summary(&group(fields.clone()));
     assert_eq!(lines, ["!! shop/automatic/missed baton plan shop takeover"]);
     assert!(messages.contains("automatic failover should have failed over and could not: BTN-0137"), "{messages}");
-    // Only a component that the automatic failover policy watches counts as the cause of a missed failover.
+    // A blocked failover raises an alert only if the unhealthy component is one that triggers automatic failover.
     for (watched, lines) in [("db", 1), ("web", 0)] {
         fields["automatic"]["watches"] = json!([watched]);
         assert_eq!(alert_summary(&group(fields.clone())).0.len(), lines, "{watched}");
@@ -245,7 +245,8 @@ fn blocked_run_is_critical_once_it_has_made_changes() {
         run["changed"] = changed.into();
         group_alerts(&group(json!({ "open_run": run })))[0].grade
     };
-    // The run waits for an operator or a lease while the service is stopped.
+    // These runs have already made changes and now wait for an operator or a lease. The service may be stopped, so the
+    // alert is critical.
     assert_eq!([severity("running", true, true), severity("running", false, true)], [AlertSeverity::Critical; 2]);
     assert_eq!([severity("running", true, false), severity("halted", true, false)], [AlertSeverity::Warning; 2]);
     assert_eq!(severity("halted", true, true), AlertSeverity::Critical);
@@ -261,8 +262,8 @@ fn run_waiting_for_maintenance_window_is_critical_only_during_outage() {
         alert_summary(&group(json!({ "open_run": waits, "components": components }))).0
     };
     assert_eq!(lines("healthy"), ["! shop/run baton show shop-7"]);
-    // The outage alert suggests only `baton status`, because the run's own alert has the command that shows how to
-    // continue.
+    // The outage alert suggests only `baton status`. The separate alert about the run already suggests `baton show`,
+    // which explains how to continue.
     assert_eq!(lines("failed"), ["!! shop/serving/db baton status shop", "! shop/run baton show shop-7"]);
 }
 

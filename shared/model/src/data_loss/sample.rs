@@ -15,8 +15,8 @@ use crate::{
     time::{Moment, TimeSpan},
 };
 
-/// Tolerance when comparing the timestamps of two hosts' samples. Hosts sampled in the same round may be timestamped in
-/// either order.
+/// Timestamps of two hosts' samples that differ by less than this are treated as simultaneous. When hosts are polled
+/// together, either one may get the earlier timestamp.
 const SAMPLE_ROUND_TOLERANCE: TimeSpan = TimeSpan::from_secs(5);
 
 /// Estimates the data loss of the databases that one replication status sample covers.
@@ -159,8 +159,8 @@ impl DataLossEstimator<'_> {
         let mut cautions = Vec::new();
         let primary_row = primary.and_then(|primary| primary.local(name));
         let target_row = copy.and_then(|copy| copy.local(name));
-        // Find the failover target's log position in the primary's last report. That report is older than the target's
-        // own, so the target has reached at least this position.
+        // Find the failover target's log position as the primary last reported it. The primary's report is older than
+        // the target's own report, so the target has reached at least this position.
         let of_target = primary.zip(copy.and_then(|copy| copy.replica.as_deref())).and_then(|(primary, replica)| {
             primary.rows.iter().find(|row| row.name == name && row.replica.as_deref() == Some(replica))
         });
@@ -235,8 +235,8 @@ impl DataLossEstimator<'_> {
     ) -> EstimatedLoss {
         let suspended = target_row.is_none_or(|row| row.suspended != Some(false));
         if let ObservedOrUnknown::Known { value: true, seen } = ready {
-            // Trust the target's "failover ready" flag only if data movement is not suspended and the flag is not older
-            // than the primary's last sample.
+            // Trust the target's `is_failover_ready` flag only under two conditions: data movement is not suspended,
+            // and the flag was read no earlier than the primary's last sample.
             if !suspended && old.seen.is_none_or(|primary| seen.plus(SAMPLE_ROUND_TOLERANCE) >= primary) {
                 return EstimatedLoss::NothingIfReady { seen: *seen };
             }

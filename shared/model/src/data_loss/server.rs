@@ -1,9 +1,9 @@
-//! The data-loss estimate for PostgreSQL, from `pg.state` samples. All databases share one WAL, so there is one
-//! estimate per server.
+//! The data-loss estimate for PostgreSQL, from the results of the `pg.state` action. All databases share one WAL, so
+//! there is one estimate per server.
 //!
-//! A primary does not know the time of its last commit. The loss in time is therefore measured from the target's last
-//! replayed commit to the primary's last sample, both by the primary's clock. This overestimates after an idle period,
-//! but never underestimates.
+//! A primary does not report the time of its last commit. The loss is therefore measured from the last commit that the
+//! standby replayed to the time when the primary was last polled. Both times come from the primary's clock. This
+//! overestimates after an idle period, but never underestimates.
 
 use serde::Deserialize;
 
@@ -46,8 +46,8 @@ impl<'a> PgReplicationSample<'a> {
         Some(Self { host, sampled_at: sampled.seen, state: PgStateReport::deserialize(&sampled.data).ok()? })
     }
 
-    /// Returns the server's end of WAL if it had the given role when sampled. A position from any other role cannot be
-    /// used for the estimate.
+    /// Returns the server's end-of-WAL position, but only if the server had the expected `role` when it was sampled.
+    /// Otherwise the position is useless for the estimate.
     fn wal_end_as(&self, role: &str) -> Option<u64> {
         // A standby paused at a recovery target discards its remaining WAL on promotion.
         let end = if self.state.paused { self.state.replayed } else { self.state.wal };

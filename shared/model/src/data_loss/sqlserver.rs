@@ -98,8 +98,8 @@ fn text(value: &Value, key: &str) -> Option<String> {
     value.get(key).and_then(Value::as_str).map(str::trim).filter(|text| !text.is_empty()).map(str::to_owned)
 }
 
-/// Parses a server timestamp, with or without an offset, into milliseconds. Without an offset any time zone works,
-/// because only differences between times from the same server are used.
+/// Parses a server timestamp, with or without a UTC offset, into milliseconds. A timestamp without an offset is read as
+/// UTC. That is safe because only differences between times from the same server are used.
 pub(crate) fn parse_timestamp_ms(text: &str) -> Option<i64> {
     if let Ok(moment) = text.parse::<jiff::Timestamp>() {
         return Some(moment.as_millisecond());

@@ -157,7 +157,7 @@ fn failover_ready_flag_is_ignored_when_stale_or_suspended() {
 }
 
 #[test]
-fn loss_estimate_uses_primarys_last_status_from_before_quorum_loss() {
+fn loss_estimate_uses_last_primary_status_sampled_before_quorum_loss() {
     let mut primary = host_samples("SQL1", "PRIMARY", vec![row("a", "SQL1", true, 900, "07")], ago(40));
     let nulls = with_field(
         with_field(row("a", "SQL1", true, 0, "07"), "last_commit_time", Value::Null),

@@ -65,7 +65,8 @@ fn holds_numbers(tree: &IdedExpr) -> bool {
     matches!(&tree.expr, Expr::List(list) if !list.elements.is_empty() && list.elements.iter().all(is_number))
 }
 
-/// Wraps values read from variables in the coercion function. All other expressions already have a definite type.
+/// Wraps the operand in the string-to-number conversion if it reads a variable, field or element. Any other operand
+/// already has a known type.
 fn coerce_operand(tree: &mut IdedExpr) {
     let is_read = match &tree.expr {
         Expr::Ident(name) => !name.starts_with('@'),

@@ -62,7 +62,8 @@ impl SharedTemplateScope<'_> {
         if let Some(value) = self.try_evaluate_cached(expression, own) {
             return Ok(value);
         }
-        // The fast path failed. Evaluate against the merged scope to get a descriptive error.
+        // Evaluation with the cached variables failed. Evaluate again with the shared and per-call variables merged, to
+        // get a descriptive error.
         let mut scope = self.scope.clone();
         scope.extend(own.iter().map(|(name, found)| (name.clone(), found.clone())));
         expression.evaluate(&scope)

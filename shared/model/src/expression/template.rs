@@ -193,10 +193,11 @@ pub struct RenderedTemplateValue {
 /// A string that is exactly one `${…}` keeps the type of its value.
 ///
 /// `deferred` lists the variables that are not known yet. A string that reads one of them is left unchanged, to be
-/// rendered in a second pass. In that case all other strings are escaped, so that the second pass does not alter them.
+/// rendered in a second pass. If a second pass is needed, all other strings are escaped, so that it does not alter
+/// them.
 ///
-/// `${secret('name')}` becomes a secret reference ([`crate::text::TextWithSecrets`]). Values that imitate a secret
-/// reference are rejected.
+/// `${secret('name')}` becomes a reference to the secret ([`crate::text::TextWithSecrets`]). An expression result that
+/// merely looks like such a reference is rejected.
 pub fn render(
     value: &Value,
     scope: &ExpressionScope,

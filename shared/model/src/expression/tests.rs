@@ -134,7 +134,8 @@ fn template_consisting_of_one_expression_keeps_the_value_type() {
         rendered(json!("costs $5 and $${vars.port} ${'}'}"), over.clone()),
         json!("costs $5 and ${vars.port} }")
     );
-    // Lists render in expression syntax, because they may be embedded in an `expect` evaluated on the host.
+    // A list inside a string is rendered in CEL syntax, because the string may be an `expect` expression that the agent
+    // evaluates later.
     assert_eq!(rendered(json!("${vars.list}.all(x, x > 0)"), over.clone()), json!("[1,2].all(x, x > 0)"));
     assert!(render(&json!("x${vars}"), &scope(over), &BTreeSet::new()).is_err());
 }
@@ -225,7 +226,7 @@ fn numeric_strings_are_coerced_only_when_combined_with_numbers() {
         ("rows.all(r, r.lag in [0, 1] && r.n == 7)", true),
         ("rows.exists(r, r.lag > 0)", false),
         ("size(rows) == 1 && rows[0].n + 1 == 8", true),
-        // Expressions that treat the values as strings still work.
+        // With numeric coercion enabled, expressions that treat a numeric column as a string still work.
         ("rows[0].lag == '0' && rows[0].lag != '1' && rows[0].lag in ['0']", true),
         ("int(rows[0].lag) == 0 && double(rows[0].mean) < 4.0", true),
         ("rows[0].lag + 'x' == '0x' && size(rows[0].sum) == 17", true),

@@ -14,7 +14,7 @@ use crate::{
 #[schemars(with = "RawAutomaticFailoverSetting")]
 #[schemars(rename = "Automatic")]
 pub enum AutomaticFailoverSetting {
-    /// The product's procedure allows only manual failover, for the given reason.
+    /// The group must only be failed over manually. The value is the reason.
     ManualOnly(String),
     Policy(FailoverPolicy),
 }
@@ -27,19 +27,20 @@ pub struct FailoverPolicy {
     /// How long the condition must hold.
     pub holds_for: TimeSpan,
     pub runbook: RunbookName,
-    /// The failover target. If unset, the group has exactly two members and the other one is used.
+    /// The member to fail over to. May be omitted only in a group of two members, where the target is the member that
+    /// is not primary.
     pub to: Option<MemberName>,
     /// How long failures are ignored after a run of the group finishes or a new leader is elected.
     pub grace: TimeSpan,
     /// Minimum time between two automatic failovers.
     pub cooldown: TimeSpan,
-    /// The operator accepts a temporary split brain if nothing fences the old primary.
+    /// Set if the operator accepts a temporary split brain, because nothing fences the old primary.
     pub two_primaries: Option<SplitBrainAcceptance>,
 }
 
-/// The condition that triggers an automatic failover. It holds if a component listed in `any` has failed on at least
-/// one of the primary's hosts. It also holds if `all` is not empty, and every component in it has failed on every host
-/// of the primary that runs it.
+/// The condition that triggers an automatic failover. It holds in either of two cases. One is that a component listed
+/// in `any` has failed on at least one of the primary's hosts. The other is that every component listed in `all` has
+/// failed on all of the primary's hosts that run it. An empty list triggers nothing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FailoverCondition {
     pub any: Vec<ComponentName>,

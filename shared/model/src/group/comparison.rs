@@ -13,15 +13,16 @@ use crate::{ids::HostRole, time::TimeSpan};
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Likeness")]
-pub struct HostComparison {
+pub struct ConfigDriftCheckDefinition {
     /// The host role whose hosts are compared.
     pub on: HostRole,
     /// The comparison interval, from 1m to 24h.
     #[serde(default = "every")]
     pub every: TimeSpan,
-    /// A `sql.query` or `file.digest` action with its parameters. It returns names and a value for each.
+    /// The query to compare: a `sql.query` or `file.digest` action with its parameters. It must return name-value
+    /// pairs.
     pub action: BTreeMap<String, Value>,
-    /// Names that may differ; `*` is a wildcard.
+    /// Names in the query's result whose values may differ between hosts; `*` is a wildcard.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ignore: Vec<String>,
     /// Set to `tell` to show differences without raising an alert.
@@ -40,9 +41,9 @@ fn every() -> TimeSpan {
     TimeSpan::from_secs(3600)
 }
 
-impl HostComparison {
-    /// Converts this comparison into a sample definition (a periodic status query), so that its query is sent to hosts
-    /// in the same way.
+impl ConfigDriftCheckDefinition {
+    /// Wraps this comparison's query in a [`HostSampleDefinition`], so that it can be sent to hosts like any other
+    /// periodic status query.
     pub fn sample(&self) -> HostSampleDefinition {
         HostSampleDefinition::new(self.on.clone(), self.every, self.action.clone())
     }

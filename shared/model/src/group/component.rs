@@ -29,9 +29,10 @@ pub const COMPONENTS_MAX: usize = 64;
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Component")]
 pub struct MonitoredComponent {
-    /// The host role on which the component is probed.
+    /// The host role, such as `database`. The component is probed on the hosts that have this role.
     pub on: HostRole,
-    /// A [`ComponentProbe`]. Strings may use templates over `group`, `host` and `vars`.
+    /// How to check the component's health: a [`ComponentProbe`]. Strings may contain `${…}` templates that read
+    /// `group`, `host` and `vars`.
     #[schemars(with = "ComponentProbe")]
     pub probe: Value,
     /// The component may run only on the primary; on other members the agent stops it. If the group has a lease, it is
@@ -53,7 +54,8 @@ pub struct MonitoredComponent {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<Value>")]
     pub stop: Option<BTreeMap<String, Value>>,
-    /// An expression over `group` and `vars`. While it is false, the component is expected to be down and raises no alert.
+    /// A CEL expression that says when the component should be running. While it is false, the component is expected to
+    /// be down and raises no alert. It can read `group` and `vars`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub alert_when: Option<String>,
 }

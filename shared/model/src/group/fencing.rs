@@ -55,8 +55,8 @@ impl Group {
                 "add a lease (lease: 15s) and set exclusive: true on each component that must run only on the primary";
             ("the group has no lease".to_owned(), remedy)
         } else {
-            // Check only the members that could be the old primary in an automatic failover. The policy's fixed target
-            // (`to`) cannot be.
+            // Check only the members that an automatic failover could move the primary role away from. That excludes
+            // the policy's fixed target (`to`).
             let left = self.members.keys().filter(|member| policy.to.as_ref() != Some(*member));
             let unfenced: Vec<&str> =
                 left.filter(|member| !self.has_exclusive(member)).map(MemberName::as_str).collect();

@@ -9,8 +9,8 @@ use crate::time::TimeSpan;
 pub const LASTS_MIN: TimeSpan = TimeSpan(1_000);
 pub const LASTS_MAX: TimeSpan = TimeSpan::from_secs(600);
 
-/// The primary's lease. The agent counts the lease from the moment when it sent its renewal request. Coordinators wait
-/// longer, for [`Lease::guaranteed_expiry`], before they treat the lease as expired.
+/// The settings of the primary's lease. The agent measures the lease from the moment when it sent its renewal request.
+/// Coordinators treat the lease as expired only after a longer time, [`Lease::guaranteed_expiry`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(from = "RawLease", into = "RawLease")]
 #[schemars(with = "RawLease")]
@@ -52,18 +52,18 @@ pub const FIRST_MESSAGE_TIMEOUT: TimeSpan = TimeSpan(1_000);
 /// Maximum delay after the lease expires until the agent begins to stop components. This allows for an agent that
 /// crashes at that moment and is restarted by systemd a second later.
 pub const STOP_DELAY_MAX: TimeSpan = TimeSpan(3_000);
-/// The time that a crashed or disconnected agent is expected to need to reconnect. An agent that is back within this
-/// time has not stopped any component.
+/// How long a crashed or disconnected agent may take to reconnect. If the agent reconnects within this time, it has not
+/// yet stopped any component.
 pub const AGENT_RECONNECT_TIME: TimeSpan = TimeSpan(FIRST_MESSAGE_TIMEOUT.0 + STOP_DELAY_MAX.0);
-/// Determines the margin for clock drift: a wait for lease expiry is extended by one tenth. This covers chrony, which
-/// slews a clock by up to 1/12 (`maxslewrate`).
+/// A wait for lease expiry is extended by the wait divided by this number, as a margin for clock drift. One tenth
+/// covers chrony, which slews a clock by up to 1/12 (`maxslewrate`).
 const CLOCK_DRIFT_DIVISOR: u64 = 10;
 
 impl Lease {
     /// Returns how long after the last renewal all primary-only components are guaranteed to have stopped.
     ///
     /// It is the sum of the lease duration, `stop_within`, [`STOP_DELAY_MAX`] and [`FIRST_MESSAGE_TIMEOUT`], plus 10%
-    /// for clock drift. Agents never use it.
+    /// for clock drift. Only coordinators use this value.
     pub fn guaranteed_expiry(&self) -> TimeSpan {
         let counted = self.lasts.0 + self.stop_within.0 + FIRST_MESSAGE_TIMEOUT.0 + STOP_DELAY_MAX.0;
         TimeSpan(counted + counted.div_ceil(CLOCK_DRIFT_DIVISOR))
@@ -81,8 +81,8 @@ const FIRST_RENEWAL: TimeSpan = TimeSpan(500);
 /// Number of renewal requests per lease period.
 pub const RENEWALS_PER_LEASE: u32 = 5;
 
-/// The shortest lease that survives a leader failure, given that an election takes at most twice `election_max`. Also
-/// returns the calculation as text.
+/// Returns the shortest lease that does not expire when the Raft leader fails, and an explanation of the calculation.
+/// Assumes that an election takes at most twice `election_max`.
 pub fn minimum_duration(election_max: TimeSpan) -> (TimeSpan, String) {
     let renewal_gap = election_max.0 * 2 + FIRST_RENEWAL.0;
     // Up to a fifth of the lease may already have elapsed when the leader fails.

@@ -8,7 +8,8 @@ use serde_json::Value;
 
 use crate::{ids::HostRole, replication::ReplicationStatusSource, time::TimeSpan};
 
-/// Maximum number of sampled hosts per group, to keep the replicated state small. A host counts once per sample.
+/// Maximum number of hosts that a group's periodic status queries (`samples`) may poll, to keep the replicated state
+/// small. A host counts once for each query that runs on it.
 pub const SAMPLED_HOSTS_MAX: usize = 64;
 /// Maximum size of one host's sample, as JSON.
 pub const SAMPLE_BYTES_MAX: usize = 16 * 1024;
@@ -18,7 +19,7 @@ pub const SAMPLE_BYTES_MAX: usize = 16 * 1024;
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Sample")]
 pub struct HostSampleDefinition {
-    /// The host role to sample.
+    /// The host role, such as `database`. The query runs on the hosts that have this role.
     pub on: HostRole,
     /// The sampling interval, from 1s to 1h.
     #[serde(default = "every")]
@@ -29,8 +30,8 @@ pub struct HostSampleDefinition {
     /// replication status actions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub primary: Option<String>,
-    /// An expression over a standby's result that is true while the standby applies the changes it receives. It must
-    /// stay true if the primary is down but the standby is fine. If it is set, Baton uses this sample to monitor
+    /// An expression over the action's result on a standby. It must be true while the standby applies the changes that
+    /// it receives, and must stay true if only the primary is down. Setting it makes Baton use this sample to monitor
     /// replication.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub healthy: Option<String>,
@@ -43,7 +44,8 @@ pub struct HostSampleDefinition {
     /// An expression over a standby's result: its replication lag in seconds, or null.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lag: Option<String>,
-    /// An expression over the result: the position that a primary has written or a standby has applied, as an integer.
+    /// An expression over the action's result that returns the replication position as an integer. This is how far a
+    /// primary has written, or how far a standby has applied.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub position: Option<String>,
     /// An expression over the result that lists the names of replicated objects, such as tables. A standby must have
@@ -89,8 +91,8 @@ impl HostSampleDefinition {
             || ReplicationStatusSource::of(self).is_some_and(|source| source.identifies_primary())
     }
 
-    /// The expression that is true if all of the host's databases replicate from the primary; `None` if the results do
-    /// not show this.
+    /// Returns a CEL expression over the query's result that is true if all of the host's databases replicate from the
+    /// primary. Returns `None` unless this sample queries a SQL Server availability group.
     pub fn replicating_expression(&self) -> Option<&'static str> {
         self.is_availability_group_sample().then_some(AG_SECONDARY_REPLICATING)
     }

@@ -12,12 +12,13 @@ use crate::{
     ids::ComponentName,
 };
 
-/// The error code for a stop check that cannot tell a stopped server from a running one that rejects the client's
-/// login.
+/// The error code for a component whose stop cannot be verified, because a stopped server and a rejected login give the
+/// same exit code.
 const UNVERIFIABLE_STOP: &str = "BTN-0558";
 
 impl Group {
-    /// Finds components that could be mistaken for stopped while they are still serving, in a group with a lease.
+    /// Finds primary-only components that the agent could mistake for stopped while they are still serving. Only groups
+    /// with a lease are checked.
     pub fn unverifiable_stops(&self) -> Vec<GroupConfigIssue> {
         let exclusive = self.components.iter().filter(|(_, component)| self.lease.is_some() && component.exclusive);
         exclusive.filter_map(|(name, component)| check_stop(name, component)).collect()

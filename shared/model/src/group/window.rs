@@ -62,8 +62,8 @@ impl DayOfWeek {
 impl MaintenanceWindow {
     /// Whether the window is open at `moment`. The start is inclusive and the end exclusive.
     ///
-    /// A local time skipped by daylight saving is shifted forward by the gap; a repeated one means its first
-    /// occurrence.
+    /// If a daylight saving change skips the opening or closing time, that time is shifted forward by the length of the
+    /// gap. If the time occurs twice, the first occurrence is used.
     pub fn is_open(&self, moment: Moment) -> bool {
         self.openings_around(moment, 2).any(|(opens, closes)| opens <= moment && moment < closes)
     }
@@ -101,8 +101,9 @@ impl MaintenanceWindow {
         }
     }
 
-    /// Returns the opening and closing times of the maintenance window, from the local day before `moment` through the
-    /// next `days` days. A window inside the hour skipped by daylight saving does not open on that day.
+    /// Returns the opening and closing times of the maintenance window. The range starts on the local day before
+    /// `moment` and covers the next `days` days. If daylight saving skips the hour that contains the whole window, the
+    /// window does not open on that day.
     fn openings_around(&self, moment: Moment, days: i64) -> impl Iterator<Item = (Moment, Moment)> + '_ {
         let zone = self.time_zone.zone();
         let today = i64::try_from(moment.0)

@@ -78,7 +78,7 @@ impl DatabaseUsageLinter<'_> {
         for entry in node.entries() {
             match entry.key.as_str() {
                 "sql.query" => self.check_query(entry, &entry.node, read_only),
-                // A `sql` key with a nested `sql` is a probe.
+                // `sql: { sql: … }` is a component's SQL probe.
                 "sql" if entry.node.get("sql").is_some() => {
                     self.check_query(entry, &entry.node, true);
                     self.check_probe_keys(&entry.node);

@@ -1,6 +1,6 @@
-//! Warns about two problems with a failover drill schedule. The drill can never start, because its runbooks'
-//! maintenance windows are closed at that time. Or drills run less often than the recovery objective requires. Neither
-//! is an error, because an operator can start a drill at any time.
+//! Warns about two problems with a failover drill schedule. One is a drill that can never start, because its runbooks'
+//! maintenance windows are closed at the scheduled time. The other is drills that run less often than the recovery
+//! objective requires. Neither is an error, because an operator can start a drill at any time.
 
 use super::{ConfigFileKind, detect_file_kind, normalize_path, resolve_runbook_path, to_diagnostic};
 use crate::{
@@ -15,8 +15,8 @@ use crate::{
 /// on today's date.
 const REFERENCE_MONDAY: Moment = Moment(1_767_571_200_000);
 const OPENINGS: usize = 60;
-/// The earliest and latest delays with which a drill may start. A drill that cannot start immediately is retried for 15
-/// minutes.
+/// The shortest and longest delay between a drill's scheduled time and its start. A drill that cannot start immediately
+/// is retried for 15 minutes.
 const START_DELAYS: [TimeSpan; 2] = [TimeSpan(0), TimeSpan::from_secs(14 * 60)];
 
 pub(super) fn lint(files: &[(String, String)]) -> Vec<ConfigDiagnostic> {
@@ -65,7 +65,8 @@ fn check_windows(group: &Group, drills: &DrillSchedule, windows: &[Option<String
     })
 }
 
-/// Detects drills less frequent than the objective requires, which would make the group overdue before every drill.
+/// Warns if drills are scheduled less often than the recovery objective requires. The group would then be reported as
+/// overdue for a drill before every one.
 fn check_frequency(group: &Group, drills: &DrillSchedule) -> Option<GroupConfigIssue> {
     let required = group.objective.as_ref()?.drill_every.filter(|required| *required < drills.every)?;
     Some(GroupConfigIssue {

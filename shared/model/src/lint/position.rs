@@ -2,8 +2,8 @@
 
 use crate::yaml::{SourcePosition, YamlContent, YamlNode};
 
-/// The position of `needle`, a key or substring, in the step or rule that starts at `line`, or in the step defaults.
-/// Falls back to the start of the step.
+/// Returns the position of `needle`, which is a key or a substring. Searches the step or rule that starts at `line`,
+/// and then the runbook's `defaults`. If it is not found, returns the start of the step.
 pub fn in_step(root: &YamlNode, line: u32, needle: &str) -> SourcePosition {
     let mut mappings = Vec::new();
     children(root).for_each(|node| mappings_on_line(node, line, &mut mappings));

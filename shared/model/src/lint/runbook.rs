@@ -32,13 +32,14 @@ pub(super) fn lint(path: &str, text: &str, runbook: &Runbook) -> Vec<ConfigDiagn
     linter.found
 }
 
-/// What the earlier steps of a runbook have done: the values that they registered or stored, and the role transfer.
+/// What the earlier steps of a runbook have done: which variables they set, which facts they stored, and whether they
+/// transferred the primary role.
 #[derive(Default)]
 struct EarlierStepEffects<'a> {
-    /// Registered names, with the steps that register them.
+    /// The variables that earlier steps set with `register`, each with the steps that set it.
     registered: BTreeMap<&'a str, Vec<&'a StepDefinition>>,
     stored_facts: BTreeMap<&'a str, u32>,
-    /// The line of `role.transfer`.
+    /// The line number of the `role.transfer` step, if it is among the earlier steps.
     transferred: Option<u32>,
 }
 
@@ -183,7 +184,7 @@ fn actions(step: &StepDefinition) -> impl Iterator<Item = &ActionDefinition> {
     own.into_iter().chain(&step.undo)
 }
 
-/// Returns the reason why a step's registered result may be null although the run continues, or `None` if it cannot be.
+/// Returns why the variable that a step sets with `register` may be null in later steps, or `None` if it is never null.
 fn null_reason(step: &StepDefinition) -> Option<&'static str> {
     if step.when.is_some() {
         return Some("has a \"when\" condition");
@@ -215,8 +216,9 @@ fn is_guarded_by_when(name: &str, step: &StepDefinition) -> bool {
     when.is_some_and(|when| has_null_check(name, &when))
 }
 
-/// Whether the step uses `group.epoch` in a condition or as a whole parameter value. After a role transfer, that
-/// variable is outdated. It is harmless inside a longer string, where it is only part of a name.
+/// Whether the step depends on the value of `group.epoch`, which is outdated after a role transfer. This is the case if
+/// the step uses it in a condition or as a whole parameter value. A use inside a longer string is harmless, because the
+/// epoch is then only part of a name.
 fn uses_epoch_value(step: &StepDefinition, expression: &Expression) -> bool {
     let source = expression.source();
     let plain = without_spaces(source);

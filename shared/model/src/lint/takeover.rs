@@ -51,7 +51,8 @@ fn runbook_of(group: &Group) -> Option<(String, String)> {
     Some((policy.runbook.to_string(), file.clone()))
 }
 
-/// The first step that requires a host of the old primary. Steps with `when` are ignored because they may be skipped.
+/// Returns the first step that would halt the run if a host of the old primary were unreachable. Steps with `when` are
+/// ignored, because they may be skipped.
 fn step_requiring_old_primary(runbook: &Runbook) -> Option<&StepDefinition> {
     runbook.all_steps().find(|step| {
         step.on.iter().any(|selector| matches!(selector, HostSelector::Old(_)))

@@ -108,7 +108,7 @@ impl AlertNotification {
         format!("since {}{until}", self.since.utc())
     }
 
-    /// The JSON form for templates, with missing fields as empty strings.
+    /// Returns the notification's fields for use in a custom webhook `body` template. Missing fields are empty strings.
     pub(super) fn scope(&self) -> Value {
         let mut document = self.json_payload();
         for key in FIELDS {

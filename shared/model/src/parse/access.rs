@@ -48,7 +48,8 @@ pub(super) fn read(root: &YamlNode, faults: &mut DiagnosticSink<'_>) -> Option<A
     }
 }
 
-/// Rejects an access restriction that has no value. Such a key looks like a restriction, but would allow everything.
+/// Rejects a key such as `groups:` that is present but has no value. Such a key looks like a restriction, but would
+/// allow everything.
 fn check_limits(node: &YamlNode, faults: &mut DiagnosticSink<'_>) {
     for entry in node.entries().iter().filter(|entry| entry.node.is_null()) {
         if let Some((key, remedy)) = RESTRICTION_KEYS.into_iter().find(|(key, _)| *key == entry.key) {

@@ -10,7 +10,8 @@ use crate::{diagnostic::code, yaml::YamlNode};
 
 pub(super) fn check(host: &str, node: &YamlNode, faults: &mut DiagnosticSink<'_>) {
     let Some(scalar) = node.scalar().filter(|scalar| scalar.value.is_string()) else { return };
-    // An address with a stray character has already been reported, so do not warn about it again.
+    // An address with an invisible or lookalike character at either end has already been reported, so do not warn about
+    // it again.
     if scalar.plain && baton_encoding::find_stray_character(&scalar.raw).is_some() {
         return;
     }

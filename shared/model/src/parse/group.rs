@@ -350,8 +350,8 @@ fn check_automatic(root: &YamlNode, faults: &mut DiagnosticSink<'_>) {
 }
 
 /// Checks that the delay before an automatic failover (`grace` plus `for`) is longer than the probe interval. A
-/// component that a run has just started counts as failed until its next probe. With a shorter delay, it would trigger
-/// a failover.
+/// component that a run has just started still counts as failed until its next probe. If the delay were shorter, that
+/// outdated result would trigger a failover.
 fn check_grace_covers_probe_interval(group: &Group, root: &YamlNode, faults: &mut DiagnosticSink<'_>) {
     let (Some(AutomaticFailoverSetting::Policy(policy)), Some(at)) = (&group.automatic, root.entry("automatic")) else {
         return;

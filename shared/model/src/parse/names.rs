@@ -37,8 +37,8 @@ pub(crate) struct NamesInScope {
     pub(crate) known: BTreeSet<String>,
     /// The declared inputs.
     pub(crate) inputs: BTreeSet<String>,
-    /// Whether any input name is accepted. This is true for a group's connections, which may read the inputs of any
-    /// runbook that uses them.
+    /// Whether an expression may read any `input.NAME`, even an undeclared one. This is true for a group's connections,
+    /// which may read the inputs of any runbook that uses them.
     pub(crate) any_input: bool,
     /// The runbook inputs whose value is the name of a group member.
     pub(crate) members: BTreeSet<String>,
@@ -201,8 +201,8 @@ impl NamesInScope {
     }
 }
 
-/// Builds the start of an error message, such as "EXPRESSION refers to NAME". The expression is not quoted if it
-/// consists only of that name.
+/// Builds the start of an error message: `"EXPRESSION" refers to NAME`. If the expression consists only of that name,
+/// returns `the expression refers to NAME` instead.
 fn describe_reference(expression: &Expression, subject: &str) -> String {
     if expression.source() == subject {
         format!("the expression refers to {subject}")

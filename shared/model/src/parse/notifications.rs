@@ -72,8 +72,8 @@ pub(super) fn read(
     .ok()
 }
 
-/// Replaces each `${secret(..)}` template with a reference to the secret. Then puts back each channel's `body`
-/// template, which stays unevaluated until a notification is sent.
+/// Replaces each `${secret(..)}` template with a reference to the secret. Also copies each channel's `body` template,
+/// which was removed for validation, back into the result. That template is not evaluated until a notification is sent.
 fn resolve_secret_references(decoded: &Value, channels: &[YamlEntry]) -> Result<Value, String> {
     let rendered = render(decoded, &ExpressionScope::new(), &BTreeSet::new()).map_err(|error| error.to_string())?;
     let mut filled = rendered.value;
@@ -111,8 +111,8 @@ fn check_body(body: &YamlNode, uses: &mut CrossFileReferences, faults: &mut Diag
     check_fields(body, faults);
 }
 
-/// Warns if a `body` template uses an unknown notification field, which prevents that channel from sending. This is not
-/// an error, because an already applied file would then become invalid, and all its channels would stop.
+/// Warns if a `body` template uses an unknown notification field, which prevents that channel from sending. This is
+/// only a warning. An error would invalidate a file that is already applied, and stop all of its channels.
 fn check_fields(body: &YamlNode, faults: &mut DiagnosticSink<'_>) {
     body.items().iter().for_each(|item| check_fields(item, faults));
     body.entries().iter().for_each(|entry| check_fields(&entry.node, faults));
@@ -133,7 +133,8 @@ fn reject_non_secret_expressions(node: &YamlNode, faults: &mut DiagnosticSink<'_
     reject_unknown_expressions(node, faults, &|_| false);
 }
 
-/// Rejects expressions that cannot be evaluated when a notification is sent.
+/// Rejects template expressions that use a value which is not available when a notification is sent. `is_known` tests
+/// each expression.
 fn reject_unknown_expressions(
     node: &YamlNode,
     faults: &mut DiagnosticSink<'_>,
@@ -279,7 +280,7 @@ fn check_url(node: Option<&YamlNode>, faults: &mut DiagnosticSink<'_>) {
 fn check_addresses(node: &YamlNode, faults: &mut DiagnosticSink<'_>) {
     check_url(node.get("webhook"), faults);
     if let Some(program) = node.get("program")
-        // A value that is not a list has already been reported.
+        // Skip a `program` that is a string instead of a list. That error has already been reported.
         && program.text().is_none()
         && !program.items().first().and_then(YamlNode::text).is_some_and(|program| program.starts_with('/'))
     {

@@ -17,7 +17,8 @@ use crate::{
     digest::Digest,
     plan::{RunbookKind, StepFailurePolicy},
     runbook::{
-        Runbook, RunbookFile, RunbookInput, RunbookInputType, RunbookStepGroup, StepDefinition, StepOperationDefinition,
+        Runbook, RunbookFile, RunbookInput, RunbookInputType, SingleOrParallelSteps, StepDefinition,
+        StepOperationDefinition,
     },
     schema,
     yaml::{YamlContent, YamlEntry, YamlNode},
@@ -159,8 +160,8 @@ fn check_input(entry: &YamlEntry, decoded: &Value, uses: &mut CrossFileReference
     }
 }
 
-/// Parses `ready.inputs`. Baton periodically checks whether the runbook could run, and uses these values as its inputs.
-/// Returns them as they would be typed on the command line.
+/// Parses `ready.inputs`: the input values that Baton uses when it periodically checks whether the runbook could run.
+/// Returns each value as it would be typed on the command line.
 fn read_ready(
     root: &YamlNode,
     file: &RunbookFile,
@@ -206,7 +207,7 @@ fn read_blocks(
     names: &mut NamesInScope,
     uses: &mut CrossFileReferences,
     faults: &mut DiagnosticSink<'_>,
-) -> Vec<RunbookStepGroup> {
+) -> Vec<SingleOrParallelSteps> {
     let Some(entry) = list else { return Vec::new() };
     let precheck = context.precheck;
     let YamlContent::List(items) = &entry.node.content else {
@@ -223,7 +224,7 @@ fn read_blocks(
         let Some(together) = item.entry("together") else {
             let steps: Vec<StepDefinition> = step::read(item, context, names, uses, faults).into_iter().collect();
             register_result(item, names);
-            blocks.extend(steps.into_iter().map(RunbookStepGroup::One));
+            blocks.extend(steps.into_iter().map(SingleOrParallelSteps::One));
             continue;
         };
         for other in item.entries().iter().filter(|other| other.key != "together") {
@@ -243,7 +244,7 @@ fn read_blocks(
             .filter_map(|node| step::read(node, RunbookStepContext { together: true, ..context }, names, uses, faults))
             .collect();
         together.node.items().iter().for_each(|node| register_result(node, names));
-        blocks.push(RunbookStepGroup::Together(steps));
+        blocks.push(SingleOrParallelSteps::Together(steps));
     }
     blocks
 }
@@ -274,10 +275,10 @@ fn reject_data_loss_actions(steps: Option<&YamlNode>, faults: &mut DiagnosticSin
 }
 
 /// Infers the runbook's kind from its steps, and checks that an explicit `kind` agrees with them.
-fn check_kind(root: &YamlNode, steps: &[RunbookStepGroup], faults: &mut DiagnosticSink<'_>) -> RunbookKind {
+fn check_kind(root: &YamlNode, steps: &[SingleOrParallelSteps], faults: &mut DiagnosticSink<'_>) -> RunbookKind {
     let transfers: Vec<&StepDefinition> = steps
         .iter()
-        .flat_map(RunbookStepGroup::steps)
+        .flat_map(SingleOrParallelSteps::steps)
         .filter(|step| matches!(step.work, StepOperationDefinition::Transfer { .. }))
         .collect();
     let items = root.get("steps").map_or(&[][..], YamlNode::items);

@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// The parsing rules that differ between the `samples` and `alike` sections of a group file.
-pub(super) struct SampleSectionSyntax {
+pub(super) struct PeriodicQuerySectionSyntax {
     /// The section's key in the group file.
     key: &'static str,
     /// The noun that error messages use for one entry of the section: "sample" or "comparison".
@@ -35,7 +35,7 @@ pub(super) struct SampleSectionSyntax {
     permits: fn(&str) -> Result<(), (String, &'static str)>,
 }
 
-pub(super) const SAMPLES: SampleSectionSyntax = SampleSectionSyntax {
+pub(super) const SAMPLES: PeriodicQuerySectionSyntax = PeriodicQuerySectionSyntax {
     key: "samples",
     noun: "sample",
     types: schema::sample_types,
@@ -51,7 +51,7 @@ pub(super) const SAMPLES: SampleSectionSyntax = SampleSectionSyntax {
     },
 };
 
-pub(super) const COMPARISONS: SampleSectionSyntax = SampleSectionSyntax {
+pub(super) const COMPARISONS: PeriodicQuerySectionSyntax = PeriodicQuerySectionSyntax {
     key: "alike",
     noun: "comparison",
     types: schema::comparison_types,
@@ -69,7 +69,7 @@ pub(super) const COMPARISONS: SampleSectionSyntax = SampleSectionSyntax {
 
 /// Parses `section`, the node under the `samples` or `alike` key.
 pub(super) fn read(
-    kind: &SampleSectionSyntax,
+    kind: &PeriodicQuerySectionSyntax,
     section: &YamlNode,
     root: &YamlNode,
     uses: &mut CrossFileReferences,
@@ -99,7 +99,7 @@ pub(super) fn read(
 }
 
 fn read_entry(
-    kind: &SampleSectionSyntax,
+    kind: &PeriodicQuerySectionSyntax,
     entry: &YamlEntry,
     root: &YamlNode,
     uses: &mut CrossFileReferences,
@@ -108,8 +108,8 @@ fn read_entry(
     let schema = (kind.types)();
     let label = format!("{} {:?}", kind.noun, entry.key);
     let head: Vec<YamlEntry> = entry.node.entries().iter().filter(|inner| inner.key != "action").cloned().collect();
-    // Validate the entry without its `action` key, which is parsed separately. Schema validation still reports a
-    // missing `action`.
+    // Remove the `action` key before validating the entry against the schema, because the action is parsed separately.
+    // A missing `action` is still reported.
     let mut plain = YamlNode { at: entry.node.at, content: YamlContent::Map(head) };
     if !matches!(entry.node.content, YamlContent::Map(_)) {
         plain = entry.node.clone();
@@ -146,7 +146,8 @@ fn read_entry(
 /// of the entry's action.
 const STATUS_KEYS: [&str; 6] = ["healthy", "connected", "reason", "lag", "position", "objects"];
 
-/// Rejects a replication status key, such as `lag`, if the `samples` entry lacks another key that it depends on.
+/// Rejects a key of a `samples` entry if a key that it depends on is missing. For example, `lag` requires `healthy`,
+/// and `healthy` requires `primary`.
 fn check_replication_keys(sample: &YamlNode, action: Option<&YamlEntry>, faults: &mut DiagnosticSink<'_>) {
     let name = action.and_then(|action| action.node.entries().first()).map_or("", |action| action.key.as_str());
     let is_built_in = ReplicationStatusSource::of_action(name).is_some();
@@ -267,7 +268,7 @@ pub(super) fn reject_old_and_new(node: &YamlNode, faults: &mut DiagnosticSink<'_
 /// Counts the hosts on which a `samples` or `alike` entry runs. Reports an error if the entry names an undefined host
 /// role.
 fn count_hosts(
-    kind: &SampleSectionSyntax,
+    kind: &PeriodicQuerySectionSyntax,
     entry: &YamlEntry,
     root: &YamlNode,
     faults: &mut DiagnosticSink<'_>,

@@ -217,8 +217,8 @@ impl StepParser<'_, '_> {
         Some((first, work))
     }
 
-    /// If `member` is a template such as `${input.back}` and that input has type `member`, rewrites it to
-    /// `${input.back.name}` so that it evaluates to the member's name.
+    /// Rewrites a template such as `${input.back}` to `${input.back.name}` if that input has type `member`. Such an
+    /// input is an object, but the step needs the member's name. Any other value is returned unchanged.
     fn expand_member_input(&self, member: String) -> String {
         let whole = StringTemplate::parse(&member).ok().and_then(|template| template.single_expression().cloned());
         match whole.as_ref().and_then(|expression| expression.source().strip_prefix("input.")) {
@@ -250,8 +250,8 @@ impl StepParser<'_, '_> {
         {
             over.check(expect, "expect", self.faults);
         }
-        // Validate the parameters fully only if all their values are known now. Templates are resolved later, and so
-        // are connection names, which refer to the group file.
+        // Validate the parameters fully only if all their values are known now. Templates are not resolved until later.
+        // Neither are connection names, because they refer to the group file.
         let named = |value: Option<&Value>| value.is_some_and(Value::is_string);
         let replicas = params.get("replicas").and_then(Value::as_array);
         let is_static = !params.to_string().contains("${")

@@ -40,16 +40,17 @@ impl ExecutionPlan {
         let detaches_old = |step: &PlanStep| matches!(step.work, StepOperation::Transfer { detach_old: true, .. });
         match self.kind {
             RunbookKind::Forced => !self.verifies_no_loss(),
-            // The built-in `adopt` runbook records a change of primary that was made outside Baton. If the old primary
-            // was unreachable, writes may have been lost. The plan shows this by marking the old primary as detached
-            // (no longer a valid standby).
+            // A planned run loses no writes, with one exception. The built-in `adopt` runbook records a change of
+            // primary that was made outside Baton, and writes may have been lost if the old primary was unreachable. In
+            // that case the plan marks the old primary as detached (no longer a valid standby).
             RunbookKind::Planned => self.runbook.as_str() == ADOPT && self.steps().any(detaches_old),
             RunbookKind::Maintenance => false,
         }
     }
 
-    /// Whether the plan guarantees no data loss by promoting only with `pg.promote`. That action refuses to promote a
-    /// standby that may lack an acknowledged commit.
+    /// Whether the plan guarantees that no data is lost. This is true if it promotes with `pg.promote` and runs no
+    /// other action that can lose data or that changes another database. `pg.promote` refuses to promote a standby that
+    /// may lack an acknowledged commit.
     pub fn verifies_no_loss(&self) -> bool {
         let tasks = || self.steps().flat_map(PlanStep::tasks).map(|task| task.action.as_str());
         let changes_other_database = |action: &str| {
@@ -75,8 +76,9 @@ impl ExecutionPlan {
             |task: &PlannedTask| task.action == "mssql.ag.resume" && self.transfer_stage().is_some() && rejoins(task);
         let tasks =
             step.tasks().iter().filter(|task| step.overwrite.is_some() || overwrites_data(task) || discards(task));
-        // A shared host belongs to no member. Count its data as overwritten only if the step declares
-        // `overwrites_data`. A built-in action on such a host changes a remote server, not the host itself.
+        // A shared host belongs to no member. Count its data as overwritten only if the step explicitly declares
+        // `overwrites_data`. Do not infer it from a built-in action, because on a shared host such an action changes a
+        // remote server and not the host itself.
         let shared =
             |task: &PlannedTask| step.overwrite.is_some().then(|| OverwrittenDataOwner::SharedHost(task.host.clone()));
         tasks

@@ -1,4 +1,5 @@
-//! Steps that a run skipped on an unreachable host. They are stored until the `catch-up` runbook executes them.
+//! Steps that a run skipped on an unreachable host. They are stored until the host is back and the built-in `catch-up`
+//! runbook executes them.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -18,9 +19,9 @@ pub struct SkippedHostTasks {
     /// The member that the host belongs to, or `None` for a shared host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member: Option<MemberName>,
-    /// The tasks to run when the host is reachable again, in execution order. Besides the skipped tasks, this includes
-    /// later tasks that the host did run. For example, a skipped service stop must be followed by the later start, or
-    /// the service would stay down.
+    /// The tasks to run when the host is reachable again, in execution order. The list has the skipped tasks, and also
+    /// repeats the later tasks that the host has already run. For example, if a service stop was skipped, the later
+    /// start must run again after it, or the service would stay down.
     pub tasks: Vec<SkippedTask>,
 }
 

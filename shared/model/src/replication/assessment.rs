@@ -188,8 +188,8 @@ impl<'a> ReplicationAssessor<'a> {
         let age = latest.map(|latest| self.now.since(latest.seen));
         match (host.failure, latest) {
             (Some(fault), _) => {
-                // Do not treat an oversized result of a built-in status query as a replication problem. On a server
-                // with many databases, the result can exceed the size limit and be discarded.
+                // If the result of a built-in status query was discarded for being too large, treat the host as not
+                // sampled instead of unhealthy. This can happen on a healthy server with many databases.
                 let is_too_large = fault.code == error_code::SAMPLE_DISCARDED
                     && !matches!(self.sample.source, ReplicationStatusSource::Expressions(_));
                 let problem = if fault.is_refusal() || fault.is_unsupported() || is_too_large {
@@ -286,8 +286,8 @@ impl<'a> ReplicationAssessor<'a> {
         MemberReplicationStatus { assessment, problem, has_own_writes, ..self.member(host, status) }
     }
 
-    /// Computes a standby's replication lag. This is the lag that the server reports, or the time for which the standby
-    /// has been behind the primary's log position, whichever is greater.
+    /// Computes a standby's replication lag as the greater of two values. One is the lag that the server reports. The
+    /// other is how long the standby has been behind the primary's log position.
     fn lag(
         &self,
         sampled: &TimestampedHostSample,
@@ -326,8 +326,8 @@ impl<'a> ReplicationAssessor<'a> {
             (_, ReplicationState::Paused) => return reported(StandbyProblem::Paused, "replication is paused"),
             (ReplicationRole::Standby, ReplicationState::Replicating | ReplicationState::Disconnected) => {}
         }
-        // A delayed standby counts as not ready only with PostgreSQL. SQL Server log shipping is always delayed, and
-        // the server enforces its own limit on the delay.
+        // Only a PostgreSQL standby counts as not ready because it is delayed. A SQL Server log shipping secondary is
+        // always delayed, and SQL Server has its own limit for that delay.
         if status.mode == Some(ReplicationMode::Delayed) && self.sample.source == &ReplicationStatusSource::PostgreSql {
             return reported(StandbyProblem::Delayed, "it is a delayed standby");
         }
@@ -365,8 +365,8 @@ impl<'a> ReplicationAssessor<'a> {
     }
 }
 
-/// Adds the database objects that the standby lacks to its `not_replicated` list. These are the objects that the
-/// primary does not replicate, plus replicated objects that are absent on the standby.
+/// Adds the database objects that the standby lacks to its `not_replicated` list. An object is lacking if the primary
+/// does not replicate it, or if the primary does but the standby does not have it.
 fn add_missing_objects(standby: &mut ReplicationStatus, primary: Option<&LastKnownPrimaryStatus<'_>>) {
     let Some(LastKnownPrimaryStatus { status: primary, .. }) =
         primary.filter(|_| standby.role == ReplicationRole::Standby)

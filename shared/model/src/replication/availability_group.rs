@@ -18,8 +18,8 @@ const SUSPENDED_BY_FAILOVER: [&str; 3] =
     ["SUSPEND_FROM_PARTNER", "SUSPEND_FROM_REVALIDATION", "SUSPEND_FROM_XRF_UPDATE"];
 /// The last five digits of an LSN are the record number within a log block. Without them, the LSN fits in 64 bits.
 const RECORDS_PER_BLOCK: u128 = 100_000;
-/// A secondary whose log send queue is below this size, in kB, counts as having no lag. Comparing only commit times
-/// would report an hour of lag for the first commit after an idle hour.
+/// A secondary counts as having no lag if its log send queue is smaller than this many kB. Otherwise, after an idle
+/// hour, the first new commit would look like an hour of lag, because lag is computed from commit times.
 const BACKLOG_MIN_KB: u64 = 1024;
 
 #[derive(Deserialize)]

@@ -9,8 +9,8 @@ use crate::{
     time::TimeSpan,
 };
 
-/// The parsed expressions that compute a replication status from the result of a user-defined query. They exist only if
-/// the query's `samples` entry has a `healthy` key.
+/// The parsed expressions that compute a replication status from the result of a user-defined query. Built only for a
+/// `samples` entry in the group file that has a `healthy` key.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ReplicationStatusExpressions {
     primary: Option<Expression>,

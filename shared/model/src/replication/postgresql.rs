@@ -13,8 +13,8 @@ use crate::{
 };
 
 const WAL_PAGE_BYTES: u64 = 8192;
-/// How many bytes a standby may be behind and still count as caught up, if the primary's flush LSN is on a WAL page
-/// boundary. Such an LSN may be in the middle of a record, which the standby cannot replay yet.
+/// If the primary's flush LSN is on a WAL page boundary, a standby that is at most this many bytes behind counts as
+/// caught up. Such an LSN may be in the middle of a WAL record, which the standby cannot replay yet.
 const PARTIAL_RECORD_BYTES: u64 = 64 * 1024;
 /// The JSON key that Baton adds to a stored `pg.synchronous` result when it notices that synchronous replication is
 /// off. Its value is the time when that was noticed.
@@ -200,7 +200,7 @@ pub(super) fn cannot_follow(data: &Value) -> Option<String> {
 
 /// The stored result of the `pg.synchronous` action. It proves that the named standbys have every acknowledged commit.
 #[derive(Deserialize)]
-struct SynchronousReplicationProof {
+struct SynchronousReplicationRecord {
     role: Option<String>,
     host: Option<String>,
     system: String,
@@ -209,17 +209,19 @@ struct SynchronousReplicationProof {
     taken_ms: Option<i64>,
 }
 
-fn valid_proof(fact: &Value) -> Option<SynchronousReplicationProof> {
-    SynchronousReplicationProof::deserialize(fact)
+fn valid_proof(fact: &Value) -> Option<SynchronousReplicationRecord> {
+    SynchronousReplicationRecord::deserialize(fact)
         .ok()
         .filter(|proof| proof.role.is_none() && !proof.standbys.is_empty())
 }
 
-/// Invalidates `fact`, a stored proof that replication is synchronous, if the host's current status contradicts it.
-/// `data` is the `pg.state` result from `host`. Returns whether the proof was invalidated.
+/// Invalidates `fact` if the host's current status contradicts it. `fact` is a stored `pg.synchronous` result, which
+/// proves that replication is synchronous. `data` is the `pg.state` result from `host`. Returns whether the proof was
+/// invalidated.
 ///
-/// This adds a `role` field to the proof, because agents and runbooks of every Baton release reject a proof with that
-/// field. The proof is not deleted, because older runbooks would then fall back to another stored result.
+/// The proof is invalidated by adding a `role` field to it. This works with every Baton release, because all agents and
+/// runbooks reject a proof that has this field. The proof is not deleted, because older runbooks would then fall back
+/// to another stored result.
 pub fn void_contradicted_proof(fact: &mut Value, host: &HostName, data: &Value, seen: Moment) -> bool {
     let Some((proof, server)) = valid_proof(fact).zip(PgServerState::parse(data)) else { return false };
     let is_same_primary = server.role == "primary"
@@ -229,15 +231,16 @@ pub fn void_contradicted_proof(fact: &mut Value, host: &HostName, data: &Value, 
     // Ignore a server status that is older than the synchronous replication proof. Both timestamps come from the same
     // host's clock, so they can be compared.
     let is_newer = proof.taken_ms.zip(server.taken_ms).is_none_or(|(proven, sampled)| sampled > proven);
-    // A synchronous replication proof is valid only for the PostgreSQL timeline on which it was taken. Promoting the
-    // same server again therefore invalidates it.
+    // A proof of synchronous replication is valid only on the PostgreSQL timeline on which it was taken. If the same
+    // server is promoted again later, it starts a new timeline, which invalidates the proof.
     let holds =
         server.timeline == proof.timeline && proof.standbys.iter().all(|standby| server.always_waits_for(standby));
     let is_contradicted = is_same_primary && is_newer && !holds;
     if is_contradicted {
         fact["role"] = "primary".into();
-        // Record when the proof became invalid. This raises an alert that synchronous replication was turned off. Skip
-        // that if the timeline changed, because the cause is then a promotion and not a changed setting.
+        // Record when the proof became invalid, which raises an alert that synchronous replication was turned off. Do
+        // not record it if the timeline has changed, because then a promotion invalidated the proof and no setting was
+        // changed.
         if server.timeline == proof.timeline {
             fact[VOIDED_KEY] = seen.0.into();
         }
@@ -245,8 +248,8 @@ pub fn void_contradicted_proof(fact: &mut Value, host: &HostName, data: &Value, 
     is_contradicted
 }
 
-/// Returns when a stored proof of synchronous replication was last invalidated, or `None` if a run has since stored a
-/// new proof.
+/// Returns when Baton last noticed that synchronous replication was turned off, according to the stored
+/// `pg.synchronous` results. Returns `None` if that never happened, or if a run has since stored a new valid result.
 pub fn voided_proof_time(facts: &BTreeMap<String, Value>) -> Option<Moment> {
     let voided =
         facts.values().filter_map(|fact| Some((fact.get(VOIDED_KEY)?.as_u64()?, fact.get("timeline")?.as_u64()?)));
@@ -269,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn sync_replication_proof_is_invalidated_when_commits_stop_waiting_for_standby() {
+    fn stored_sync_replication_record_is_invalidated_when_commits_become_asynchronous() {
         let host = HostName::new("pg1").expect("a name");
         for (data, is_voided) in [
             (primary(r#"2 ("pg2", "pg3")"#, json!({})), false),

@@ -8,8 +8,9 @@ use serde::{Deserialize, Serialize};
 use super::{ReplicationRole, ReplicationState, ReplicationStatus};
 use crate::time::{Moment, TimeSpan};
 
-/// How long a standby has been disconnected or lagging, derived by the Raft leader from successive replication samples.
-/// It is stored with the sample, because the leader often fails together with the primary.
+/// How long a standby has been disconnected or lagging. The Raft leader derives this from successive replication
+/// samples. It is stored in the Raft log with the sample, because the leader often fails together with the primary, and
+/// the next leader needs it.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ReplicationProgress {
@@ -19,15 +20,15 @@ pub struct ReplicationProgress {
     /// The standby has not been seen replicating since this time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub interrupted_since: Option<Moment>,
-    /// When the primary reported the log positions that the standby has yet to reach (`awaited_positions`).
+    /// The time at which the primary reported `awaited_positions`. The standby has been behind since then.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub behind_since: Option<Moment>,
     /// Positions of the primary that the standby has not reached yet.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub awaited_positions: BTreeMap<String, u64>,
-    /// How long the standby took to reach the previous `awaited_positions`. These are replaced with the primary's newer
-    /// positions whenever the standby reaches them. Without this value, the lag would drop to zero each time, even if
-    /// the standby never catches up.
+    /// How long the standby took to reach the previous `awaited_positions`. Whenever the standby reaches those
+    /// positions, they are replaced with the primary's newer ones, and the lag timer restarts. This value keeps the
+    /// reported lag from dropping to zero at that point, although the standby is still behind.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub previous_lag: Option<TimeSpan>,
 }
@@ -41,8 +42,8 @@ impl ReplicationProgress {
         *self == Self::default()
     }
 
-    /// Returns the updated progress after the standby's status `standby` arrived at `now`. `seen` is the time of the
-    /// previous sample. `primary` is the primary's last known status and the time of that status.
+    /// Returns the progress updated with a new status of the standby. `standby` is that status, which arrived at `now`.
+    /// `seen` is the time of the standby's previous sample. `primary` is the primary's last known status and its time.
     pub fn advance(
         &self,
         seen: Moment,
@@ -55,8 +56,8 @@ impl ReplicationProgress {
         match primary {
             _ if standby.is_behind(&self.awaited_positions) => Self { interrupted_since, ..self.clone() },
             Some((primary, primary_seen)) if standby.is_behind(&primary.positions) => {
-                // A standby that was down reported no status during that time. Assume that it lacks everything the
-                // primary wrote since the standby's last report.
+                // If the standby is not replicating, it may have been down and unable to report. Assume that it lacks
+                // everything that the primary wrote since the standby's previous report.
                 let unobserved = (!is_replicating).then(|| primary_seen.since(seen));
                 Self {
                     primary: false,

@@ -22,14 +22,14 @@ pub(crate) struct RunbookFile {
     pub(crate) runbook: RunbookName,
     #[serde(default)]
     pub(crate) description: String,
-    /// The runbook kind. `forced` must be set explicitly. Default: planned if the runbook transfers the role, otherwise
-    /// maintenance.
+    /// The runbook kind. Default: `planned` if the runbook transfers the primary role, otherwise `maintenance`.
+    /// `forced` is never the default and must be set explicitly.
     #[serde(default)]
     pub(crate) kind: Option<RunbookKind>,
     /// Inputs that the operator provides when starting a run.
     #[serde(default)]
     pub(crate) inputs: BTreeMap<String, RunbookInput>,
-    /// Defaults that the group's variables override.
+    /// Default values for variables. Variables in the group file override them.
     #[serde(default)]
     pub(crate) vars: BTreeMap<String, Value>,
     /// The maintenance window in which a run must start.
@@ -104,7 +104,7 @@ pub(crate) struct StepOptions {
     /// How the run reacts if the step fails.
     #[serde(default)]
     pub(crate) on_failure: Option<StepFailurePolicy>,
-    /// Later steps see the result under this name.
+    /// The name of a variable that holds this step's result, so that later steps can read it.
     #[serde(default)]
     pub(crate) register: Option<String>,
     /// Stores the step's result in the group's state under this name. Later runs read it as `facts.NAME`.
@@ -113,15 +113,16 @@ pub(crate) struct StepOptions {
     /// The maintenance window in which this step must start.
     #[serde(default)]
     pub(crate) window: Option<String>,
-    /// A name for this safety check, with which an operator can override it for one run. Only valid on a
-    /// `coordinators.unreachable` step, or on a precheck that has `refuse`.
+    /// A name for this safety check. An operator can pass it to `--override` to bypass the check for one run. Only
+    /// valid on a `coordinators.unreachable` step, or on a precheck that has `refuse`.
     #[serde(default)]
     pub(crate) guard: Option<String>,
     /// When this precheck is expected to pass. Use `later` if it passes only when the runbook is needed, for example
     /// during an outage. Periodic readiness checks then skip it. Default: `now`.
     #[serde(default)]
     pub(crate) holds: Option<PrecheckTiming>,
-    /// The step depends on changes made by earlier steps, so the run may start even if this step's dry run fails.
+    /// Set to true if the step depends on changes made by earlier steps. The run may then start even if this step fails
+    /// in the dry run.
     #[serde(default)]
     pub(crate) depends_on_earlier_steps: bool,
 }
@@ -215,8 +216,8 @@ pub(crate) struct RearmFailoverParams {}
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct UnreachableCheckParams {
-    /// The HOST:PORT endpoints to try. If the step has an `on` key, the list is evaluated once for each host that `on`
-    /// selects.
+    /// The HOST:PORT endpoints that the coordinators try to connect to. If the step has an `on` key, templates in this
+    /// list are evaluated once for each selected host.
     #[schemars(length(min = 1))]
     pub tcp: Vec<String>,
     /// The minimum number of coordinators that must have tried to connect.

@@ -78,8 +78,8 @@ impl StepView {
 }
 
 impl ChangeHistoryEntry {
-    /// Whether this history entry records that the run finished or halted. The author of such an entry is misleading:
-    /// it is just the agent that reported last, and that agent did not cause the outcome.
+    /// Whether this history entry records that the run finished or halted. The author of such an entry is misleading.
+    /// It is merely the last agent that reported a result, which did not cause the outcome.
     pub fn is_run_outcome(&self) -> bool {
         matches!(history::classify(&self.what), HistoryLineKind::Halted | HistoryLineKind::Finished)
     }

@@ -41,12 +41,13 @@ pub struct GroupView {
     /// The group's last run, if it was aborted and left partial changes that have not been resolved yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unfinished: Option<RunSummary>,
-    /// The last automatic rollback. Cleared when a run succeeds or an operator acknowledges it.
+    /// The last run that was rolled back automatically. Cleared when a later run succeeds, or when an operator
+    /// acknowledges the rollback.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollback: Option<RollbackRecord>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub skipped_hosts: Vec<SkippedHostView>,
-    /// When monitoring found synchronous replication turned off after a run had turned it on.
+    /// The time at which monitoring found that synchronous replication was off, although a run had turned it on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub synchronous_off_since: Option<Moment>,
     pub runbooks: Vec<RunbookView>,
@@ -61,12 +62,12 @@ pub struct GroupView {
     /// group's most severe problem.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub dual_active: Vec<String>,
-    /// Set if there is a second primary, or if the primary was changed outside Baton. Two consecutive replication
-    /// checks must show this.
+    /// Set if there is a second primary, or if the primary was changed outside Baton. It is set only after two
+    /// consecutive replication checks have shown this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drift: Option<UnexpectedPrimaryView>,
-    /// When the coordinator cluster went through disaster recovery. The group is then blocked until an operator
-    /// confirms which member is primary, which clears this field.
+    /// The time of the coordinator cluster's disaster recovery, if the group's primary has not been confirmed since
+    /// then. The group is blocked until an operator confirms which member is primary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unsettled: Option<Moment>,
     /// Evidence from a host that the coordinators' record of this group is outdated. While this is set, the recorded
@@ -221,8 +222,8 @@ pub struct AutoFailoverView {
     pub what: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paused: Option<ChangeAuthor>,
-    /// Set after an automatic failover. Further automatic failovers are blocked until a failback, or until an operator
-    /// re-arms them.
+    /// Set if automatic failover is disabled because one has already happened. It stays disabled until a failback, or
+    /// until an operator runs `baton auto rearm`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limited: Option<FailoverDisarmedView>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -242,13 +243,13 @@ pub struct FailoverDisarmedView {
     pub why: String,
     /// Always the string "off". The field is kept only for backward compatibility.
     pub synchronization: String,
-    /// Whether the automatic failover run finished without transferring the primary role.
+    /// Whether the primary stayed the same, because the automatic failover run finished without transferring the role.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stayed: bool,
 }
 
 impl FailoverDisarmedView {
-    /// Explains why automatic failover is disarmed.
+    /// Explains why further automatic failovers are disabled.
     pub fn describe(&self) -> String {
         let Self { by, why, .. } = self;
         let event = match self.stayed {
@@ -318,8 +319,8 @@ pub struct RunbookReadinessView {
     pub readiness: RunbookReadiness,
     /// When the result of the runbook's readiness check last changed.
     pub since: Moment,
-    /// The prechecks that were skipped when checking whether the runbook could run now. They pass only during an
-    /// outage, or they need an operator's confirmation.
+    /// The prechecks that the runbook readiness check skipped, because they pass only during an outage or need an
+    /// operator's confirmation.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub left_out: Vec<String>,
 }
@@ -338,18 +339,19 @@ pub struct MemberView {
     /// When the member became detached or lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Moment>,
-    /// The run that detached the member.
+    /// The run that marked the member as detached (no longer a valid standby).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by: Option<RunId>,
-    /// The command that rejoins the member, if one of the group's runbooks can.
+    /// The command that brings a detached or lost member back into replication, if one of the group's runbooks can do
+    /// that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub way_back: Option<String>,
     /// Whether the command in `way_back` uses a runbook that also makes this member primary. If so, the command only
     /// shows the plan and does not start a run.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub way_back_moves: bool,
-    /// Whether the member replicates from the primary although Baton has it recorded as detached from replication. This
-    /// happens if it was rejoined outside Baton.
+    /// Whether the member is replicating from the primary, even though Baton has recorded it as detached (not
+    /// replicating). This happens if an operator restored its replication outside Baton.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub follows: bool,
     /// The member's replication status, or `None` if the group does not monitor its replication.
@@ -358,8 +360,8 @@ pub struct MemberView {
     pub hosts: Vec<HostView>,
 }
 
-/// The configuration differences between a host and its counterpart in the primary member. The group file lists what to
-/// compare, and each item gets its own view.
+/// The configuration differences between a host and its counterpart in the primary member. There is one such view per
+/// host for each comparison that the group file defines.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigDriftView {
     /// The comparison's name in the group file.

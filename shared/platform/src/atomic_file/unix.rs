@@ -34,8 +34,8 @@ pub fn apply_permissions(
             fchown(file, Some(user), Some(group)).map_err(|error| ("set the owner of", error))?;
         }
         (None, Some(old)) => {
-            // Only root can give a file to another user, so ignore a permission error. The current user then owns the
-            // replaced file.
+            // Try to keep the old file's owner. Only root can change a file's owner, so ignore a permission error. The
+            // new file then belongs to the current user.
             if let Err(error) = fchown(file, Some(old.uid()), Some(old.gid()))
                 && error.kind() != io::ErrorKind::PermissionDenied
             {

@@ -66,8 +66,8 @@ fn retry_while_locked<T>(call: impl Fn() -> io::Result<T>) -> io::Result<T> {
     }
 }
 
-/// Flushes a file's content to stable storage. Errors are ignored for directories, because some Windows file systems
-/// reject the request and flush directories automatically.
+/// Flushes a file's content to stable storage. Errors are ignored for directories: some Windows file systems do not
+/// support flushing a directory, and do it automatically instead.
 pub fn fsync_path(path: &Path) -> io::Result<()> {
     let open = || File::options().write(true).custom_flags(FILE_FLAG_BACKUP_SEMANTICS).open(path);
     if path.is_dir() {

@@ -135,7 +135,8 @@ impl CertificateAuthority {
         Ok(Self { issuer, certificate_pem, not_after_unix_s })
     }
 
-    /// The trust bundle (PEM): this CA's certificate, followed during a rotation by the old CA's.
+    /// The trusted CA certificates (PEM). This CA's certificate comes first. During a CA rotation, the old CA's
+    /// certificate follows it.
     pub fn certificate_pem(&self) -> &str {
         &self.certificate_pem
     }
@@ -214,8 +215,9 @@ impl CertificateAuthority {
         Ok(IssuedCertificate::new(identity, self.certificate_pem.clone(), certificate_pem, None))
     }
 
-    /// Issues the single-use certificate for an invitation token. The certificate also contains the coordinator
-    /// addresses, so that the host can detect a token whose address list was cut short or altered.
+    /// Issues the single-use certificate that is embedded in an invitation token. The certificate holds a signed copy
+    /// of the coordinator addresses. With it, the invited host can detect that the token's address list was truncated
+    /// or altered.
     pub(super) fn issue_invitation(
         &self,
         invitee: &Identity,

@@ -66,8 +66,8 @@ impl IssuedCertificate {
         self.install(directory, Some(0o600))
     }
 
-    /// Installs a certificate that the running agent or coordinator has renewed itself. An existing key file keeps its
-    /// mode, so that users who could read it still can.
+    /// Writes the certificate files after an automatic renewal by an agent or coordinator. An existing key file keeps
+    /// its mode, so that users who could read it still can.
     pub(crate) fn renew(&self, directory: &Path) -> Result<(), CaError> {
         let is_new = directory.join(KEY_FILE).symlink_metadata().is_err();
         self.install(directory, is_new.then_some(0o600))

@@ -1,7 +1,7 @@
-//! The CA's ledger, `issued.jsonl`. It has one line for each invitation token that the CA created, and one for each
-//! certificate request that it signed.
+//! The CA's record of what it has issued (the ledger), stored in `issued.jsonl`. It has one line for each invitation
+//! token created, and one for each certificate request signed.
 //!
-//! The ledger ensures that an invitation can be used to certify only one key. To keep this true after a crash, each
+//! The ledger ensures that each invitation yields a certificate for only one key. To keep this true after a crash, each
 //! line is synced to disk before the invitation or certificate is handed out. Only one process has the file open at a
 //! time.
 
@@ -36,7 +36,8 @@ struct CaLedgerEntry {
 pub struct CaLedger {
     path: PathBuf,
     file: File,
-    /// Maps each invitation's serial number to the public key that redeemed it, if any.
+    /// Maps each invitation's serial number to the public key that it was used to certify. The key is `None` while the
+    /// invitation is unused.
     invitations: BTreeMap<String, Option<String>>,
 }
 

@@ -23,8 +23,9 @@ pub(super) fn signing_payload(request: &[u8]) -> Vec<u8> {
     [&b"baton certificate request\0"[..], request].concat()
 }
 
-/// Deletes the key left by an unfinished certificate renewal, if that key is older than `unix_s_min`. The key is not
-/// reused, because a host usually enrolls again after its key was stolen, and the thief may have this key too.
+/// Deletes the private key left by an unfinished certificate renewal, if it was created before the time `unix_s_min`. A
+/// host usually enrolls again because its key was stolen. The thief may have this leftover key too, so it must not be
+/// reused.
 pub(crate) fn discard_stale_pending_key(directory: &Path, unix_s_min: i64) -> Result<(), CaError> {
     let (next, fail) = (directory.join(NEXT_KEY_FILE), |verb, path| move |source| CaError::File { verb, path, source });
     let made = match next.metadata().and_then(|metadata| metadata.modified()) {
@@ -55,9 +56,9 @@ pub struct KeyAwaitingCertificate {
 }
 
 impl KeyAwaitingCertificate {
-    /// Generates a new key and builds a certificate request for it. `current` is the host's existing certificate or
-    /// invitation, and determines the identity. The key is saved in `directory`, so that it is reused if the process
-    /// restarts before the certificate arrives.
+    /// Generates a new key and builds a certificate request for it. The request is for the same identity as `current`,
+    /// the host's existing certificate or invitation. The key is saved in `directory`, so that it is reused if the
+    /// process restarts before the certificate arrives.
     pub fn new(current: &PemCredentials, directory: &Path) -> Result<Self, CaError> {
         let path = directory.join(NEXT_KEY_FILE);
         let key = match std::fs::read_to_string(&path).map(Zeroizing::new) {

@@ -41,7 +41,7 @@ pub struct CaRotation {
     ends: Option<Vec<u8>>,
 }
 
-/// How far an identity has progressed through a CA rotation.
+/// How far an agent, coordinator or operator has progressed through a CA rotation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CaTrustState {
@@ -65,8 +65,8 @@ impl CaRotation {
             }
             mark_replaced(old, new)?;
             if rotation.is_finished() {
-                // Call `finish` again, in case the earlier call was interrupted before it removed the old CA from
-                // `ca.pem`. New identities would otherwise still trust the old CA.
+                // The rotation is recorded as finished, but `finish` may have been interrupted before it removed the
+                // old CA from `ca.pem`. Run it again, so that newly issued identities do not trust the old CA.
                 rotation.finish(new)?;
             }
             return Ok(rotation);
@@ -85,7 +85,8 @@ impl CaRotation {
         }
         let follows = authority.sign_message(&[TRUST_NEW_PREFIX, &*der(&after, new)?].concat())?;
         let rotation = Self { old: before, new: after, follows, ends: None };
-        // Write both CA certificates to the new CA's trust bundle, so that identities issued from now on trust both.
+        // Write both CA certificates to the new CA's `ca.pem`. That file is handed out with each new certificate, so
+        // its recipients trust both CAs.
         write_text(&new.join(CA_CERTIFICATE_FILE), &format!("{}{}", rotation.new, rotation.old))?;
         write_text(&new.join(ROTATION_FILE), &rotation.to_json())?;
         mark_replaced(old, new)?;
@@ -141,8 +142,8 @@ impl CaRotation {
         }
     }
 
-    /// Whether `authorities`, a list of trusted CA fingerprints, still includes the old CA. If so, its owner has not
-    /// completed the rotation.
+    /// Whether an agent, coordinator or operator has yet to complete this rotation, because it still trusts the old CA.
+    /// `authorities` holds the fingerprints of the CAs that it trusts.
     pub(crate) fn is_pending_for(&self, authorities: &[String]) -> bool {
         parse(&self.old).is_some_and(|old| authorities.contains(&fingerprint(&old)))
     }

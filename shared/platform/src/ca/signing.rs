@@ -112,7 +112,8 @@ impl CertificateAuthority {
                 }
                 (*invitee, Some(by.serial))
             }
-            // Operator certificates are only renewed manually. Otherwise a former employee could keep one forever.
+            // Never renew an operator's certificate automatically. A former employee could otherwise keep renewing it
+            // forever.
             operator @ Identity::Operator { .. } => {
                 let reason = format!("the certificate of {operator} must be renewed manually");
                 return Ok(CertificateSigningDecision::Refused(CertificateSigningRejection::Unauthenticated(reason)));

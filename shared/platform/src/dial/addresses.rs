@@ -38,7 +38,7 @@ impl HostResolver for SystemResolver {
 /// A failed connection attempt to one address.
 #[derive(Debug)]
 pub struct FailedConnectAttempt {
-    /// The IP address, or the host name if the network resolves names itself.
+    /// The IP address that was tried. It is the host name instead if the `Dialer` resolves names internally.
     pub address: String,
     /// Why it could not be reached.
     pub error: io::Error,

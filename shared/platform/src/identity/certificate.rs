@@ -42,8 +42,8 @@ pub struct CertificateValidity {
     pub begins_unix_s: i64,
     /// The `notAfter` time.
     pub ends_unix_s: i64,
-    /// Set if the certificate was reissued after a revocation. Holds that revocation's ID, which exempts this
-    /// certificate from it.
+    /// The ID of an earlier revocation, if this certificate was issued to replace the revoked ones. That revocation
+    /// does not apply to this certificate.
     pub after_revocation: Option<RevocationId>,
 }
 

@@ -31,7 +31,8 @@ impl CertificateSubject {
 }
 
 impl Identity {
-    /// The certificate subject. For an invitation, this is the invited identity.
+    /// The subject of this identity's certificates, such as `agent/db1`. For an invitation, it is the subject of the
+    /// invited agent or coordinator.
     pub fn subject(&self) -> CertificateSubject {
         match self {
             Identity::Invited { invitee } => invitee.subject(),
@@ -56,8 +57,8 @@ impl FromStr for CertificateSubject {
     }
 }
 
-/// The suffix that turns a [`RevocationId`] into a DNS name in a certificate. A DNS name is used so that the ID
-/// survives renewal: even older versions of the CA copy DNS names to the new certificate.
+/// The suffix that turns a [`RevocationId`] into a DNS name for use in a certificate. On renewal, even older versions
+/// of the CA copy DNS names to the new certificate, so an ID stored this way is not lost.
 const REVOCATION_DOMAIN: &str = ".revocation.baton.invalid";
 
 /// Identifies one revocation: eight hexadecimal digits. It is not a secret.
@@ -109,7 +110,8 @@ pub struct RevocationList {
 }
 
 impl RevocationList {
-    /// Adds the IDs of revocations, as pairs of text such as `agent/db1` and `3fa85f64`. Malformed pairs are skipped.
+    /// Adds revocations, each given as a subject and a revocation ID, such as `("agent/db1", "3fa85f64")`. Malformed
+    /// pairs are skipped.
     pub fn with_ids(mut self, ids: impl IntoIterator<Item = (impl AsRef<str>, impl AsRef<str>)>) -> Self {
         for (subject, id) in ids {
             if let (Ok(subject), Ok(id)) = (subject.as_ref().parse(), id.as_ref().parse()) {
@@ -154,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn revocation_without_id_revokes_only_certificates_issued_before_it() {
+    fn revocation_without_id_affects_only_previously_issued_certificates() {
         let [since, hour] = [1_800_000_000, 3_600];
         let revoked = RevocationList::from_iter([("operator/ana".parse().unwrap(), since)]);
         let covers = |identity: &str, issued_at: i64| {
@@ -177,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn revocation_with_id_accepts_only_certificates_reissued_with_that_id() {
+    fn only_certificates_carrying_the_revocation_id_are_valid_after_revocation() {
         let since = 1_800_000_000;
         let revoked =
             RevocationList::from_iter([("agent/db1".parse().unwrap(), since)]).with_ids([("agent/db1", "0000002a")]);

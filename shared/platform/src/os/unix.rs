@@ -8,7 +8,7 @@ use tokio::process::Command;
 pub const AGENT_CONFIGURATION: &str = "/etc/baton/agent.toml";
 /// The state directory in the configuration that `baton-agent join` writes.
 pub const AGENT_STATE: &str = "/var/lib/baton-agent";
-/// How an administrator reloads the agent's configuration, as a phrase to insert in error messages.
+/// The end of a sentence in error messages. It says what an administrator does to reload the agent's configuration.
 pub const RELOAD_HINT: &str = "sends the agent SIGHUP";
 /// The path of an operator's configuration, for messages.
 pub const PERSONAL_CONFIGURATION: &str = "~/.config/baton/config.toml";

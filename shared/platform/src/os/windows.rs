@@ -26,15 +26,16 @@ use crate::random::RandomSource;
 pub const AGENT_CONFIGURATION: &str = r"C:\ProgramData\Baton\agent.toml";
 /// The state directory in the configuration that `baton-agent join` writes.
 pub const AGENT_STATE: &str = r"C:\ProgramData\Baton\state";
-/// How an administrator reloads the agent's configuration, as a phrase to insert in error messages.
+/// The end of a sentence in error messages. It says what an administrator does to reload the agent's configuration.
 pub const RELOAD_HINT: &str = "runs \"sc.exe control BatonAgent paramchange\" on the host";
 /// The path of an operator's configuration, for messages.
 pub const PERSONAL_CONFIGURATION: &str = r"%APPDATA%\baton\config.toml";
 /// Whether variables such as `LANG` determine the terminal's character set. If not, Unicode support is assumed.
 pub const HAS_LOCALES: bool = false;
 
-/// A volatile registry key for the boot ID: it survives an agent restart but not a reboot. The key and value names must not
-/// change, or an upgraded agent would assume that the host has rebooted.
+/// The registry key that holds the boot ID. It is volatile, so it survives an agent restart but not a reboot. Do not
+/// rename the key or its value: an upgraded agent would not find the old ID, and would assume that the host has
+/// rebooted.
 const BOOT_ID_KEY: &str = r"SOFTWARE\Baton\ThisLife";
 
 const BOOT_ID_BYTES: u32 = size_of::<u64>() as u32;

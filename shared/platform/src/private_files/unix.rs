@@ -30,8 +30,9 @@ pub fn this_user() -> UserId {
     rustix::process::geteuid().as_raw()
 }
 
-/// Returns the user that the service runs as. This is normally the current user. Root is assumed to be acting for the
-/// service, as in a configuration check, so the owner of the `key` file is returned instead.
+/// Returns the user that the Baton service runs as, which is normally the current user. If the current user is root,
+/// returns the owner of the `key` file instead. Root is assumed to be acting on behalf of the service, for example to
+/// check its configuration.
 pub fn user_with(key: &Path) -> UserId {
     match this_user() {
         0 => key.metadata().map_or(0, |key| key.uid()),
@@ -73,8 +74,8 @@ pub fn unsafe_permissions_reason(file: &File, user: UserId, is_credential: bool)
     if mode & forbidden != 0 {
         return Ok(Some(format!("its mode is {mode:04o}, which allows access by users other than its owner")));
     }
-    // Accept a root-owned file only if `user` is known to be able to read it. This is known if the process runs as
-    // `user`, because it has already opened the file.
+    // A file owned by root is acceptable only if `user` can read it. That is certain only if this process runs as
+    // `user`, because this process has already opened the file.
     let is_roots = owner == 0 && user == this_user();
     let wrong_owner = || format!("it is owned by user {owner}, but the program runs as user {user}");
     Ok((owner != user && !is_roots).then(wrong_owner))

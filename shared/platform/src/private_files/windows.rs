@@ -58,8 +58,8 @@ const TRUSTED_INSTALLER_SID: &str = "S-1-5-80-956008885-3418522649-1831038044-18
 const CONTROL_ACCESS_MASK: u32 = 0x0001_0000 | 0x0004_0000 | 0x0008_0000 | 0x1000_0000 | 0x4000_0000;
 /// The access mask for modifying a file.
 const WRITE_ACCESS_MASK: u32 = CONTROL_ACCESS_MASK | 0x2 | 0x4;
-/// The rights on a directory that allow replacing a file in it. The right to add files is left out, because it cannot
-/// replace an existing file.
+/// The access rights on a directory that allow replacing a file in it. The right to add files is not included, because
+/// it does not allow replacing an existing one.
 const REPLACE_ACCESS_MASK: u32 = CONTROL_ACCESS_MASK | 0x40;
 /// An access mask that matches every ACL entry, including inherit-only ones.
 const ANY_ACCESS_MASK: u32 = u32::MAX;
@@ -106,8 +106,8 @@ fn create_private(path: &Path) -> io::Result<()> {
 
 /// Whether only trusted users can access the path.
 ///
-/// Files created in such a directory should keep the inherited ACL. An explicit ACL would add the administrator who
-/// runs this program. The agent, which runs as SYSTEM, does not trust that personal account.
+/// Files created in such a directory should keep the inherited ACL. Setting an explicit ACL would add the current user,
+/// who may be an administrator using a personal account. The agent runs as SYSTEM and does not trust personal accounts.
 fn is_private(path: &Path) -> bool {
     untrusted_user_with_access(path, ANY_ACCESS_MASK).is_ok_and(|other| other.is_none())
 }
@@ -126,14 +126,14 @@ pub fn options_for_group() -> OpenOptions {
 pub fn open(path: &Path) -> io::Result<File> {
     let file = File::options().read(true).custom_flags(FILE_FLAG_OPEN_REPARSE_POINT).open(path)?;
     let found = file.metadata()?;
-    // A file that Windows has deduplicated is a reparse point, like a symlink. Its content cannot be read with
-    // `FILE_FLAG_OPEN_REPARSE_POINT`, so reopen it without that flag.
+    // The flag `FILE_FLAG_OPEN_REPARSE_POINT` avoids following symlinks, but it also prevents reading a file that
+    // Windows has deduplicated. Such a file is a reparse point without being a symlink. Reopen it without the flag.
     let is_deduplicated = found.file_attributes() & FILE_ATTRIBUTE_REPARSE_POINT != 0 && !found.is_symlink();
     if is_deduplicated { File::open(path) } else { Ok(file) }
 }
 
-/// Returns the SID (such as `S-1-1-0`) of an untrusted user who can modify or replace the file. Set `is_directory` when
-/// checking a parent directory.
+/// Returns the SID (such as `S-1-1-0`) of an untrusted user who can modify or replace the file. Set `is_directory` if
+/// `path` is a parent directory of the file being checked.
 pub fn writer(path: &Path, is_directory: bool) -> io::Result<Option<String>> {
     untrusted_user_with_access(path, if is_directory { REPLACE_ACCESS_MASK } else { WRITE_ACCESS_MASK })
 }
@@ -421,8 +421,8 @@ impl Drop for SecurityDescriptor {
     }
 }
 
-/// A buffer that holds the `TOKEN_USER` structure of a process's access token. The structure points into the same
-/// buffer, so it is boxed and never moves.
+/// A buffer that holds the `TOKEN_USER` structure of a process's access token. The structure contains a pointer into
+/// this same buffer, so the buffer is boxed to keep it from moving.
 struct TokenUserBuffer(Box<[u64; 32]>);
 
 impl TokenUserBuffer {

@@ -128,9 +128,9 @@ fn secret_file_error(path: &Path, name: &str, reason: &str, remedy: String) -> S
     SecretError::new("BTN-0422", message, remedy)
 }
 
-/// The remedy for a missing or unreadable secret.
+/// Returns the advice that an error message gives for a missing or unreadable secret.
 fn write_secret_hint(path: &Path) -> String {
-    format!("Put its value into {} {}.", path.display(), private_files::SECRET_FILE_HINT)
+    format!("Put its value into the file {} {}.", path.display(), private_files::SECRET_FILE_HINT)
 }
 
 /// Checks a file in the secrets directory, and returns a warning if `user` could not use it as a secret. Files whose

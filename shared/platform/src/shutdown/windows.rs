@@ -12,7 +12,7 @@ use tokio::{
 
 use super::ProcessSignal;
 
-/// The name of the reload request, for log messages.
+/// The name of the Windows service control request that reloads the configuration, for log messages.
 pub const RELOAD: &str = "paramchange";
 
 /// The numbers of SIGINT and SIGTERM, for the log and the exit code.

@@ -50,8 +50,8 @@ struct LogQueueState {
 
 struct QueuedLogLine {
     text: Vec<u8>,
-    /// How many log lines this entry represents, for counting lost lines. This is 1 for an ordinary line. For a "lines
-    /// were dropped" warning, it is the number in the warning.
+    /// The number of log lines that count as lost if this entry cannot be written. It is 1 for an ordinary line. For a
+    /// "lines were dropped" warning, it is the number of lines that the warning reports.
     line_count: u64,
 }
 
@@ -156,7 +156,8 @@ extern "C" fn finish() {
 }
 
 unsafe extern "C" {
-    /// From the C library: calls the function when the process exits, wherever that happens.
+    /// The C library's `atexit`. It registers a function to be called when the process exits, no matter which code
+    /// calls `exit`.
     safe fn atexit(call: extern "C" fn()) -> std::ffi::c_int;
 }
 

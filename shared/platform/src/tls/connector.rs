@@ -16,7 +16,7 @@ use tokio_rustls::client::TlsStream;
 use tonic::transport::{Channel, Endpoint};
 
 use super::ReloadableTlsIdentity;
-use super::trusted::{CertificateValidityCheckedStream, watch_invalidation};
+use super::trusted::{StreamBoundToCertificate, watch_invalidation};
 use crate::address::HostPort;
 use crate::dial::{BoxedByteStream, Dialer};
 use crate::identity::{self, Identity, IdentityName, RevocationList};
@@ -48,8 +48,8 @@ impl Default for ConnectOptions {
     }
 }
 
-/// A handle to the name of the coordinator that a gRPC channel is connected to. The name is read from the server's
-/// certificate on each new connection.
+/// Shows which coordinator a gRPC channel is currently connected to. The name is updated from the server's certificate
+/// on each new connection.
 #[derive(Clone, Debug, Default)]
 pub struct ConnectedCoordinatorName(Arc<ArcSwapOption<IdentityName>>);
 
@@ -98,8 +98,8 @@ impl MtlsConnector {
         self.tls.certificate_ends_unix_s()
     }
 
-    /// Returns the number of whole days until this process's certificate expires. Returns `None` if it is too early to
-    /// warn about the expiry.
+    /// Returns the number of whole days until this process's certificate expires, for use in a warning. Returns `None`
+    /// if the expiry is still too far away to warn about.
     pub fn days_to_renew(&self) -> Option<u64> {
         self.tls.material().days_to_renew(SystemTime::now())
     }
@@ -128,7 +128,7 @@ impl MtlsConnector {
                 let (connection, name) = connector.connect_named(&address).await?;
                 peer_slot.0.store(Some(Arc::new(name)));
                 let end = watch_invalidation(connection.get_ref().1.peer_certificates(), connector.tls.revoked());
-                Ok::<_, io::Error>(TokioIo::new(CertificateValidityCheckedStream::new(connection, end)))
+                Ok::<_, io::Error>(TokioIo::new(StreamBoundToCertificate::new(connection, end)))
             }
         }));
         (channel, peer)

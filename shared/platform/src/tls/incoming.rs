@@ -21,7 +21,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tonic::transport::server::{Connected, TcpConnectInfo};
 
 use super::ReloadableTlsIdentity;
-use super::trusted::{CertificateValidityCheckedStream, watch_invalidation};
+use super::trusted::{StreamBoundToCertificate, watch_invalidation};
 use crate::dial::BoxedByteStream;
 use crate::listen::ConnectionListener;
 
@@ -73,10 +73,11 @@ impl TlsAcceptOptions {
 }
 
 /// An authenticated connection that stays open while the client's certificate is valid.
-pub type TlsConnection = CertificateValidityCheckedStream<TlsStream<AcceptedStream>>;
+pub type TlsConnection = StreamBoundToCertificate<TlsStream<AcceptedStream>>;
 
-/// A stream of connections for `serve_with_incoming`. Never yields an error: a failure affects only its client. Ends
-/// when the token is cancelled; dropping it stops listening.
+/// The stream of authenticated connections to pass to tonic's `serve_with_incoming`. It never yields an error, because
+/// a failed connection affects only that client. The stream ends when the cancellation token is cancelled. Dropping the
+/// stream closes the listener.
 #[derive(Debug)]
 pub struct IncomingTlsConnections {
     connections: mpsc::Receiver<TlsConnection>,
@@ -168,8 +169,8 @@ async fn accept_all(
         // stops receiving connections.
         tokio::spawn(async move {
             let handshake = async {
-                // Count this connection against `callers_max` until the server takes it. A busy server then slows down
-                // the accept loop.
+                // Hold the permit until the gRPC server takes this connection, so that it counts against the
+                // `callers_max` limit. If the server is busy, the accept loop then slows down too.
                 let _caller = caller;
                 match timeout(handshake_timeout, io.read_first_byte()).await {
                     Ok(Ok(())) => {}
@@ -188,7 +189,7 @@ async fn accept_all(
                     Ok(Ok(connection)) => {
                         tls.record_client(connection.get_ref().1.peer_certificates());
                         let end = watch_invalidation(connection.get_ref().1.peer_certificates(), tls.revoked());
-                        drop(sender.send(CertificateValidityCheckedStream::new(connection, end)).await);
+                        drop(sender.send(StreamBoundToCertificate::new(connection, end)).await);
                     }
                     Ok(Err(error)) => {
                         tracing::info!(%peer, "TLS handshake failed: {}", TlsHandshakeErrorDisplay(&error))

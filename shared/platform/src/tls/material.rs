@@ -62,8 +62,8 @@ impl TlsMaterial {
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let client_verifier = client_verifier(&roots, &provider)
             .map_err(|error| TlsError::Unusable { path: ca_path.clone(), reason: error.to_string() })?;
-        // Verify the certificate as of its `notBefore` time rather than the current time. Otherwise an expired
-        // certificate or a wrong clock would be misreported as a certificate from another CA.
+        // Verify the certificate at its `notBefore` time rather than now. Otherwise an expired certificate or a wrong
+        // clock would cause the misleading error that the certificate is from another CA.
         let begin = UnixTime::since_unix_epoch(Duration::from_secs(validity.begins_unix_s.unsigned_abs()));
         client_verifier.verify_client_cert(own, issuers, begin).map_err(|error| {
             unusable(format!("it cannot be verified against the CA in {}: {error}", ca_path.display()))
@@ -157,8 +157,8 @@ impl TlsMaterial {
         unix_s(now) >= begins_unix_s.saturating_add(ends_unix_s.saturating_sub(begins_unix_s) / 3)
     }
 
-    /// Returns the number of whole days until the certificate expires. Returns `None` if it is too early to warn about
-    /// the expiry.
+    /// Returns the number of whole days until the certificate expires, for use in a warning. Returns `None` if the
+    /// expiry is still too far away to warn about.
     pub fn days_to_renew(&self, now: SystemTime) -> Option<u64> {
         days_to_renew(self.validity.begins_unix_s, self.validity.ends_unix_s, unix_s(now))
     }

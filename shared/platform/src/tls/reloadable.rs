@@ -32,8 +32,8 @@ pub enum CertificateReloadOutcome {
     Kept,
 }
 
-/// This process's current TLS certificates and key, loaded from an identity directory, and the certificate revocation
-/// list.
+/// This process's current TLS certificate, key and trusted CAs, loaded from a directory. It also holds the certificate
+/// revocation list.
 ///
 /// A reload affects only new connections. An open connection lasts until the peer's certificate expires or is revoked.
 #[derive(Debug)]
@@ -44,8 +44,8 @@ pub struct ReloadableTlsIdentity {
     last_stamp: ArcSwap<IdentityFileVersions>,
     problem: ArcSwapOption<String>,
     revoked: watch::Sender<Arc<RevocationList>>,
-    /// The revocation ID seen in each client's certificate, by subject. A certificate has such an ID if it was reissued
-    /// after a revocation.
+    /// Records which revoked clients have reconnected with a replacement certificate. Maps each subject, such as
+    /// `agent/db1`, to the revocation ID in that certificate.
     ///
     /// The map stays small: it has one entry per subject, and only the CA can create subjects.
     presented: Mutex<BTreeMap<CertificateSubject, RevocationId>>,
@@ -118,8 +118,8 @@ impl ReloadableTlsIdentity {
         }
     }
 
-    /// Returns the last revocation ID seen in a client certificate of `subject`. It shows that the subject has
-    /// connected with a certificate issued after that revocation.
+    /// Returns the revocation ID in the last replacement certificate that `subject` connected with, if any. It proves
+    /// that the subject has obtained a new certificate since that revocation.
     pub fn presented_revocation(&self, subject: &CertificateSubject) -> Option<RevocationId> {
         self.presented.lock().unwrap_or_else(PoisonError::into_inner).get(subject).copied()
     }

@@ -24,21 +24,21 @@ const CLOCK_RECHECK_INTERVAL: Duration = Duration::from_secs(3_600);
 pub(super) type CertificateInvalidationFuture = Pin<Box<dyn Future<Output = String> + Send>>;
 
 /// A connection that fails once the peer's certificate is no longer valid.
-pub struct CertificateValidityCheckedStream<Io> {
+pub struct StreamBoundToCertificate<Io> {
     io: Io,
-    /// `None` after the connection has been closed.
+    /// Resolves when the peer's certificate expires or is revoked. `None` after the connection has been closed.
     end: Option<CertificateInvalidationFuture>,
 }
 
-impl<Io> CertificateValidityCheckedStream<Io> {
+impl<Io> StreamBoundToCertificate<Io> {
     pub(super) fn new(io: Io, end: CertificateInvalidationFuture) -> Self {
         Self { io, end: Some(end) }
     }
 
     /// Fails if the peer's certificate has expired or been revoked.
     ///
-    /// Every read and write calls this function. An idle connection also fails immediately, because it always has a
-    /// read pending.
+    /// Every read and write calls this function. Even an idle connection has a read pending, so it also fails without
+    /// delay.
     fn check_still_valid(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         if let Some(end) = &mut self.end {
             let Poll::Ready(reason) = end.as_mut().poll(cx) else { return Ok(()) };
@@ -58,8 +58,9 @@ pub(super) fn watch_invalidation(
     Box::pin(async move {
         // Do not monitor an unreadable certificate, because every call made with it is rejected anyway.
         let Some((identity, validity)) = read else { return pending().await };
-        // Do not close a connection whose certificate was revoked before it was opened. Each call on it is rejected
-        // with an error that explains the revocation. Closing it would leave the client with no explanation.
+        // If the certificate was already revoked when the connection was opened, keep the connection open. Each call on
+        // it then fails with an error that explains the revocation. Closing it would leave the client with no
+        // explanation.
         let was_revoked = revoked.borrow_and_update().covers(&identity, validity);
         let ended = async {
             while let Some(left) = time_until_expiry(validity.ends_unix_s, unix_s(SystemTime::now())) {
@@ -84,7 +85,7 @@ fn time_until_expiry(ends_unix_s: i64, now_unix_s: i64) -> Option<Duration> {
     u64::try_from(seconds).ok().filter(|seconds| *seconds > 0).map(Duration::from_secs)
 }
 
-impl<Io: Connected> Connected for CertificateValidityCheckedStream<Io> {
+impl<Io: Connected> Connected for StreamBoundToCertificate<Io> {
     type ConnectInfo = Io::ConnectInfo;
 
     fn connect_info(&self) -> Io::ConnectInfo {
@@ -92,14 +93,14 @@ impl<Io: Connected> Connected for CertificateValidityCheckedStream<Io> {
     }
 }
 
-impl<Io: AsyncRead + Unpin> AsyncRead for CertificateValidityCheckedStream<Io> {
+impl<Io: AsyncRead + Unpin> AsyncRead for StreamBoundToCertificate<Io> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         self.check_still_valid(cx)?;
         Pin::new(&mut self.io).poll_read(cx, buf)
     }
 }
 
-impl<Io: AsyncWrite + Unpin> AsyncWrite for CertificateValidityCheckedStream<Io> {
+impl<Io: AsyncWrite + Unpin> AsyncWrite for StreamBoundToCertificate<Io> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         self.check_still_valid(cx)?;
         Pin::new(&mut self.io).poll_write(cx, buf)
@@ -146,7 +147,7 @@ mod tests {
         let (ours, mut theirs) = duplex(64);
         let ended = CancellationToken::new();
         let end = ended.clone();
-        let mut ours = CertificateValidityCheckedStream::new(
+        let mut ours = StreamBoundToCertificate::new(
             ours,
             Box::pin(async move {
                 end.cancelled().await;

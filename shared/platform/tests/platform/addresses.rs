@@ -77,7 +77,7 @@ async fn connect_falls_back_to_reachable_address_of_host() {
 async fn host_is_unreachable_only_after_all_addresses_fail() {
     let silent = UnresponsiveListener::at([127, 0, 0, 1]).await;
     let refusing = closed([127, 0, 0, 3]).await;
-    // DNS may return the same address twice for one host name.
+    // List one address twice, because DNS may return duplicates.
     let names = StaticDnsResolver(vec![silent.address, refusing, silent.address]);
     let time_limit = std::time::Duration::from_millis(300);
     let Err(DialError::Tried(attempts)) = reach(&names, NAME, 1, time_limit).await else {

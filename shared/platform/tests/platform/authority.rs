@@ -96,7 +96,7 @@ fn ca_writes_private_keys_with_owner_only_permissions() {
     let options = CaOptions::named(name("again"));
     let error = CertificateAuthority::create(&ca_directory, &options, &SystemClock::new()).unwrap_err();
     assert!(matches!(&error, CaError::Exists(path) if path.ends_with("ca-key.pem")), "{error}");
-    // Creating a CA also fails if the directory has a CA certificate but no key.
+    // The CA also cannot be created in a directory that has a CA certificate but no key.
     std::fs::remove_file(ca_directory.join("ca-key.pem")).unwrap();
     CertificateAuthority::create(&ca_directory, &options, &SystemClock::new()).unwrap_err();
     assert!(!ca_directory.join("ca-key.pem").exists());
@@ -116,7 +116,7 @@ fn ca_writes_private_keys_with_owner_only_permissions() {
 fn ca_key_created_by_root_belongs_to_directory_owner() {
     const NOBODY: u32 = 65_534;
     let directory = tempfile::tempdir().unwrap();
-    // Only root can chown the directory.
+    // Skip the test if it does not run as root, because only root can chown the directory.
     if chown(directory.path(), Some(NOBODY), Some(NOBODY)).is_err() {
         assert!(std::env::var_os("CI").is_none(), "changing the owner of a directory requires root");
         eprintln!("NOT TRIED: to give a directory away needs root");
@@ -138,7 +138,7 @@ fn reopened_ca_issues_verifiable_certificates() {
         .unwrap()
         .write(&directory)
         .unwrap();
-    // Loading verifies the signature.
+    // `load` fails unless the certificate is signed by the CA.
     baton_platform::tls::TlsMaterial::load(&directory).unwrap();
 }
 

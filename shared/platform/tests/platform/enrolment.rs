@@ -71,8 +71,8 @@ fn enrollment_invitation_can_be_reused_only_with_same_private_key() {
     let pending_key = KeyAwaitingCertificate::new(&invitation.credentials, &first).unwrap();
     assert_eq!(*pending_key.identity(), parse_identity("baton://agent/db1"));
     installation.answer(pending_key.request()).unwrap();
-    // Simulate a CA that crashed before its response arrived: the restarted host sends the request again with the same
-    // key.
+    // Simulate a lost response: the CA signed the request, but the host never got the certificate. The restarted host
+    // sends the request again with the same key.
     let again = KeyAwaitingCertificate::new(&invitation.credentials, &first).unwrap();
     let answer = installation.answer(again.request()).unwrap();
     again.accept_certificate(&answer, SystemTime::now()).unwrap().write(&installation.path().join("db1")).unwrap();
@@ -91,7 +91,7 @@ fn enrollment_invitation_can_be_reused_only_with_same_private_key() {
 }
 
 #[test]
-fn invitation_parsing_rejects_truncation_and_accepts_old_format() {
+fn truncated_or_damaged_invitation_is_rejected() {
     let installation = TestPki::new();
     let coordinators = ["c1.example.org:7400", "c2.example.org:7400"].map(|text| text.parse::<HostPort>().unwrap());
     let token = installation.invite("baton://agent/db1", &[], &coordinators);
@@ -229,7 +229,7 @@ fn interrupted_certificate_renewal_leaves_usable_identity() {
     let old_key = std::fs::read(directory.join("key.pem")).unwrap();
     let pending_key = KeyAwaitingCertificate::new(&PemCredentials::read(&directory).unwrap(), &directory).unwrap();
     let new_key = std::fs::read(directory.join("next-key.pem")).unwrap();
-    // The new key is pending, and the old one is still in use.
+    // The directory must still load while the new key waits for its certificate. The old key is still in use.
     TlsMaterial::load(&directory).unwrap();
     let answer = installation.answer(pending_key.request()).unwrap();
     std::fs::write(directory.join("cert.pem"), &answer).unwrap();
@@ -280,7 +280,7 @@ async fn start_fake_coordinator(installation: &Arc<TestPki>) -> HostPort {
 }
 
 #[tokio::test]
-async fn invitation_cannot_enroll_second_key_for_invited_host() {
+async fn invitation_cannot_be_reused_to_enroll_a_different_key() {
     let installation = Arc::new(TestPki::new());
     let address = start_fake_coordinator(&installation).await;
     let token = installation.invite("baton://agent/db1", &[], std::slice::from_ref(&address));
@@ -293,8 +293,8 @@ async fn invitation_cannot_enroll_second_key_for_invited_host() {
     let joined = join("agent", &directory).await.unwrap();
     assert_eq!((joined.identity, joined.coordinators), (parse_identity("baton://agent/db1"), vec![address.clone()]));
     assert_eq!(*TlsMaterial::load(&directory).unwrap().identity(), parse_identity("baton://agent/db1"));
-    // Using the token again with the same directory is a no-op. With another directory it generates a second key, which
-    // the CA refuses to certify.
+    // Enrolling again with the same token and directory changes nothing. Enrolling in another directory generates a
+    // second key, and the CA refuses to issue a certificate for it.
     join("agent", &directory).await.unwrap();
     let refused = join("agent", &installation.path().join("elsewhere")).await.unwrap_err().to_string();
     assert!(refused.starts_with("BTN-0329 "), "{refused}");
@@ -314,10 +314,10 @@ fn agent_on_coordinator_host_gets_separate_identity_directory() {
 }
 
 #[tokio::test]
-async fn enrollment_with_wrong_clock_reports_validity_period_of_invitation() {
+async fn enrollment_error_shows_invitation_validity_period_if_clock_is_wrong() {
     let installation = TestPki::new();
     let (invitee, options) = (parse_identity("baton://agent/db1"), CertificateOptions { validity: DAY });
-    // The host's clock is nine days behind the CA's.
+    // Give the CA a clock that is nine days ahead of the host's, so that the invitation is not yet valid on the host.
     let clock = ManualClock::at_unix_ms(SystemClock::new().now_unix_ms() + 9 * 86_400_000);
     let token = installation
         .ca

@@ -27,8 +27,8 @@ async fn connect_idle(address: &HostPort) -> TcpStream {
 #[tokio::test]
 async fn idle_clients_do_not_block_other_handshakes() {
     let installation = TestPki::new();
-    // The handshake timeout is longer than the test's deadline, so the test fails if the server waits for an idle
-    // client.
+    // Set the handshake timeout far above the test's deadline. The test then fails if a connection has to wait for an
+    // idle client to time out.
     let options = TlsAcceptOptions { handshake_timeout: DEADLINE * 10, handshakes_max: 8, ..Default::default() };
     let server = TestGrpcServer::start(installation.coordinator(), options).await;
     let mut held = Vec::new();

@@ -75,7 +75,8 @@ fn host_trusts_old_and_new_ca_until_rotation_finishes() {
     fixture.renew("baton://agent/db1", &[], &db1);
     assert!(!fixture.follow(&db1));
     assert_eq!(fixture.progress(&db1), (CaTrustState::New, 2));
-    // db2 still has a certificate from the old CA, so it must keep trusting that CA after the rotation ends.
+    // The agent db2 still has a certificate from the old CA, so it must keep trusting that CA even after the CA
+    // rotation has finished.
     let db2 = fixture.installation.identity_directory("baton://agent/db2", &[]);
     fixture.end();
     assert!(fixture.follow(&db1) && fixture.follow(&db2) && !fixture.follow(&db2));
@@ -91,8 +92,8 @@ fn forged_ca_rotation_record_is_ignored() {
     fixture.renew("baton://agent/db2", &[], &db2);
     let path = fixture.new_authority().join("succession.json");
     let mut forged: serde_json::Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
-    // Forge the signature that ends the rotation (`ends`). Use a copy of the valid signature that started it
-    // (`follows`).
+    // Forge the record's `ends` signature, which finishes the CA rotation. The forgery is a copy of the valid `follows`
+    // signature, which started the rotation.
     forged["ends"] = forged["follows"].clone();
     forged["follows"] = serde_json::json!([1, 2, 3]);
     std::fs::write(&path, forged.to_string()).unwrap();

@@ -49,8 +49,8 @@ fn logging_respects_configured_target_format_and_filter() {
     let stderr = text(plain.stderr);
     assert!(stderr.contains(" INFO ") && stderr.contains("said aloud") && stderr.contains("pom-17"), "{stderr}");
     assert!(!stderr.contains("whispered") && !stderr.contains('\u{1b}'), "{stderr}");
-    // The child prints "again: " and then this error. Match only the error code, because the log thread may write a
-    // line between the two parts.
+    // The child process initializes logging twice, and prints "again: " followed by the resulting error. Match only the
+    // error code, because a log line may appear between the two parts.
     assert!(stderr.contains("BTN-0333"), "{stderr}");
     assert!(!text(plain.stdout).contains("said aloud"), "stdout belongs to data");
 

@@ -1,13 +1,13 @@
 //! Benchmark driver for pg_auto_failover. That tool has a monitor, which is itself a PostgreSQL server, and a keeper
 //! process on each host.
 //!
-//! The monitor accepts timings as short as one millisecond (see pg_auto_failover.c), but keepers always report once per
-//! second. The benchmark uses the shortest timings at which the monitor still sees more than one health check before it
-//! decides.
+//! The monitor accepts timeouts as short as one millisecond (see pg_auto_failover.c), but keepers report only once per
+//! second. The benchmark uses the shortest settings that still let the monitor run more than one health check before it
+//! fails over.
 //!
-//! `primary_demote_timeout` is how long the monitor waits for an unreachable primary to stop. A primary that is cut off
-//! by a network partition takes up to 20 s to stop. With a timeout of 1 s, both servers can therefore be primary for a
-//! while. Commits on the old one hang, waiting for synchronous replication.
+//! `primary_demote_timeout` is how long the monitor waits for an unreachable primary to stop. The benchmark sets it to
+//! 1 s, but a primary cut off by a network partition takes up to 20 s to stop. Both servers can therefore be primary
+//! for a while. Commits on the old primary then hang, waiting for synchronous replication.
 
 use std::{
     fs,
@@ -95,7 +95,7 @@ impl PgAutoFailoverCluster {
             let location = ["--pgdata", &data, "--pgport", &at, "--hostname", address, "--listen", address];
             let own = ["--pghost", &socket, "--name", name, "--monitor", &uri, "--run"];
             make_home(home)?;
-            // The same `create postgres --run` command both creates the keeper and restarts it later.
+            // Use `create postgres --run` for every start of the keeper. The first call also sets the keeper up.
             let call =
                 call(&program, &[&["create", "postgres"][..], &location[..], &common[..], &own[..]].concat(), home);
             keepers.push(HaToolDaemonProcess::new("pg_autoctl", name, call, directory));

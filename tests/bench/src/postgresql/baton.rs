@@ -19,8 +19,8 @@ use super::{
 };
 use crate::installation::binaries;
 
-/// How long to wait after a runbook has finished before injecting a failure. The test configuration makes Baton ignore
-/// failures for the first 3 s.
+/// How long to wait after a runbook has finished before injecting a failure. With the test configuration, Baton ignores
+/// failures for 3 s after a runbook finishes.
 const GRACE: Duration = Duration::from_secs(4);
 
 pub struct BatonBenchmarkDriver {
@@ -71,7 +71,7 @@ impl FailoverTool for BatonBenchmarkDriver {
         if event != OutageEvent::Switchover && !std::mem::replace(&mut self.auto_failover_enabled, true) {
             self.lab.apply("on", "measured")?;
         }
-        // Enable synchronous replication before a host failure. Without it, Baton cannot prove that promoting the
+        // Enable synchronous replication before testing a host failure. Baton needs it to prove that promoting the
         // standby loses no data.
         if event == OutageEvent::HostLost { self.run(&["run", NAME, "synchronous"]).map(drop) } else { Ok(()) }
     }

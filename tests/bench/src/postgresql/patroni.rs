@@ -57,7 +57,7 @@ impl PatroniBenchmarkDriver {
         };
         let version = HaToolCommand::new(&program, &["--version"]).output()?.trim().to_owned();
         let world = PostgresTestServers::build(directory, programs).await?;
-        // From now on Patroni starts the servers.
+        // Stop the servers, because Patroni starts them from now on.
         world.servers.iter().try_for_each(|server| server.run_init_script("stop"))?;
         let etcd_address = world.network.address(3).to_string();
         let mut etcd =

@@ -32,8 +32,8 @@ const STATEMENTS: [(&str, &str); 3] = [
 ];
 const WINDOW: [&str; 2] = ["--override", "window=a test"];
 const RESUME: &str = "resume-data-movement";
-/// The pause between the test client's writes. It keeps the table small, because the simulated SQL Server scans all
-/// rows on each insert. The rows add up over as many as four runbooks in one test environment.
+/// The pause between the test client's writes. The table must stay small, because the simulated SQL Server scans all
+/// rows on each insert. Up to four runbooks share one test environment, and its rows accumulate.
 const WRITE_INTERVAL: Duration = Duration::from_millis(50);
 
 const TOLERANCES: [AllowedEndStateDifference; 4] = [
@@ -196,8 +196,8 @@ impl RunbookFixture for AvayaPomFixture {
         if SERVERS.iter().any(|server| server.0 == task.host) {
             return Ok(Some(task.host.clone()));
         }
-        // The task runs on a POM application server, so it uses the primary SQL Server instance. In the middle of a
-        // switchover there is no primary, so use the switchover's target.
+        // This task runs on a POM application server, which uses the primary SQL Server instance. If a switchover is in
+        // progress and there is no primary, return the switchover's target.
         let primaries = self.pom.instances.control().primaries(AVAILABILITY_GROUP)?;
         let primary_server = SERVERS.iter().find(|server| primaries.iter().any(|primary| primary == server.1));
         Ok(Some(primary_server.map_or("pomdb2", |server| server.0).to_owned()))

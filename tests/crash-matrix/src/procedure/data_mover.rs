@@ -44,8 +44,8 @@ const LEASES: AllowedEndStateDifference = AllowedEndStateDifference {
     reason: "it bounds the extra starts and stops",
 };
 
-/// The allowed differences from a run without faults, if the primary site ends up active. Differences are allowed only
-/// on the active site.
+/// The allowed differences from a run without faults, for runbooks that leave the primary site active. Only services on
+/// that site may differ.
 const ON_PRIMARY: [AllowedEndStateDifference; 13] = [
     LEASES,
     lease_tolerance("start of activemq on dm1", "lease ended for activemq on dm1"),
@@ -77,7 +77,8 @@ const ON_SECONDARY: [AllowedEndStateDifference; 13] = [
     lease_tolerance("stop of dmagent on dmb", "lease ended for dmagent"),
 ];
 
-/// Each service, its component name in the group, and the name prefix of the runbook step that checks it last.
+/// Identifies the last runbook step that checks each service. Each entry holds the service, its component name in the
+/// group, and the start of the step's name.
 const FINAL_CHECKS: [(&str, &str, &str); 6] = [
     (BROKER, "activemq", "Ensure that ActiveMQ is still running"),
     (DSA, "dsa", "Ensure that the bundled DSA is still running"),
@@ -117,8 +118,8 @@ pub async fn build(
 ) -> Result<Box<DynRunbookFixture>> {
     let installed = packages::ensure(&packages::DATA_MOVER, |line| eprintln!("{line}")).await?;
     let (helper, binaries) = (programs.helper.clone(), programs.binaries.clone());
-    // Use manual failover, and a lease that is long enough to survive a coordinator restart. Restarting an agent still
-    // makes it lose its lease.
+    // Use manual failover, and a lease long enough to outlast a coordinator restart. An agent that is restarted still
+    // loses its lease.
     let setting = DataMoverGroupOptions { probe_interval: "1s", ..DataMoverGroupOptions::manual() };
     let mut lab = DataMoverInstallation::build(directory, installed, helper, binaries, &setting, |_| {}).await?;
     lab.disable_rollback()?;
@@ -144,8 +145,8 @@ impl DataMoverFixture {
     /// are counted.
     fn reset_counters(&mut self, runbook: &'static str) -> Result<()> {
         self.runbook = runbook;
-        // For the `configure` runbook, also count what happened before the run. Services initially run on both sites,
-        // and the agent may stop those on the inactive site before the runbook does.
+        // For the `configure` runbook, count service starts and stops from the beginning of the journal. Services
+        // initially run on both sites, and the agent may stop those on the inactive site before the run starts.
         self.journal = if runbook == "configure" { 0 } else { self.lab.data_mover.effects()?.len() };
         self.logs.clear();
         for machine in DataMoverSite::BOTH.map(DataMoverSite::machines).concat() {
@@ -223,7 +224,7 @@ impl RunbookFixture for DataMoverFixture {
 
     async fn restart_fenced_components(&mut self, run: &str, view: &Value) -> Result<()> {
         // Wait until every host of the primary site holds its lease again, and no agent is still stopping a component.
-        // From then on, no more components will be stopped.
+        // After that, agents will not stop any more components.
         let active = poll_until(SHORT_TIMEOUT, "lease", || {
             let view = command::group(&self.lab.cluster, NAME)?;
             let holders = view["lease"]["holders"].as_object().context("a lease")?;
@@ -246,8 +247,8 @@ impl RunbookFixture for DataMoverFixture {
             for (_, service) in services().into_iter().filter(|(of, _)| *of == machine) {
                 let (_, component, name) =
                     FINAL_CHECKS.into_iter().find(|(of, ..)| *of == service).context("a service")?;
-                // Restart a service only if its agent stopped it after the run's last check of it. Skip a service that
-                // no step checks.
+                // Restart a service only if its agent stopped it after the last runbook step that checks it. If no step
+                // checks the service, skip it.
                 let steps = view["steps"].as_array().into_iter().flatten();
                 let step = steps.filter(|step| step["name"].as_str().is_some_and(|one| one.starts_with(name)));
                 let Some(step) = step.filter_map(|step| step["id"].as_str()).next_back() else { continue };

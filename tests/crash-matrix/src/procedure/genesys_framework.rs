@@ -70,8 +70,8 @@ const TOLERANCES: [AllowedEndStateDifference; 7] = [
 struct GenesysFrameworkFixture {
     lab: GenesysInstallation,
     runbook: &'static str,
-    /// The length of the components' journal before the run started. The next two fields hold the counts of SQL
-    /// statements and of msdb history entries at that time.
+    /// The number of entries in the Genesys components' start/stop journal before the run started. The next two fields
+    /// hold the numbers of SQL statements and of msdb history entries at that time.
     journal: usize,
     statement_counts: Vec<usize>,
     msdb_counts: Vec<usize>,
@@ -250,8 +250,8 @@ impl RunbookFixture for GenesysFrameworkFixture {
             state.record(fact, value);
         }
         let effects = self.lab.genesys.effects()?.split_off(self.journal);
-        // Do not count starts of SQL Server itself. After a kill, either the test or a runbook step may be the one that
-        // restarts it.
+        // Do not count starts of the SQL Server service. After it is killed, either the test or a runbook step may
+        // restart it.
         let effects =
             effects.into_iter().filter(|(_, component, verb)| !verb.ends_with("-again") && component != SERVICE);
         state.count(effects.map(|(machine, component, verb)| format!("{verb} of {component} on {machine}")));

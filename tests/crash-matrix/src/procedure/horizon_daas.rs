@@ -51,7 +51,7 @@ struct HorizonDaasFixture {
     lab: HorizonInstallation,
     runbook: &'static str,
     organization: HorizonOrganization,
-    /// The journal lengths of both appliances before the run started.
+    /// The number of entries in the journal of each of the two Horizon servers before the run started.
     journals: [usize; 2],
 }
 
@@ -115,7 +115,7 @@ fn disable_rollback(lab: &HorizonInstallation, organization: HorizonOrganization
     lab.cluster.json(&["apply", &group.display().to_string(), "--reason", "halt instead of rolling back"]).map(drop)
 }
 
-/// Boots the crashed Horizon appliance with all its services, and starts its Baton agent.
+/// Boots the crashed Horizon server (appliance) with all its services, and starts its Baton agent.
 async fn boot_lost_appliance(lab: &mut HorizonInstallation, organization: HorizonOrganization) -> Result<()> {
     let a = lab.world.appliance(organization, PositionInAppliancePair::A).clone();
     lab.world.boot(&a, ApplianceBootOptions::EVERYTHING).await?;
@@ -142,7 +142,7 @@ impl HorizonDaasFixture {
         found.with_context(|| format!("there is no appliance {machine}"))
     }
 
-    /// Returns the appliances that are running after the run, with the primary first.
+    /// Returns the Horizon servers (appliances) that are running after the run, with the primary first.
     fn running_sides(&self) -> &'static [PositionInAppliancePair] {
         match self.runbook {
             "rejoin" | "switchover" => &[PositionInAppliancePair::B, PositionInAppliancePair::A],
@@ -317,8 +317,8 @@ impl RunbookFixture for HorizonDaasFixture {
         let client = self.lab.world.superuser(b, ApplianceDatabase::Fdb).connect().await?;
         let setups: i64 = client.query_one("select count(*) from av_setup_run", &[]).await?.get(0);
         state.record("av-setups in the primary's database", setups);
-        // Find out which appliances Horizon has marked as primary. It stores this for every organization in one place:
-        // on the service provider's primary appliance.
+        // Find out which servers Horizon has marked as primary. Horizon stores this in the service provider's primary
+        // database, for both the provider and its tenants.
         let provider = match self.organization {
             HorizonOrganization::Provider => b,
             HorizonOrganization::Tenant => {

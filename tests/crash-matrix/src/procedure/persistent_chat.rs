@@ -38,7 +38,7 @@ use crate::{
 /// The site that the test fails over to. `LOST_SITE` is the site that the test crashes.
 const TARGET_SITE: PersistentChatSite = PersistentChatSite::Dallas;
 const LOST_SITE: PersistentChatSite = PersistentChatSite::Atlanta;
-/// The failback step that starts the first log shipping job.
+/// The ID of the step in the failback runbook that starts the first log shipping job.
 const FIRST_SHIPPING_STEP: &str = "24";
 /// The interval of the log shipping jobs.
 const SHIPPING_INTERVAL: Duration = Duration::from_secs(5);
@@ -66,8 +66,9 @@ struct PersistentChatFixture {
     writer: Option<SqlServerWriter>,
     chat: PersistentChatLab,
     runbook: &'static str,
-    /// The IDs of the rows that must survive the failover, because the log backups contained them when it started. The
-    /// failback test does not use this: it checks every row that was acknowledged to `writer`.
+    /// The IDs of the rows that were in the log backups when the failover started. These rows must survive the
+    /// failover. The failback test does not use this field, because it checks every row that was acknowledged to
+    /// `writer`.
     covered: BTreeSet<i64>,
     /// The ID of the last row written before the primary site was lost.
     last: i64,
@@ -216,8 +217,8 @@ impl RunbookFixture for PersistentChatFixture {
     }
 
     fn database(&self, task: &LoggedTaskId) -> Result<Option<String>> {
-        // If only one site is up, every task uses that site's SQL Server instance. Otherwise a task uses an instance
-        // only if it runs on that instance's host.
+        // If only one site is up, every task uses that site's SQL Server instance. If both are up, a task uses the
+        // instance on its own host, if there is one.
         Ok(match self.sites() {
             [only] => Some(only.database()),
             both => both.iter().map(|site| site.database()).find(|machine| *machine == task.host),

@@ -19,7 +19,7 @@ pub enum ReplicaFault {
     Disconnected,
     /// The secondary stays connected, but its redo makes no progress.
     RedoStalled,
-    /// The secondary stays connected, but receives no log.
+    /// The secondary stays connected, but receives no transaction log.
     SendStalled,
     Suspended,
     Suspect,

@@ -27,8 +27,8 @@ const SWITCHBACK: [&str; 3] = ["run", NAME, "switchback"];
 const RESEED: [&str; 3] = ["run", NAME, "reseed"];
 
 table_tests! {
-    /// Test cases for a forced failover. Each holds the replica fault to inject. If Baton must refuse the failover, the
-    /// second field is the fix that the error must suggest.
+    /// Test cases for a forced failover. The first field is the replica fault to inject. The second is set if Baton
+    /// must refuse the failover, and holds the fix that the error must suggest.
     const CASES: (ReplicaFault, Option<&str>);
     mod forced_failover => check_forced_failover;
     suspended: (ReplicaFault::Suspended, None),
@@ -88,8 +88,9 @@ async fn install_with_load(directory: &Path) -> GenesysInstallation {
     lab
 }
 
-/// Checks that a failover with accepted data loss succeeds despite the fault. If the case has a `remedy`, the failover
-/// must be refused first, and succeed only after that fix is applied.
+/// Checks that a forced failover succeeds despite the replica fault, once the operator accepts data loss. If `remedy`
+/// is set, Baton must first refuse the failover and suggest that fix. The failover must succeed after the fix is
+/// applied.
 async fn check_forced_failover((fault, remedy): (ReplicaFault, Option<&str>)) {
     let directory = tempfile::tempdir().expect("a directory");
     let lab = install_with_load(directory.path()).await;
@@ -141,7 +142,8 @@ async fn switchback_to_unhealthy_secondary_leaves_services_running() {
             ReplicaFault::Suspect | ReplicaFault::NotJoined => {
                 operator.assert_refused(&SWITCHBACK, "baton run framework reseed")
             }
-            // Test a failover instead of a switchback, because a switchback would start the stopped instance.
+            // For a stopped SQL Server instance, test a failover instead of a switchback. A switchback would simply
+            // start the instance.
             ReplicaFault::Stopped => operator.assert_refused(&FAILOVER, "Start SQL Server"),
             // The suspended replica is tested after this loop.
             ReplicaFault::Suspended => {}

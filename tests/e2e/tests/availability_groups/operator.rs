@@ -73,7 +73,8 @@ impl GroupCliRunner<'_> {
         self.cluster.json(&["status", self.group]).expect("status")
     }
 
-    /// Waits until the status shows this replication assessment for the member, with a reason that contains `reason`.
+    /// Waits until `baton status` shows the member's replication in the state `assessment`, such as `ready` or
+    /// `lagging`. The reason shown must contain `reason`.
     pub fn wait_for_assessment(self, member: &str, assessment: &str, reason: &str) {
         let found = poll_until(WAIT_TIMEOUT, "matching assessment", || {
             let status = self.cluster.json(&["status", self.group])?;

@@ -146,8 +146,8 @@ async fn diverged_replica_is_resumed_only_if_data_loss_accepted() {
 
     operator.wait_for_alert("drift");
 
-    // Run a switchover so that Baton records the primary that the administrator chose. It must not resume data movement
-    // on the old primary, whose data has diverged.
+    // Run a switchover so that Baton records the new primary that the administrator chose. The switchover must not
+    // resume data movement on the old primary, because its data has diverged.
     operator.run_to(&STOP, "succeeded");
     let switchover = [&SWITCHOVER[..], &["-i", "pom_runs=false", "--override", "moved=a test"]].concat();
     operator.assert_refused(&[&switchover[..], &["-i", "resume=true"]].concat(), "resume-data-movement");

@@ -13,7 +13,7 @@ use baton_lab::{
 };
 
 use crate::driver::{
-    FirstStepDispatch, Orders, RUN_TIMEOUT, RunExecutionTrace, drive, instance, no_op, pom, restart_instance,
+    FirstDispatchOfStep, Orders, RUN_TIMEOUT, RunExecutionTrace, drive, instance, no_op, pom, restart_instance,
     start_resume, start_switchover, stop, track_orders, try_to_drive,
 };
 
@@ -171,7 +171,7 @@ async fn switchover_halts_if_old_primary_crashes_before_replication_resumes() {
     stop(&pom);
     let mut orders = track_orders(&pom);
     let run = start_resume(&pom, "db1");
-    let awaited = async |pom: &mut AvayaPomLab, order: &FirstStepDispatch| {
+    let awaited = async |pom: &mut AvayaPomLab, order: &FirstDispatchOfStep| {
         if order.step != "2" {
             return;
         }
@@ -191,8 +191,8 @@ async fn switchover_halts_if_old_primary_crashes_before_replication_resumes() {
     assert_eq!(outcome.view["phase"], "succeeded", "{outcome:#?}");
 }
 
-/// The old primary's instance dies after the failover, before Baton checks its data movement. The group's status then
-/// reports the state of data movement as unknown.
+/// The old primary's SQL Server instance dies after the failover, before Baton checks whether data movement to it is
+/// suspended. `baton status` then reports the state of data movement as unknown.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn old_primary_lost_during_switchover_shows_as_paused_until_replication_resumes() {
     let directory = tempfile::tempdir().expect("a folder");
@@ -241,9 +241,10 @@ async fn switchover_aborted_after_database_failover_rolls_back_fully() {
     let mut pom = pom(directory.path(), true).await;
     let mut orders = track_orders(&pom);
     let run = start_switchover(&pom, "db2");
-    // Remove the availability group listener, which makes the run wait before it transfers the primary role.
+    // Remove the availability group listener. The run then blocks before Baton records the new primary, so the test can
+    // abort it at that point.
     let mut listener = None;
-    let abort = async |pom: &mut AvayaPomLab, order: &FirstStepDispatch| {
+    let abort = async |pom: &mut AvayaPomLab, order: &FirstDispatchOfStep| {
         match order.step.split('.').next() {
             Some("2") if listener.is_none() => listener = exchange_listener(pom, None),
             Some("5") => {

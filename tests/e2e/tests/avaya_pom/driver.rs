@@ -5,7 +5,7 @@ use std::{future::Future, path::Path, process::Output, time::Duration};
 
 use baton_crashes::dispatch_observer::StepDispatchObserver;
 pub use baton_crashes::{
-    dispatch_observer::FirstStepDispatch, drive::RunExecutionTrace, log_events::ClusterLogReader as Orders,
+    dispatch_observer::FirstDispatchOfStep, drive::RunExecutionTrace, log_events::ClusterLogReader as Orders,
 };
 use baton_lab::{
     cluster::{BatonBinaries, poll_until},
@@ -65,13 +65,13 @@ pub fn stop(pom: &AvayaPomLab) {
 
 /// Drives a run to completion, confirming each `confirm` step. If the run halts, calls `repair` and retries the run.
 ///
-/// Calls `on_order` as soon as each step is first sent to an agent. It does not wait for a running `baton` command to
-/// return.
+/// Calls `on_order` as soon as each step is first sent to an agent, even if a `baton` command is still running at that
+/// moment.
 pub async fn drive(
     pom: &mut AvayaPomLab,
     orders: &mut Orders,
     run: &str,
-    on_order: impl AsyncFnMut(&mut AvayaPomLab, &FirstStepDispatch),
+    on_order: impl AsyncFnMut(&mut AvayaPomLab, &FirstDispatchOfStep),
     repair: impl AsyncFnMut(&mut AvayaPomLab, &str),
 ) -> RunExecutionTrace {
     try_to_drive(pom, orders, run, on_order, repair).await.unwrap_or_else(|error| panic!("{error:#}"))
@@ -82,7 +82,7 @@ pub async fn try_to_drive(
     pom: &mut AvayaPomLab,
     orders: &mut Orders,
     run: &str,
-    on_order: impl AsyncFnMut(&mut AvayaPomLab, &FirstStepDispatch),
+    on_order: impl AsyncFnMut(&mut AvayaPomLab, &FirstDispatchOfStep),
     repair: impl AsyncFnMut(&mut AvayaPomLab, &str),
 ) -> anyhow::Result<RunExecutionTrace> {
     baton_crashes::drive::drive(pom, orders, run, RUN_TIMEOUT, &mut StepDispatchObserver::new(on_order, repair)).await
@@ -93,7 +93,8 @@ pub fn track_orders(pom: &AvayaPomLab) -> Orders {
     Orders::of(&pom.cluster).expect("the logs")
 }
 
-/// Starts an instance again, and waits until it has recovered: it runs, and its replica is primary or receives data.
+/// Restarts a SQL Server instance and waits until it has recovered. Its replica must then be the primary, be receiving
+/// data, or have data movement suspended.
 pub async fn restart_instance(pom: &AvayaPomLab, machine: &str) {
     pom.fleet.service(machine, sqlserver::SERVICE, "start").await.expect("the instance starts");
     let instance = instance(machine);

@@ -67,7 +67,7 @@ async fn resuming_replication_is_refused_while_avaya_pom_is_running() {
     let plan = String::from_utf8_lossy(&plan.expect("run baton").stdout).into_owned();
     assert!(plan.contains("BTN-0106"), "the dry run must report the failed precheck: {plan}");
 
-    // Test two more cases: POM running on only one server, and then that server's agent being down.
+    // The request must also be refused if POM runs on only one server, and if that server's agent is down.
     stop(&pom);
     pom.fleet.service("pom3", SERVICE, "start").await.expect("start POM on pom3");
     assert_refused(&pom, |pom| request_run(pom, &RESUME), "BTN-0106", &["pom3 needs a change: stop POM", remedy]);
@@ -83,7 +83,8 @@ async fn resuming_replication_is_refused_while_avaya_pom_is_running() {
     pom.cluster.start_agent(pom.fleet.registry(), "pom3").expect("the agent again");
     pom.cluster.wait_for_agents(&["pom3"], RUN_TIMEOUT).expect("the agent connects");
 
-    // With `--override`, the run starts, but the same precheck halts it before it changes anything.
+    // With `--override`, the request is accepted. The runbook then checks again that POM is stopped, and halts before
+    // it changes anything.
     let before = change_counts(&pom);
     let run = request_run(&pom, &[&RESUME[..], &["--override", "pom-runs=its server is scrap"]].concat());
     assert!(run.status.success(), "{}", String::from_utf8_lossy(&run.stderr));

@@ -44,7 +44,7 @@ pub fn uncovered_options(lines: &[RecordedCommandLine]) -> Vec<String> {
     let mut known = BTreeSet::new();
     collect_options("baton", &BatonCliArgs::command(), &mut known);
     for line in lines.iter().filter(|line| line.program() == "baton") {
-        // clap treats `--help` and `--version` as errors.
+        // Skip command lines for which clap returns an error, which includes those with `--help` or `--version`.
         let Ok(matches) = BatonCliArgs::command().try_get_matches_from(&line.0) else { continue };
         let (mut command_path, mut matches) = ("baton".to_owned(), &matches);
         loop {

@@ -10,14 +10,15 @@ use serde_json::Value;
 pub enum ResponseComparisonMode {
     /// Every recorded key must still exist, with a value of the same JSON type.
     Type,
-    /// Like `Type`, but for a request that changes state. Such a request is not retried if its response does not match.
+    /// Compares only keys and JSON types, like `Type`, but for a request that changes state. The request is not retried
+    /// if its response does not match.
     Mutation,
     /// Every recorded value must be unchanged, except under the keys in `VOLATILE_KEYS` and `TEXT_KEYS`.
     Value,
 }
 
-/// JSON keys whose values are not compared because they vary, such as the leader, the time and the connected hosts. The
-/// audit trail varies too: a later release adds an entry to it when it upgrades the cluster's log format.
+/// JSON keys whose values are not compared, because they vary. Examples are the leader, the time and the connected
+/// hosts. The audit trail also varies, because a later release adds an entry when it upgrades the cluster's log format.
 const VOLATILE_KEYS: [&str; 13] = [
     "level",
     "audit",

@@ -1,8 +1,9 @@
 //! A Baton installation restored from the files that an earlier release wrote. Binaries of any version can run it, but
 //! only at the addresses stored in its Raft log and certificates.
 //!
-//! Never regenerate the recorded files. They work in any directory, because the configurations use relative paths. The
-//! runbooks need an absolute output directory, so this module passes it to them as a secret on each host.
+//! Never regenerate the recorded files. They can be unpacked into any directory, because the configurations use
+//! relative paths. Only the runbooks need an absolute path, for their output directory. They read it from a secret that
+//! this module writes on each host.
 
 use std::{
     fs,
@@ -31,7 +32,8 @@ pub const NETWORK: [u8; 2] = [55, 1];
 pub const HEALTH_PORT: u16 = 7410;
 /// The hosts with an agent, in the order of their addresses.
 pub const HOSTS: [&str; 3] = ["db1", "db2", "app1"];
-/// All recorded installations use the same addresses, so a test may have to wait for another to finish.
+/// How long a test waits for the loopback addresses to become free. All installations restored from earlier releases
+/// use the same addresses, so only one can run at a time.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// An installation restored from a recorded release. Dropping it kills its processes.

@@ -1,7 +1,8 @@
 //! Opens the agent journals recorded from earlier releases, and checks that every table is loaded.
 //!
-//! The end-to-end tests might not notice a table that is not loaded, because the coordinators resend most of the data.
-//! For example, an agent that lost its highest fencing tokens would seem fine until it was sent an outdated task.
+//! The end-to-end tests might not notice a missing table, because the coordinators resend most of the data. For
+//! example, an agent that forgot the highest fencing tokens it had seen would seem fine until it accepted an outdated
+//! task.
 
 use std::collections::BTreeMap;
 

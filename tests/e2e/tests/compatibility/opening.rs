@@ -56,14 +56,14 @@ fn current_binaries_run_on_data_directories_from_earlier_releases() {
     for release in RecordedRelease::recorded() {
         let text = fs::read_to_string(release.answers()).expect("its answers");
         let mut recorded: Vec<Value> = serde_json::from_str(&text).expect("JSON");
-        // Do not compare the warnings of the group `shop`. Its only recorded warning says that the replication status
-        // is outdated, and it disappears at the next status check. The group `books` still tests the comparison of
-        // warnings.
+        // Do not compare the warnings of the group `shop`. Its only recorded warning is temporary: it says that the
+        // replication status is outdated, and disappears at the next status check. Warnings are still compared for the
+        // group `books`.
         for previous in recorded.iter_mut().filter(|previous| previous["question"] == "baton status shop") {
             previous["answer"]["stdout"].as_object_mut().expect("a status").remove("warnings");
         }
-        // The reason for a missed scheduled run has been reworded since the recording, so expect the new wording. This
-        // text is not read from old data: the current binaries write it when they restore the backup.
+        // Replace the recorded message for a missed scheduled run with its current wording. The change does not break
+        // compatibility: the message is not read from old data, but written when the backup is restored.
         for previous in recorded.iter_mut().filter(|previous| previous["question"] == "the backup: baton bookings") {
             for booking in previous["answer"]["stdout"].as_array_mut().expect("a list of bookings") {
                 if booking["missed"] == "the cluster has begun anew: see what was done meanwhile" {

@@ -1,8 +1,8 @@
-//! Records and checks the data of features that were added after the first release (feature levels 2 to 6). These are
-//! scheduled runs, drills, downtime measurement, runbook readiness checks, notifications, access rules, certificate
-//! revocation and the audit trail.
+//! Compatibility tests for the data of features added after the first release. These are scheduled runs, drills,
+//! downtime measurement, runbook readiness checks, notifications, access rules, certificate revocation and the audit
+//! trail. The cluster enables them in stages, called feature levels 2 to 6.
 //!
-//! A recording may be opened many years after it was made, so its pending scheduled runs are due in 2100 or later.
+//! A release's recorded data may be used many years later, so its pending scheduled runs are due in 2100 or later.
 
 use std::{fs, process::Command, time::Duration};
 
@@ -17,9 +17,9 @@ use crate::{
     replay::{ResponseComparisonCallback, check_command},
 };
 
-/// The start time of the scheduled run of the group `kiosk`, as UTC text and as Unix time.
+/// The time at which the scheduled run of the group `kiosk` is due, as UTC text and as Unix time.
 const DUE: (&str, u64) = ("2100-01-01 00:00", 4_102_444_800);
-/// The key of the alert about the missed scheduled run of the group `stall`.
+/// The key of the alert that reports a missed scheduled run in the test group named `stall`.
 const MISSED_RUN_ALERT: &str = "stall/booking";
 /// The timeout for waits that take minutes. A runbook's readiness is known only after two checks a minute apart, and
 /// the notification of a warning is delayed by a minute.
@@ -124,8 +124,8 @@ fn notifications(installation: &RecordedInstallation, channel: &str) -> Vec<Valu
     all.filter(|notification| notification["key"] == MISSED_RUN_ALERT).collect()
 }
 
-/// Recreates state that the recording does not include. Marks the service of the group `depot` as running, and the
-/// `pager` notification channel as reachable.
+/// Recreates state that the release's recorded data does not include. Marks the service of the group `depot` as
+/// running. Marks the notification channel `pager` as reachable.
 pub fn prepare(installation: &RecordedInstallation) {
     fs::write(installation.file("db2", "depot"), "").expect("written");
     fs::write(installation.cluster.directory().join("pager.up"), "").expect("written");
@@ -169,9 +169,10 @@ pub fn check_stored(installation: &RecordedInstallation, observe: ResponseCompar
     observe(ResponseComparisonMode::Value, "the pending notification".to_owned(), &|| delivered.clone());
 }
 
-/// Checks that the current audit trail is a continuation of the one that the earlier release exported. Set
-/// `may_lack_start` after restoring a backup: an older backup may have no audit trail, so the earliest entries may be
-/// missing.
+/// Checks that the current audit trail continues the one that the earlier release exported.
+///
+/// Set `may_lack_start` after restoring a backup. An older backup may not contain the audit trail, so the earliest
+/// entries may be missing.
 pub fn check_audit_trail(installation: &RecordedInstallation, may_lack_start: bool) {
     let read = |name: &str| fs::read_to_string(installation.cluster.directory().join(name)).expect("a recorded file");
     let (head, recorded) = (read("audit.head"), read("audit.jsonl"));
@@ -202,8 +203,8 @@ pub fn check_changes(installation: &RecordedInstallation, observe: ResponseCompa
     ] {
         check_command(installation, ResponseComparisonMode::Mutation, line, observe);
     }
-    // The group `attic` was removed and has now been defined again. Its epoch and revision must continue from their old
-    // values.
+    // The group `attic` was removed and has now been defined again. Its epoch and revision must continue from the
+    // values that they had before the removal.
     observe(ResponseComparisonMode::Value, "the counters of attic".to_owned(), &|| {
         let view = installation.document(&["status", "attic"])["stdout"].take();
         json!({ "epoch": view["epoch"], "revision": view["revision"] })

@@ -21,10 +21,10 @@ use crate::{
     replay::{ResponseComparisonCallback, replay_requests},
 };
 
-/// The validity in days of the CA, and of the certificates that it issues. Both must last as long as the recording is
-/// in use. The second is a day shorter, because a certificate cannot outlive its CA.
+/// Two validity periods in days: first the CA's, then that of the certificates it issues. Both must last as long as the
+/// recorded release is tested. The second is a day shorter, because a certificate cannot outlive its CA.
 const VALIDITY_DAYS: [&str; 2] = ["36500", "36499"];
-/// The hosts of an availability group. The recorder fakes their agents.
+/// The hosts of a SQL Server availability group. They get fake agents while the release is recorded.
 const SERVERS: [&str; 3] = ["sql1", "sql2", "sql3"];
 
 #[test]
@@ -50,15 +50,16 @@ fn record_release_for_compatibility_tests() {
     run_scenario(&mut installation);
     recovery::record_restored_cluster(&mut installation);
     for host in HOSTS {
-        // Clear the secret that tells the runbooks their output directory. The path is valid only on this machine, and
-        // is set again whenever the recording is opened.
+        // Clear the secret that holds the path of the runbooks' output directory. The path is valid only on this
+        // machine. Tests write it again whenever they unpack the recorded release.
         fs::write(installation.cluster.agent_directory(host).join("secrets/folder"), "").expect("written");
     }
     let packed = release.archive();
     archive::pack(installation.root(), &["installation", "groups", "deploy"], &["log"], &packed);
     drop(installation);
 
-    // Record the release's responses after reopening the archive. Later releases get the same requests.
+    // Unpack the new archive, send the fixed sequence of requests, and save this release's responses. Later releases
+    // are sent the same requests and compared with them.
     let mut installation = RecordedInstallation::open(release.unpacked(), programs);
     installation.cluster.start_coordinator(&installation.registry, 0).expect("started");
     let descriptors =
@@ -233,8 +234,8 @@ fn run_scenario(installation: &mut RecordedInstallation) {
     installation.cluster.kill_coordinator(1);
     installation.cluster.kill_coordinator(2);
 
-    // With all coordinators down, restart the primary's agent. It cannot renew its lease, so it stops the service. Its
-    // report of that stop is still unsent when the recording is made.
+    // With all coordinators down, restart the primary's agent. It cannot renew its lease, so it stops the service. It
+    // also cannot report that stop, so the recorded data contains an unsent report.
     installation.cluster.start_agent(&installation.registry, "db2").expect("started");
     eventually("db2 has stopped the service", || {
         if installation.file("db2", "serves").exists() {

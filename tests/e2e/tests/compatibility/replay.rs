@@ -71,7 +71,7 @@ fn check_endpoint(
     observe(mode, format!("GET {path} of {node}"), &|| installation.get_health(node, path));
 }
 
-/// With no coordinator running, the agent reports its host's roles from its journal.
+/// Checks that an agent can report its host's roles from its own journal while no coordinator is running.
 fn check_agent_without_coordinators(installation: &mut RecordedInstallation, observe: ResponseComparisonCallback<'_>) {
     installation.cluster.start_agent(&installation.registry, "db2").expect("started");
     eventually("an agent answers", || match installation.get_health("db2", "/health")["status"].as_u64() {
@@ -115,8 +115,8 @@ fn check_open_tasks_resume(installation: &mut RecordedInstallation, observe: Res
             if actual == expected { Ok(()) } else { Err(view.to_string()) }
         });
     };
-    // Start db1's agent last, because its interrupted task halts the run. After a halt, the leader does not resend
-    // tasks, and an agent that holds a lease would keep waiting for them.
+    // Start the agent on db1 last, because its interrupted task halts the run. The leader does not resend the tasks of
+    // a halted run, so an agent with a lease that started later would wait for them forever.
     for host in ["db2", "app1"] {
         installation.cluster.start_agent(&installation.registry, host).expect("started");
     }
@@ -124,8 +124,9 @@ fn check_open_tasks_resume(installation: &mut RecordedInstallation, observe: Res
     installation.cluster.start_agent(&installation.registry, "db1").expect("started");
     state(installation, 1, "unknown");
     installation.cluster.wait_for_agents(&HOSTS, WAIT_TIMEOUT).expect("the agents connect");
-    // Check the two interrupted tasks. For the task on app1, the agent can verify the effect, so it must complete
-    // exactly once. For the task on db1 it cannot, so that task must not be restarted.
+    // Check the two tasks that were interrupted when the release was recorded. The agent on app1 can tell whether its
+    // task took effect, so that task must complete exactly once. The agent on db1 cannot tell, so its task must not be
+    // restarted.
     assert_eq!(
         (installation.lines("app1", "sweep.begun"), installation.lines("app1", "sweep.done")),
         (1, 1),
@@ -140,8 +141,8 @@ fn check_open_tasks_resume(installation: &mut RecordedInstallation, observe: Res
 fn check_cli_commands(installation: &RecordedInstallation, observe: ResponseComparisonCallback<'_>) {
     eventually("db2 holds the lease and its service is healthy", || {
         let view = installation.document(&["status", "shop"])["stdout"].take();
-        // The recording simulates a reboot, so the service is not running. Start it manually as soon as db2 holds the
-        // lease.
+        // The service is not running, because the recorded data simulates a reboot. Start it manually as soon as db2
+        // holds the lease.
         if view["lease"]["holders"]["db2"].is_string() && !installation.file("db2", "serves").exists() {
             fs::write(installation.file("db2", "serves"), "").expect("written");
         }
@@ -301,8 +302,8 @@ fn check_switchover(installation: &RecordedInstallation, observe: ResponseCompar
         "--identity operators/second approve shop-4 --watch",
         observe,
     );
-    // Start the service where it must not run, and check that the agent stops it and raises a new alert. The agent
-    // numbers these reports, and must continue from the last number in its recorded journal.
+    // Start the service on a host where it must not run. Check that the agent stops it and raises a new alert. The
+    // agent gives each such report a sequence number, which must continue from the last one in its recorded journal.
     let alerts = |host: &str| {
         let view = installation.document(&["status", "shop"])["stdout"].take();
         view["alerts"].as_array().into_iter().flatten().filter(|alert| alert["host"] == host).count()

@@ -68,7 +68,8 @@ async fn automatic_failover_starts_only_when_all_data_mover_agents_are_down() {
     let (lab, client) = start_lab_with_client(directory.path(), &mut reporter).await;
     let before = command::newest_run(&lab.cluster, NAME).expect("runs");
     lab.data_mover.inject_fault(DataMoverSite::Primary, DataMoverComponentToKill::OneAgent).expect("an agent died");
-    // Let the client write for several times the delay that would trigger a failover. Then check that none has started.
+    // Wait for 300 more jobs, which takes several times as long as the delay before an automatic failover. Then check
+    // that no failover has started.
     client.wait_for_accepted_jobs("dm1", 300, EVENT_TIMEOUT).await.expect("dm1 keeps serving");
     assert_eq!(
         command::newest_run(&lab.cluster, NAME).expect("runs"),

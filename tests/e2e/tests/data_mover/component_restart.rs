@@ -3,7 +3,7 @@
 
 use baton_lab::data_mover::{DataMoverInstallation, side::DSA};
 
-use crate::driver::{self, DataMoverGroupOptions, FirstStepDispatch, drive};
+use crate::driver::{self, DataMoverGroupOptions, FirstDispatchOfStep, drive};
 
 /// The ID of the last runbook step before the final health checks.
 const SYNCHRONIZATION: &str = "8";
@@ -14,7 +14,7 @@ async fn service_that_dies_during_run_is_restarted_before_run_succeeds() {
     let mut lab = driver::build(directory.path(), &DataMoverGroupOptions::manual()).await;
     let mut died = 0;
     // Kill the Data Mover's DSA service. No step checks it again until the run's final health checks.
-    let at = async |lab: &mut DataMoverInstallation, order: &FirstStepDispatch| {
+    let at = async |lab: &mut DataMoverInstallation, order: &FirstDispatchOfStep| {
         if died == 0 && order.step == SYNCHRONIZATION {
             assert!(lab.data_mover.fleet.kill("dm1", DSA).expect("a signal"));
             died += 1;

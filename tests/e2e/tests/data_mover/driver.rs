@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, os::unix::fs::PermissionsExt as _, path::Path, time::Duration};
 
-pub use baton_crashes::dispatch_observer::FirstStepDispatch;
+pub use baton_crashes::dispatch_observer::FirstDispatchOfStep;
 use baton_crashes::{dispatch_observer::StepDispatchObserver, drive::start_run, log_events::ClusterLogReader};
 pub use baton_lab::data_mover::installation::DataMoverGroupOptions;
 use baton_lab::{
@@ -35,7 +35,7 @@ pub async fn build(directory: &Path, setting: &DataMoverGroupOptions) -> DataMov
 pub async fn drive(
     lab: &mut DataMoverInstallation,
     arguments: &[&str],
-    on_order: impl AsyncFnMut(&mut DataMoverInstallation, &FirstStepDispatch),
+    on_order: impl AsyncFnMut(&mut DataMoverInstallation, &FirstDispatchOfStep),
 ) -> BTreeSet<String> {
     let mut log_reader = ClusterLogReader::of(&lab.cluster).expect("the logs");
     let run = start_run(&lab.cluster, arguments).expect("a run");

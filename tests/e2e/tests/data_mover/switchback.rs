@@ -40,8 +40,8 @@ async fn write_unreplicated_jobs(lab: &DataMoverInstallation, client: &DataMover
 }
 
 async fn missing(lab: &DataMoverInstallation, client: &DataMoverJobClient, side: DataMoverSite) -> BTreeSet<i64> {
-    // Read the client's acknowledged jobs before the repository's. Otherwise a job accepted between the two reads would
-    // appear to be missing.
+    // Read the list of jobs acknowledged to the client before reading the repository database. Otherwise a job accepted
+    // between the two reads would appear to be missing from the database.
     let acknowledged = client.record().acknowledged;
     let jobs = lab.data_mover.repository(side).jobs().await.expect("jobs");
     let durability_or_dump = checker::check_durability(&acknowledged, &jobs);
@@ -95,7 +95,8 @@ async fn failed_switchback_keeps_every_database_dump() {
     client.wait_for_accepted_jobs("dm2", 5, EVENT_TIMEOUT).await.expect("dm2 serves again");
     assert_eq!(lab.data_mover.running_on(DataMoverSite::Primary), [""; 0]);
 
-    // dm1's repository is now a copy of dm2's. The jobs that only dm1 had remain in the dump file.
+    // The repository database on dm1 has now been overwritten with a copy from dm2. The jobs that existed only on dm1
+    // are preserved in the dump file.
     let copy = lab.data_mover.fleet.machine("dm1").path(COPIES).join("2-kept.dump");
     let durability_or_dump = std::fs::read(&copy).expect("a file");
     primary_db.run("take it out", "drop table stranger").await.expect("no table");
@@ -111,7 +112,7 @@ async fn failed_switchback_keeps_every_database_dump() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn site_power_loss_allows_failover_and_later_switchback() {
     let directory = driver::temp_dir();
-    // The failover waits until the unreachable site's lease is guaranteed to have expired.
+    // Use a 15 s lease. The failover has to wait until the unreachable site's lease has certainly expired.
     let setting = DataMoverGroupOptions { lease_duration: "15s", ..DataMoverGroupOptions::manual() };
     let (mut lab, client) = start_lab_with_client(directory.path(), &setting).await;
     write_unreplicated_jobs(&lab, &client).await;

@@ -36,7 +36,8 @@ enum LogicalSubscriberFault {
 }
 
 table_tests! {
-    /// Each case holds the injected fault, the expected replication assessment, and a substring of the expected reason.
+    /// Each case holds the injected fault, the replication state that `baton status` must show, and a substring of the
+    /// reason shown.
     const CASES: (LogicalSubscriberFault, &str, &str);
     mod forced_failover => check_forced_failover;
     paused: (LogicalSubscriberFault::Paused, "not_ready", "datamover_sub is disabled"),
@@ -81,7 +82,7 @@ impl LogicalSubscriberFault {
             Self::UnpublishedTable => on_primary(CREATE_AUDIT).await?,
             Self::UnsubscribedTable => on_primary(&format!("{CREATE_AUDIT}; {PUBLISH_AUDIT}")).await?,
             Self::IncompleteCopy => {
-                // The subscription's initial table copy fails on a row that exists in both repositories.
+                // Make the subscription's initial table copy fail, by creating the same row in both databases.
                 execute(lab, DataMoverSite::Primary, &format!("{CREATE_AUDIT}; {PUBLISH_AUDIT}")).await?;
                 session.batch_execute(CREATE_AUDIT).await?;
                 session.batch_execute("alter subscription datamover_sub refresh publication").await?;
@@ -223,7 +224,8 @@ async fn unhealthy_secondary_is_promoted_only_with_accepted_data_loss() {
         check_case(&lab, defect, assessment, reason).await.unwrap_or_else(|error| panic!("{defect:?}: {error:#}"));
     }
 
-    // Inject several faults at once. A single failover then shows that none of them makes a precheck halt the run.
+    // Inject several faults at once. A single failover then proves that none of these faults fails a precheck and halts
+    // the run.
     let session = lab.data_mover.administrator(DataMoverSite::Secondary).connect().await.expect("a session");
     execute(&lab, DataMoverSite::Secondary, "drop table audit").await.expect("left by an earlier case");
     for defect in

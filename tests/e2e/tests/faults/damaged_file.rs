@@ -27,7 +27,7 @@ const CORRUPTIONS: &[(&str, CorruptionFn)] = &[
             }
             false => page.to_vec(),
         };
-        // The first page is left as it is, because another case covers it.
+        // Do not corrupt the first page, because another test case does that.
         good[..4096].iter().copied().chain(good[4096..].chunks(4096).flat_map(flipped)).collect()
     }),
 ];
@@ -64,12 +64,12 @@ fn coordinator_with_corrupt_raft_log_exits_with_error() {
     let number = follower(&world);
     let target = ProcessUnderTest::Coordinator(number);
     let file = world.cluster.coordinator_directory(number).join("data/log.redb");
-    // Kill the process to simulate a crash. On the next start, the redb database repairs crash damage, but it must
-    // still reject other corruption.
+    // Kill the process to simulate a crash. At the next start, the embedded database (redb) repairs any damage from the
+    // crash. It must still reject other corruption.
     target.kill(&mut world);
     let expected = ["BTN-0163", &format!("c{}", number + 1), "corrupt", "docs/disaster.md"];
     assert_corruption_refused(&mut world, target, &file, &expected);
-    // Also test after a clean shutdown, when redb does not verify the file by default.
+    // Also test after a clean shutdown. In that case, the embedded database (redb) does not verify the file by default.
     target.start(&mut world);
     world.wait_for_agents(&HOSTS);
     let file = stop_cleanly(&mut world, target, file);

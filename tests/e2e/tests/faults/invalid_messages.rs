@@ -30,8 +30,8 @@ use super::{assert_recovered, finish_run, start_gated_run};
 
 /// Longer than any message that a coordinator accepts.
 const TOO_LONG: usize = 17 * 1024 * 1024;
-/// A JSON nesting depth that is just within the parser's limit. A Raft log entry would add more levels around such a
-/// value, and could then exceed the limit.
+/// A JSON nesting depth that is just within the parser's limit. If such a value were wrapped in a Raft log entry, the
+/// entry could exceed the limit.
 const MAX_JSON_DEPTH: usize = 120;
 
 /// A codec that passes session messages through as raw bytes, valid or not.
@@ -269,8 +269,8 @@ async fn unsolicited_or_extreme_agent_messages_are_ignored() {
     tokio::time::timeout(WAIT_TIMEOUT, answered).await.expect("the heartbeat is answered");
     let view = world.show(&fixture.run);
     assert!(!view.to_string().contains("forged"), "{view}");
-    // Close the session, then check that every coordinator is still running. A coordinator exits on an unreadable Raft
-    // log entry, so this shows that none was written.
+    // Close the session, then check that every coordinator is still running. This proves that no unreadable entry was
+    // written to the Raft log, because a coordinator would exit on reading one.
     drop((up, down));
     tokio::task::block_in_place(|| assert_unaffected(fixture));
 }

@@ -168,8 +168,8 @@ fn reconnect_all(hosts: usize) {
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("a runtime");
     let counters = Arc::new(ConnectedAgentCounters::default());
     let present = || counters.present.load(Ordering::Relaxed);
-    // Counts the agents that have acknowledged the leader. If some have not, moves leadership back to their
-    // coordinator, because on a busy machine it may have moved away.
+    // Counts the agents that have acknowledged the leader. The fake agents connect to only one coordinator, which may
+    // lose leadership on a busy machine. If some acknowledgements are missing, make that coordinator the leader again.
     let acknowledged = |world: &TestInstallation| match counters.acknowledged.load(Ordering::Relaxed) {
         fewer if fewer < hosts => {
             make_leader(world, number);

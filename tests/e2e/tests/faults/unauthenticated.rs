@@ -114,8 +114,8 @@ fn thousand_idle_connections_do_not_block_other_clients() {
     let address = world.cluster.coordinator_address(leader);
     let over = AtomicBool::new(false);
     thread::scope(|scope| {
-        // Reopen each idle connection as soon as the coordinator closes it. Other clients then always connect behind a
-        // thousand idle connections.
+        // Reopen each idle connection as soon as the coordinator closes it. Other clients then always have to compete
+        // with a thousand idle connections.
         scope.spawn(|| {
             while !over.load(Ordering::Relaxed) {
                 for stream in idle.lock().expect("lock is not poisoned").iter_mut() {

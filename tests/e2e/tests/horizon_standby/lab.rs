@@ -141,7 +141,8 @@ impl HorizonTestEnvironment {
         ended.expect("the aborted run ends");
     }
 
-    /// Waits until the standby has the given replication assessment and its replication status contains `text`.
+    /// Waits until `baton status` shows the standby's replication in the state `assessment`, such as `ready`. The
+    /// replication status must also contain `text`.
     #[track_caller]
     pub fn wait_for_standby(&self, group: &str, member: &str, assessment: &str, text: &str) {
         let assessed = poll_until(WAIT_TIMEOUT, &format!("assessment {assessment} with {text:?}"), || {

@@ -40,7 +40,8 @@ async fn rows_not_replicated_by_slony_are_recoverable_after_failover_and_rejoin(
     let alert = lab.wait_for_alert(PROVIDER, "drift");
     assert!(alert.contains("TWO ACTIVE"), "{alert}");
     lab.run(&["run", PROVIDER, "promote"]);
-    // The promotion has dropped the old primary's Slony log, so this row is not recorded for replication.
+    // Insert a row on the old primary. The `promote` runbook has dropped that server's Slony log, so the row is not
+    // queued for replication.
     lab.sql("sp-a", "insert into canary values ('after the promotion')").await;
 
     let rejoin = lab.run(&["run", PROVIDER, "rejoin", "-i", "member=a"]);
@@ -60,8 +61,8 @@ async fn rows_not_replicated_by_slony_are_recoverable_after_failover_and_rejoin(
 async fn failed_switchover_leaves_service_running() {
     let lab = HorizonTestEnvironment::build(false).await;
 
-    // Bypass the initial replication health check with `--override`, as an operator can. The runbook's own precheck
-    // must still halt the run.
+    // Use `--override` to bypass the replication health check that would refuse the run. The run then starts, but a
+    // precheck in the runbook must still halt it.
     create_table_outside_the_set(&lab).await;
     let (_, output) = lab.attempt(&["switchover", PROVIDER, "--override", "standby=test", "--anyway"]);
     assert!(output.contains("BTN-0791") && output.contains("table fdb.public.upgrade"), "{output}");
@@ -86,7 +87,8 @@ async fn failed_switchover_leaves_service_running() {
 async fn switchover_prechecks_pass_on_healthy_pair_under_write_load() {
     let lab = HorizonTestEnvironment::build(false).await;
     let writers = lab.installation.start_writers();
-    // Request a plan, which performs the same dry run as the periodic runbook readiness check.
+    // Request a plan to run the prechecks. It performs the same dry run as Baton's periodic check of whether a runbook
+    // could run.
     let plan = poll_until(WAIT_TIMEOUT, "plan with changes in transit", || {
         let plan = lab.installation.cluster.json(&["plan", PROVIDER, "switchover"])?.to_string();
         ensure!(plan.contains("changes are in transit") || plan.contains("sp-b is missing"), "no change is pending");
@@ -101,11 +103,12 @@ async fn switchover_prechecks_pass_on_healthy_pair_under_write_load() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn promoting_tenant_requires_naming_current_primary_of_service_provider() {
+async fn horizon_tenant_promotion_requires_current_provider_primary_as_input() {
     let mut lab = HorizonTestEnvironment::build(true).await;
     lab.wait_for_standby(PROVIDER, "b", "ready", "replicating");
     lab.wait_for_standby(TENANT, "b", "ready", "replicating");
-    // This switchover makes sp-b the service provider's primary, but Horizon's `appliance` table still names sp-a.
+    // Switch the service provider's servers over to sp-b. Horizon's own `appliance` table still lists sp-a as the
+    // primary afterwards.
     lab.run(&["switchover", PROVIDER]);
     lab.crash("ta-a");
     for wrong in ["provider=sp-a", "provider=ta-b"] {

@@ -34,7 +34,8 @@ enum SlonySubscriberFault {
 const NEW_TABLE: &str = "create table upgrade (id int primary key)";
 
 table_tests! {
-    /// Each case holds the injected fault, the expected replication assessment, and a substring of the expected status.
+    /// Each case holds the injected fault, the replication state that `baton status` must show, and a substring of the
+    /// expected status.
     const CASES: (SlonySubscriberFault, &str, &str);
     mod forced_failover => check_forced_failover;
     standby_slon_stopped: (SlonySubscriberFault::SlonStopped(STANDBY), "not_ready", "no slon is running for fdb"),

@@ -37,8 +37,8 @@ const LEADER_CHANGES: u32 = 60;
 const READINGS: u32 = 300;
 /// Processes that are never restarted, so their leaks accumulate. They are measured throughout.
 const LONG_LIVED: [ProcessUnderTest<'static>; 2] = [ProcessUnderTest::Coordinator(0), ProcessUnderTest::Agent("db1")];
-/// Processes that are restarted during the test. They are measured only just before each restart, because their caches
-/// refill in between, which would look like a leak.
+/// Processes that are restarted during the test. They are measured only just before each restart. After a restart their
+/// caches fill up again, and more frequent measurements would make that look like a leak.
 const RESTARTED: [ProcessUnderTest<'static>; 4] = [
     ProcessUnderTest::Coordinator(1),
     ProcessUnderTest::Agent("app1"),

@@ -18,7 +18,7 @@ const LOST: [usize; 2] = [0, 1];
 fn lost_coordinators_are_fenced_when_they_return_after_force_quorum() {
     let (mut world, first) = build_lab();
     until("c1 is the leader, and the audit trail is enabled", || {
-        // The transfer is refused if c1 is already the leader.
+        // Make c1 the leader. Ignore the exit code, because the command is refused if c1 is already the leader.
         world.cluster.baton(&["cluster", "transfer", "--to", "c1"])?;
         let view = world.cluster.json(&["cluster", "members"])?;
         ensure!(view["leader"] == "c1" && view["audit"].is_object(), "{view}");
@@ -32,7 +32,8 @@ fn lost_coordinators_are_fenced_when_they_return_after_force_quorum() {
         Ok(())
     })
     .or_panic();
-    // Partition c3 from the others, which then switch over twice and commit a change.
+    // Partition c3 from the other two coordinators. They then perform two switchovers and commit another change, all of
+    // which c3 misses.
     for lost in LOST {
         world.network.cut("c3", &name(lost)).or_panic();
     }

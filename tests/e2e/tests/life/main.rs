@@ -99,8 +99,8 @@ fn fail_over_by_partition(
     before: ActivePrimary,
     during_failover: impl FnOnce(&mut NetworkNamespaceLab),
 ) -> ActivePrimary {
-    // An earlier automatic failover blocks further ones, so re-arm it. Retry until nothing else blocks it, because the
-    // same obstacle would still be there after the partition.
+    // Re-enable automatic failover, which is disabled after each automatic failover. Retry until Baton reports nothing
+    // that would prevent a failover. Any such obstacle would remain after the partition.
     until("automatic failover can act", || {
         let armed = world.cluster.json(&["auto", "rearm", GROUP, "--reason", "the next one"])?;
         ensure!(armed["cannot_act"].is_null(), "{armed}");

@@ -32,8 +32,8 @@ fn replacing_all_coordinators_during_failovers_loses_no_data() {
     });
     assert_eq!(voters(&world), ["c4", "c5", "c6"]);
     assert_eq!(groups(&world), ["of-five", "of-three", "svc", "without-c1", "without-c2", "without-c3"]);
-    // Also check that no lease expired unexpectedly. An expiry stops the primary's service, so the list of epochs in
-    // which it ran would have a duplicate or a gap.
+    // Also check that no lease expired unexpectedly. The service must have run exactly once in each epoch. An expired
+    // lease would have stopped it, causing a repeated or missing epoch in the list.
     let verdict = world.check_invariants().or_panic();
     let epochs: Vec<u64> = verdict.run_periods.iter().map(|one| one.epoch).collect();
     assert_eq!(epochs, (serving.epoch - 5..=serving.epoch).collect::<Vec<_>>(), "{verdict:?}");

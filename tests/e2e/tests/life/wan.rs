@@ -42,7 +42,8 @@ fn flapping_wan_links_do_not_trigger_failover() {
     let links = WanSimulator::between(&world.network, &SITES, WAN_LINK, seed).or_panic();
     for [one, other] in [[0, 1], [0, 2], [1, 2]] {
         for _ in 0..FLAP_COUNT {
-            // This sleep is the injected fault, not a wait for a condition.
+            // Take the link down and bring it back up. The sleeps set how long each state lasts, and do not wait for
+            // any condition.
             links.set_link_up(one, other, false);
             thread::sleep(LINK_DOWN_TIME);
             links.set_link_up(one, other, true);

@@ -152,8 +152,8 @@ struct StableGroupState {
     limited: bool,
 }
 
-/// Waits until the group has recovered, doing what an operator would do. Retries a halted run. If the service is
-/// stopped and no further automatic failover is allowed, starts the service.
+/// Waits until the group has recovered, and meanwhile acts as an operator would. It retries a halted run. It also
+/// starts the service if that is stopped and automatic failover is disabled.
 fn wait_until_stable(world: &mut NetworkNamespaceLab) -> Result<StableGroupState> {
     let started = Instant::now();
     loop {
@@ -195,7 +195,7 @@ fn act_as_operator(world: &NetworkNamespaceLab) -> Result<()> {
                 all
             })
         };
-        // Either operator command may be refused. If so, it is tried again in the next iteration.
+        // Retry the run, or abort it if the retry is refused. If both are refused, the next iteration tries again.
         if !world.cluster.baton(&args("retry"))?.status.success() {
             drop(world.cluster.baton(&args("abort"))?);
         }
@@ -239,8 +239,8 @@ fn random_faults_cause_no_split_brain_or_repeated_automatic_failover() {
             world.diagnostics()
         );
         stable = next;
-        // If the last failover has disabled automatic failover, re-enable it 60 % of the time. In the other cases, the
-        // next fault hits a group with automatic failover disabled.
+        // If the last failover has disabled automatic failover, re-enable it 60 % of the time. Otherwise leave it
+        // disabled for the next fault.
         if stable.limited && rng.random_bool(0.6) {
             world.until_settled().or_panic();
             if rng.random_bool(0.5) {

@@ -42,8 +42,8 @@ fn health_endpoints_never_report_two_primaries() {
     for coordinator in COORDINATORS {
         world.network.cut("h1", coordinator).or_panic();
     }
-    // `primaries` asks about the new primary h2 before the old primary h1. If a coordinator reported h2 too early, both
-    // hosts would therefore appear in its result.
+    // The function `primaries` queries the new primary h2 before the old primary h1. If a coordinator reported h2 as
+    // primary too early, it would still report h1 afterwards, and the test would see both.
     let mut rounds_without_primary = 0;
     until("every coordinator reports h2 as primary", || {
         let found: Vec<Vec<&str>> = COORDINATORS.iter().map(|coordinator| primaries(&world, coordinator)).collect();

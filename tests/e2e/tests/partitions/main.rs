@@ -20,8 +20,9 @@ fn build_default_lab() -> NetworkNamespaceLab {
     build_namespace_lab(&NamespaceLabOptions::default())
 }
 
-/// Returns options that keep an unreachable host's session open for 7.5 s instead of 1.5 s. During that time the leader
-/// still sends tasks to the host. `failover_delay` is how long a failure must last before it triggers a failover.
+/// Returns options with which coordinators take 7.5 s instead of 1.5 s to notice an unreachable host. Until then, the
+/// leader keeps sending tasks to that host. `failover_delay` is how long a failure must last before it triggers a
+/// failover.
 fn long_sessions(failover_delay: &str) -> NamespaceLabOptions {
     let timings = GroupFailoverTimings {
         lease: "{ lasts: 15s, stop_within: 1s }".to_owned(),

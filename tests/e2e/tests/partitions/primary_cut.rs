@@ -51,7 +51,7 @@ fn isolated_primary_stops_before_standby_starts() {
 }
 
 #[test]
-fn isolating_new_primary_stops_it_but_triggers_no_second_failover() {
+fn isolated_new_primary_stops_without_triggering_second_failover() {
     let mut world = build_default_lab();
     let epoch = world.until_active("h1").or_panic();
     for coordinator in COORDINATORS {

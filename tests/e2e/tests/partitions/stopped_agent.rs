@@ -73,11 +73,12 @@ fn task_resent_to_paused_agent_runs_only_once() {
     assert!(world.cluster.signal_agent("h1", Signal::STOP));
     let run = world.cluster.baton(&["run", "svc", "note", "--yes", "--detach", "--reason", "a test"]).expect("baton");
     assert!(run.status.success(), "{run:?}");
-    // This wait lasts longer than the lease. The component keeps running, because the paused agent cannot stop it.
+    // Wait for longer than the lease lasts. The service keeps running, because the paused agent cannot stop it.
     world.until_reached_by("h1", &[]).or_panic();
     world.until_served("h1", epoch, Duration::from_secs(5)).or_panic();
-    // The lease expired during the pause, so the resumed agent must stop the service. Keep the host isolated until it
-    // has, because a renewal that arrived first would rightly let the service keep running.
+    // The lease expired during the pause, so the resumed agent must stop the service. Keep the host isolated until the
+    // service has stopped. Otherwise a lease renewal could arrive first, and the agent would correctly leave the
+    // service running.
     world.network.isolate("h1").or_panic();
     assert!(world.cluster.signal_agent("h1", Signal::CONT));
     until("the component is stopped", || {

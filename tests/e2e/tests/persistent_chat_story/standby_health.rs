@@ -46,8 +46,9 @@ enum LogShippingSecondaryFault {
 }
 
 table_tests! {
-    /// Each case holds the injected fault, the expected replication assessment, and a substring of its reason. If Baton
-    /// must refuse the failover, the last field is the fix that it must suggest.
+    /// Each case holds the injected fault, the replication state that `baton status` must show, and a substring of the
+    /// reason shown. The last field is set if Baton must refuse the failover, and holds the fix that the error must
+    /// suggest.
     const CASES: (LogShippingSecondaryFault, &str, &str, Option<&str>);
     mod forced_failover => check_forced_failover;
     backup_job_disabled: (LogShippingSecondaryFault::BackupJobDisabled, "not_ready", "LSBackup_mgc is disabled", None),
@@ -110,8 +111,8 @@ fn set_state(chat: &PersistentChatLab, site: PersistentChatSite, state: Database
     modify_server(chat, site, |server| server.databases.get_mut(DATABASE).expect("mgc").state = state)
 }
 
-/// Waits until `baton status` shows this replication assessment for the Dallas site, with a reason that contains
-/// `reason`.
+/// Waits until `baton status` shows the Dallas site's replication in the state `assessment`, such as `ready`. The
+/// reason shown must contain `reason`.
 fn wait_for_assessment(chat: &PersistentChatLab, assessment: &str, reason: &str) {
     let assessed = poll_until(TIMEOUT, &format!("assessment {assessment} ({reason})"), || {
         let status: Value = serde_json::from_slice(&chat.cluster.baton(&["status", GROUP, "-o", "json"])?.stdout)?;
@@ -245,8 +246,8 @@ async fn failback_backs_up_diverged_database_only_once() -> Result<()> {
     let stale = chat.backups_on_share()?.pop_last().context("a log backup")?;
     assert!(wait_for_alert(&chat, "drift")?.contains("TWO ACTIVE"));
 
-    // Make the first failback attempt fail while the service is down, after it has replaced the chat database `mgc` in
-    // Atlanta.
+    // Make the first failback attempt fail midway. At that point the service is down, and the failback has already
+    // overwritten the chat database `mgc` in Atlanta.
     let what = StatementFaultKind::Refuse { number: 3201, text: None };
     let (instance, statement) = (Some(ATLANTA.instance()), "RESTORE LOG".to_owned());
     chat.control().add_fault(StatementFault { instance, statement, times: None, what })?;

@@ -41,8 +41,8 @@ const ALL: [PrimaryFaultWithSyncReplication; 7] = [
     PrimaryFaultWithSyncReplication::Rebooted,
 ];
 
-/// SQL that writes more WAL than fits on the disk, even if old segments are recycled. It writes to no table, because
-/// the table could run out of space before the WAL does.
+/// SQL that writes more WAL than fits on the disk, even if old segments are recycled. It does not write to a table,
+/// because the table's files could fill the disk before the WAL does.
 const FILL_WAL_SQL: &str =
     "SELECT count(pg_logical_emit_message(false, 'test', repeat('x', 1000000))) FROM generate_series(1, 600)";
 /// SQL that makes a server diverge from its standby. The session bypasses synchronous replication, so the writes exist

@@ -96,8 +96,8 @@ impl PostgresTestCluster {
         Ok(cluster)
     }
 
-    /// Applies the shipped PostgreSQL group and runbooks. Samples the replication status more often, and lengthens the
-    /// lease so that it does not expire on a busy machine.
+    /// Applies the PostgreSQL group file and runbooks that ship with Baton, with two changes. The replication status is
+    /// polled more often. The lease is longer, so that it does not expire on a busy machine.
     fn apply(&self, mode: &str, edit: impl Fn(&str, String) -> String) -> Result<()> {
         self.lab.apply_edited(mode, "test", |file, mut text| {
             if file == "group.yaml" {
@@ -165,7 +165,7 @@ impl PostgresTestCluster {
     fn baton(&self, args: &[&str]) -> Result<BatonCommandOutput> {
         let output = self.lab.cluster.baton(args)?;
         let text = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).concat();
-        // Messages are wrapped, so ignore line breaks.
+        // Join the output lines, because `baton` wraps long messages.
         let text = text.lines().map(str::trim).collect::<Vec<_>>().join(" ");
         Ok(BatonCommandOutput { code: output.status.code(), text })
     }

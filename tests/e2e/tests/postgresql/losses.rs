@@ -29,8 +29,8 @@ use crate::{
 enum PrimaryFaultWithAsyncReplication {
     /// The server is killed, but its host stays up.
     Killed,
-    /// The primary's host is lost. `was_sampled` is true if Baton sampled the primary's replication status after the
-    /// unreplicated writes.
+    /// The primary's host is lost. `was_sampled` is true if Baton polled the primary's replication status between the
+    /// unreplicated writes and the crash.
     HostLost { was_sampled: bool },
 }
 
@@ -42,7 +42,8 @@ const REPLAY_LSN_SQL: &str = "SELECT pg_last_wal_replay_lsn()::text";
 const TIMELINE_HISTORY_SQL: &str =
     "SELECT pg_read_file('pg_wal/' || left(pg_walfile_name(pg_current_wal_lsn()), 8) || '.history')";
 
-/// Lets clients write while the standby receives nothing. Returns the earlier writes, which the standby has.
+/// Stops WAL streaming to the standby, and lets clients keep writing for a while. Returns the writes made before that,
+/// which the standby has received.
 async fn write_unsent(
     pair: &PostgresPairFixture,
     writer: &PostgresWriteClients,
@@ -66,13 +67,14 @@ fn parse_lsn(position: &str) -> Result<u64> {
     Ok((u64::from_str_radix(upper, 16)? << 32) + u64::from_str_radix(lower, 16)?)
 }
 
-/// Makes the coordinators take fresh replication samples, by requesting a plan that includes a data-loss estimate.
+/// Makes the coordinators poll the servers' replication status now. It does so by requesting a plan for a forced
+/// failover, which needs that status to estimate the data loss.
 fn refresh_samples(pair: &PostgresPairFixture) -> Result<()> {
     pair.lab.cluster.json(&["plan", NAME, "force"]).map(drop)
 }
 
-/// Crashes the old primary's host and forces a failover, accepting the plan's data-loss estimate. Fails if more WAL is
-/// lost than estimated. Returns the time up to which the estimate says that all commits are safe.
+/// Crashes the old primary's host and forces a failover, accepting the data loss that the plan estimates. Fails if more
+/// WAL is lost than estimated. Returns the time before which no commit is lost, according to the estimate.
 async fn lose_host(
     pair: &mut PostgresPairFixture,
     PrimaryChangeRound { old, new, .. }: PrimaryChangeRound,
@@ -107,15 +109,15 @@ async fn lose_host(
 }
 
 async fn run_round(pair: &mut PostgresPairFixture, fault: PrimaryFaultWithAsyncReplication) -> Result<String> {
-    // Disable automatic failover in rounds that lose the host. An automatic run would start but could not prove that no
-    // data is lost, and it would block the operator's forced failover.
+    // Disable automatic failover in rounds where the primary's host is lost. An automatic failover would start, but
+    // could not prove that no data is lost. It would then block the operator's forced failover.
     pair.lab
         .apply(if fault == PrimaryFaultWithAsyncReplication::Killed { "on" } else { "observe" }, "the long test")?;
     let (round, writer) = pair.begin_round().await?;
     let PrimaryChangeRound { old, new, .. } = round;
     tokio::time::sleep(GRACE).await;
-    // Refresh the replication status samples. The primary's latest sample may predate its promotion, and Baton could
-    // then not estimate the data loss.
+    // Make Baton poll the replication status again. Its latest status for the primary may be from before the promotion,
+    // which is no basis for estimating the data loss.
     refresh_samples(pair)?;
     let sent = write_unsent(pair, &writer, round).await?;
     let safe_until = match fault {

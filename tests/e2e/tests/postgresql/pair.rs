@@ -140,8 +140,8 @@ impl PostgresPairFixture {
         Ok((output.status.success(), format!("baton {}: {}: {last}", args.join(" "), output.status)))
     }
 
-    /// Returns the group's status, or an error if a run is still unfinished. If that run is halted, retries it first,
-    /// or aborts it once the retries are used up.
+    /// Returns the group's status, or an error if a run is still unfinished. If that run is halted, this function also
+    /// retries it, or aborts it when no retries are left.
     fn idle_group(&self) -> Result<Value> {
         let group = command::group(&self.lab.cluster, NAME)?;
         let open = &group["open_run"];
@@ -173,8 +173,8 @@ impl PostgresPairFixture {
         Ok(())
     }
 
-    /// Waits until `new` is primary and no run is in progress. `args` is the switchover or failover command, which is
-    /// repeated until then. Pass `None` to wait for an automatic failover.
+    /// Waits until `new` is primary and no run is in progress. Meanwhile keeps repeating the switchover or failover
+    /// command given in `args`. Pass `None` to wait for an automatic failover.
     pub fn wait_for_primary(&self, new: usize, args: Option<&[&str]>) -> Result<()> {
         let is_there = || self.idle_group().map(|group| group["primary"] == MEMBERS[new]);
         poll_until(TIMEOUT, &format!("primary on {}", HOSTS[new]), || {
@@ -244,9 +244,9 @@ impl PostgresPairFixture {
         self.acknowledged.extend(taken.iter().flatten().filter(|number| !accepted_losses.contains(*number)));
         self.verify_writes_from(new, first).await?;
         self.remove_old_data_directories()?;
-        // Switch to a new WAL segment so that the disk does not fill up. Each promotion copies the current segment, and
-        // PostgreSQL keeps the copies until it recycles that segment. The test clients write too little WAL to finish a
-        // segment on their own.
+        // Switch to a new WAL segment so that the disk does not fill up. Each promotion makes a copy of the current
+        // segment, and the copies are kept until that segment is recycled. Without a switch that would not happen,
+        // because the test clients write too little to fill a segment.
         self.servers()[new].run("SELECT pg_switch_wal()").await?;
         Ok(outage.duration)
     }

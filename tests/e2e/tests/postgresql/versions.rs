@@ -62,7 +62,8 @@ async fn run_all_operations(pair: &mut PostgresPairFixture, cells: &mut Vec<Stri
     server.run_init_script("stop")?;
     pair.lab.boot(old)?;
     pair.rejoin(old)?;
-    // Expect no lost writes. The rejoin ran with `--accept-data-loss`, but replication was synchronous.
+    // Expect no lost writes, because replication was synchronous. This holds even though the rejoin ran with
+    // `--accept-data-loss`.
     pair.verify_round(round, writer, &BTreeSet::new()).await?;
     cells.push(rejoin_method(pair)?);
     Ok(())

@@ -30,7 +30,7 @@ pub struct WritingClients {
 }
 
 impl WritingClients {
-    /// Starts one client for each host, which writes to this service.
+    /// Starts clients that write to this service, one for each host.
     pub fn start(&mut self, network: &LinuxNamespaceNetwork, service: &PackagedService) -> Result<()> {
         for host in HOSTS {
             let file = network.file(OUTSIDE);

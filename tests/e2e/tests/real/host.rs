@@ -44,8 +44,8 @@ pub fn install(
          policy = \"/etc/baton/policy.toml\"\n[log]\nfile = \"{LOG}\"\n[watchdog]\nmode = \"off\"\n"
     );
     host.write("/etc/baton/agent.toml", &configuration)?;
-    // Enabled systemd units would start at boot even on a standby. `start_conditions` lets the agent add a start
-    // condition to each unit to prevent that.
+    // An enabled systemd unit would start at boot even on a standby host. To prevent that, the policy setting
+    // `start_conditions` allows the agent to add a start condition to each unit.
     let policy = format!("services = {services:?}\nstart_conditions = {services:?}\n");
     host.write("/etc/baton/policy.toml", &policy)?;
     let authority = CertificateAuthority::open(&cluster.directory().join("ca"))?;

@@ -51,7 +51,7 @@ fn prepare(host: &VirtualHost) -> Result<()> {
 }
 
 #[test]
-fn independent_postgresql_servers_never_accept_writes_simultaneously() {
+fn two_unreplicated_postgresql_servers_never_accept_writes_simultaneously() {
     let Some(world) = VirtualHostTestEnvironment::build(&[WRAPPER.unit, SERVER.unit]) else { return };
     let (seed, count) =
         (seed::seed(), env::var("BATON_MOVES").map_or(2, |text| text.parse::<usize>().expect("a number")));

@@ -59,7 +59,7 @@ fn write(host: &'static str, begun_ns: u64, ended_ns: u64) -> AcknowledgedWrite 
 }
 
 #[test]
-fn unordered_writes_are_grouped_into_consecutive_primary_periods() {
+fn writes_are_sorted_and_grouped_into_periods_per_primary() {
     let other = AcknowledgedWrite { service: "web", ..write("h2", 12, 13) };
     let writes = [write("h1", 10, 15), write("h1", 0, 5), other, write("h2", 30, 31), write("h1", 50, 60)];
     let periods = primary_periods("db", &writes).expect("the writes do not overlap");
@@ -73,8 +73,8 @@ fn unordered_writes_are_grouped_into_consecutive_primary_periods() {
 fn overlapping_writes_on_two_hosts_are_reported_as_split_brain() {
     let during = [write("h1", 0, 5), write("h1", 10, 20), write("h2", 20, 21)];
     assert!(primary_periods("db", &during).expect_err("the writes overlap").contains("at once, for 0ns"));
-    // Here h1 has a long write that is still in progress when h2 accepts a write. A later, shorter write on h1 has
-    // already finished, and must not hide the overlap.
+    // A long write on h1 is still in progress when h2 accepts a write. The overlap must be detected even though the
+    // most recently started write on h1 has already finished.
     let spanned = [write("h1", 0, 100), write("h1", 10, 11), write("h2", 40, 50)];
     assert!(primary_periods("db", &spanned).expect_err("the writes overlap").contains("at once, for 60ns"));
 }

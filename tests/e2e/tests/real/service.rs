@@ -38,8 +38,8 @@ pub enum ClientWriteProtocol {
 }
 
 impl ClientWriteProtocol {
-    /// Makes one write, or as many as succeed on one connection. `on_acknowledged` receives each write's start time and
-    /// returns whether to continue.
+    /// Makes one write. For PostgreSQL, keeps writing on the same connection until a write fails. After each successful
+    /// write, calls `on_acknowledged` with its start time. The callback returns whether to continue.
     pub fn write(self, address: Ipv4Addr, on_acknowledged: &dyn Fn(u64) -> bool) -> Result<()> {
         match self {
             ClientWriteProtocol::PostgreSql => {

@@ -76,8 +76,8 @@ impl PackageTestHost {
         serde_json::from_str(&output).with_context(|| format!("baton {command}: {output}"))
     }
 
-    /// Applies the group file of the test service `worker`, with its `lease:` line replaced by `lease`. An empty string
-    /// removes the lease.
+    /// Applies the group file of the test service `worker`. The argument `lease` replaces the line that configures the
+    /// lease. Pass an empty string for a group without a lease.
     fn apply(&self, lease: &str) -> Result<()> {
         let file = group::write(&self.0.path("/root/files"), &SERVICE, "off")?;
         let text = fs::read_to_string(&file)?;

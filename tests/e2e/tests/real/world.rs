@@ -35,8 +35,8 @@ use crate::{
 /// Long enough for any wait on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(240);
 const DELIVERY_CONFIG: &str = "[delivery]\nheartbeat_ms = 500\nunreachable_after_ms = 3000\n";
-/// How many writes must be acknowledged between two role changes. The wait shows that the service works, and gives the
-/// coordinators time to learn which host holds its lease.
+/// How many acknowledged writes to wait for before the service is moved again. They show that the service works. The
+/// wait also gives the coordinators time to learn which host holds the lease.
 const WRITES_BETWEEN: usize = 30;
 /// How many lines of each log a failed test prints.
 const LOG_TAIL_LINES: usize = 80;

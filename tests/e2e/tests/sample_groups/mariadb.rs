@@ -6,8 +6,8 @@ use rustix::process::Signal;
 
 use crate::{mariadb_servers::MariaDbPair, sample_group::assert_exit};
 
-/// Replica faults to inject. Each case holds a name, the SQL to run on the replica, the expected replication
-/// assessment, and a substring of its reason.
+/// Replica faults to inject. Each case holds a name, the SQL to run on the replica, the replication state that `baton
+/// status` must show, and a substring of the reason shown.
 const REPLICA_FAULTS: [(&str, &str, &str, &str); 8] = [
     ("paused", "STOP SLAVE SQL_THREAD", "not_ready", "SQL thread is stopped"),
     ("disconnected", "STOP SLAVE IO_THREAD", "not_ready", "I/O thread is not running"),
@@ -50,8 +50,8 @@ fn assert_moves_are_refused(db: &MariaDbPair, primary: usize, assessment: &str, 
 
 /// Kills the primary. The automatic failover must raise an alert instead of starting a run.
 fn assert_no_automatic_failover(db: &mut MariaDbPair, primary: usize) {
-    // Keep the primary running for `max_lag` plus two sampling intervals before killing it. Baton can detect that the
-    // replica lags only while the primary is up.
+    // Before killing the primary, keep it running for `max_lag` plus two replication status polls. Baton can detect
+    // replication lag only while the primary is up.
     let seen = || db.group.status()["members"][primary]["replication"]["seen"].as_u64().expect("a sample");
     if db.group.status()["members"][1 - primary]["replication"]["assessment"] != "not_ready" {
         let enough = seen() + 5000;

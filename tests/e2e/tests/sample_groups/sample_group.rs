@@ -76,7 +76,8 @@ impl ExampleGroupFixture {
         self.world.json(&["runs", self.name])[0]["id"].clone()
     }
 
-    /// Waits until status shows this assessment for the member, with a reason that contains `reason`.
+    /// Waits until `baton status` shows the member's replication in the state `assessment`, such as `ready`. The reason
+    /// shown must contain `reason`.
     pub fn wait_for_assessment(&self, member: usize, assessment: &str, reason: &str) {
         eventually(&format!("{} is {assessment}: {reason}", self.members[member]), || {
             let replication = self.status()["members"][member]["replication"].take();
@@ -99,8 +100,8 @@ impl ExampleGroupFixture {
         self.wait_for_assessment(1 - self.primary(), "ready", "");
         eventually("the group has no alert", || {
             let alerts = self.status()["matters"].take();
-            // Ignore two alerts that linger. The runbook readiness alert is rechecked only once a minute. The alert
-            // that an agent has stopped a service stays open.
+            // Ignore two alerts that stay open after the group has recovered. One reports that a runbook could not run,
+            // and is rechecked only once a minute. The other reports that an agent stopped a service.
             let is_current = |alert: &Value| {
                 alert["key"].as_str().is_some_and(|key| !key.contains("/ready") && !key.contains("/stopped"))
             };

@@ -20,7 +20,8 @@ const COMPONENT: &str = r#"components:
     probe: { command: { argv: [/bin/sh, -c, 'test -e "$0"', "${vars.files}/${host.name}.up"], stopped: exit_code == 1 } }
     stop: { exec.run: { argv: [/bin/sh, -c, 'rm -f "$0"', "${vars.files}/${host.name}.up"], repeatable: true } }
 "#;
-/// The group file's replication sample definition. Each host reports the lines of its file `HOST.state`.
+/// The part of the group file that defines how to read the replication status. Each host reports the lines of its file
+/// `HOST.state`.
 const SAMPLE: &str = r#"samples:
   replication:
     on: database
@@ -166,7 +167,7 @@ fn host_skipped_by_run_raises_alert_until_its_steps_are_executed() {
 }
 
 #[test]
-fn running_skipped_destructive_step_later_requires_accepting_data_loss() {
+fn catching_up_on_skipped_destructive_step_requires_accepting_data_loss() {
     let restore = RESTORE.replace("TARGET", "host:db2\n    saved_to: yesterday's backup");
     let mut world = start_installation("", &[("restore", &runbook("restore", "", &[&restore]))]);
     world.cluster.kill_agent("db2");

@@ -46,8 +46,8 @@ fn restored_backup_contains_audit_trail() {
     assert!(after.starts_with(&before) && after.contains("begin anew"), "before:\n{before}after:\n{after}");
 }
 
-/// After a restore, the Raft log begins with a snapshot. A coordinator that joins later never applies the older log
-/// entries, so it must fetch their audit records separately.
+/// After a restore, the Raft log begins with a snapshot. A coordinator that joins later never sees the log entries from
+/// before the snapshot. It must therefore fetch the audit records for those entries separately.
 #[test]
 fn new_coordinator_fetches_audit_entries_older_than_snapshot() {
     let mut world = TestInstallation::start(&[]);

@@ -16,8 +16,8 @@ use serde_json::Value;
 use crate::clocks::make_leader;
 
 const MOVE: (&str, &str) = ("move", "runbook: move\nsteps:\n  - role.transfer: {}\n");
-/// Pairs of directories for each process: the one that holds its current identity, and the one to which `baton ca`
-/// writes its new identity.
+/// Two certificate directories for each process. The process reads its identity from the first. `baton ca` writes the
+/// new identity to the second.
 const IDENTITIES: [(&str, &str); 5] = [
     ("c1/identity", "coordinator-c1"),
     ("c2/identity", "coordinator-c2"),
@@ -91,8 +91,8 @@ fn lost_ca_key_recovery_keeps_cluster_available() {
     // Follow steps 1 and 2 of the manual's procedure for a lost CA key.
     create.iter().for_each(|line| shell(&world, line));
     distribute(&world, "ca/ca.pem");
-    // Follow step 3 of the manual's procedure: issue and install new identities. Restart the leader when only one
-    // follower has its new identity, to check that the cluster stays available.
+    // Follow step 3 of the manual's procedure: issue and install new certificates. To check that the cluster stays
+    // available, restart the leader at a point when only one follower has its new certificate.
     for number in 0..3 {
         let address = world.cluster.coordinator_address(number).ip().to_string();
         shell(&world, &coordinator.replace("c1.example.org", &address).replace("c1", &format!("c{}", number + 1)));
@@ -124,8 +124,8 @@ fn lost_ca_key_recovery_keeps_cluster_available() {
 fn coordinator_with_untrusted_certificate_is_reported() {
     let world = TestInstallation::start(&["db1"]);
     make_leader(&world, 0);
-    // Wait until all connections are established before giving c3 an untrusted certificate. Existing connections keep
-    // working afterwards. If there were none, Baton would report c3 as unreachable instead of untrusted.
+    // Wait until all connections are established before giving c3 an untrusted certificate. These connections stay open
+    // afterwards. Without them, Baton would report c3 as unreachable instead of untrusted.
     world.wait_for_agents(&["db1"]);
     let address = world.cluster.coordinator_address(2).ip();
     shell(&world, "baton ca init other");
@@ -157,7 +157,8 @@ fn expired_agent_certificate_keeps_critical_alert_open() {
     let mut world = TestInstallation::start(&["db1"]);
     define(&world, &[MOVE]);
     world.cluster.kill_agent("db1");
-    // The minimum certificate validity is one minute. This certificate has only 15 seconds of it left.
+    // Issue a certificate that expires in 15 seconds. A certificate must be valid for at least one minute, so backdate
+    // it by 45 seconds.
     let authority = CertificateAuthority::open(&world.cluster.directory().join("ca")).expect("an authority");
     let earlier = ManualClock::at_unix_ms(SystemClock::new().now_unix_ms() - 45_000);
     let options = CertificateOptions { validity: Duration::from_secs(60) };

@@ -37,7 +37,7 @@ enum CrashPointInRun {
     Transfer,
     /// Midway through step 6 on the new database host, after the role has moved.
     AfterTransfer,
-    /// Step 7 waits until a host that never connects counts as unreachable.
+    /// Step 7 targets a host whose agent never connects. The run is waiting until that host is declared unreachable.
     Unreachable,
 }
 
@@ -92,8 +92,8 @@ impl SwitchoverCrashTest<'_> {
         format!("{}.{step}", self.tag)
     }
 
-    /// Waits until the run reaches the given blocking steps, kills the target process if `at` is the chosen kill point,
-    /// and then releases the steps.
+    /// Waits until the run reaches the given blocking steps, and then releases them. If this test injects its crash at
+    /// the point `at`, kills the target process before releasing the steps.
     fn pass_gates(&mut self, at: CrashPointInRun, gates: &[(&str, &str)]) {
         let names: Vec<String> = gates.iter().map(|(step, _)| self.gate(step)).collect();
         names.iter().for_each(|gate| self.world.wait_for_gate(gate, 1));
@@ -125,7 +125,8 @@ impl SwitchoverCrashTest<'_> {
         names.iter().for_each(|gate| self.world.release(gate));
     }
 
-    /// Kills the target process if `at` is the chosen kill point. Used at points where no command is blocked.
+    /// Kills the target process if this test injects its crash at the point `at`. Used at points where no step is
+    /// blocked.
     fn kill_if_at(&mut self, at: CrashPointInRun, host: &str) {
         if at == self.at {
             self.kill_and_restart(&[host]);
@@ -155,8 +156,8 @@ impl SwitchoverCrashTest<'_> {
         }
     }
 
-    /// Restarts the killed processes, except for a killed leader. It stays down until the run has ended, because two of
-    /// three coordinators are enough.
+    /// Restarts the killed processes, unless only the leader was killed. The leader stays down until the run has ended,
+    /// because the other two coordinators still have a quorum.
     fn restart(&mut self, hosts: &[&str]) {
         let world = &mut *self.world;
         let (cluster, registry) = (&mut world.cluster, &world.registry);

@@ -138,8 +138,8 @@ fn coordinator_exits_with_error_on_wrong_identity_or_configuration() {
     let output = coordinator_startup_error(&mut world, one);
     assert!(output.contains("coordinator.toml") && output.contains("listen"), "{output}");
 
-    // Give the coordinator another coordinator's data directory. It must refuse it, because the Raft votes stored there
-    // are not its own.
+    // Start a coordinator with another coordinator's data directory. It must refuse to start, because the Raft votes
+    // stored there belong to the other coordinator.
     let (number, other) = (format!("id = {}\n", one + 1), format!("id = {}\n", two + 1));
     fs::write(&config, text.replacen(&number, &other, 1).replace(&mine, &others)).expect("written");
     let output = coordinator_startup_error(&mut world, one);

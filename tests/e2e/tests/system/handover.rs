@@ -138,7 +138,7 @@ fn followers_redirect_clients_to_leader() {
         let address = world.cluster.coordinator_address(number).to_string();
         let run = world.baton(&["--coordinator", &address, "run", "shop", "work", "--yes"]);
         assert_eq!(run.code, 0, "{number}: {run:?}");
-        // Poll until this coordinator names the current leader, because leadership may have moved in the meantime.
+        // Check that this coordinator reports the current leader. Poll, because leadership may have just moved.
         eventually("the leader is named", || {
             let status = world.baton(&["--coordinator", &address, "status", "-o", "json"]).document();
             let leader = format!("c{}", world.cluster.leader().map_err(|error| format!("{error:#}"))? + 1);

@@ -1,4 +1,5 @@
-//! Tests that an admin whom the access file limits to some groups cannot run anything on the hosts of other groups.
+//! Tests an admin whose access is restricted to certain groups. That admin must not be able to run anything on the
+//! hosts of other groups.
 
 use std::{fs, time::SystemTime};
 
@@ -62,7 +63,7 @@ fn restricted_admin_cannot_use_hosts_of_other_groups() {
 }
 
 #[test]
-fn host_in_restricted_admins_group_cannot_be_added_to_another_group() {
+fn host_controlled_by_restricted_admin_cannot_join_another_group() {
     let world = TestInstallation::start(&["db1"]);
     set_access(&world, TEAM);
     assert_succeeds(run_as(&world, "team", &["apply", &group_file(&world, "test-shop", "db1")]));
@@ -73,7 +74,7 @@ fn host_in_restricted_admins_group_cannot_be_added_to_another_group() {
 }
 
 #[test]
-fn only_restricted_users_are_denied_hosts_shared_between_groups() {
+fn hosts_shared_between_groups_are_denied_only_to_restricted_users() {
     let world = TestInstallation::start(&["db1"]);
     let [shop, copy] = ["shop", "test-shop"].map(|group| group_file(&world, group, "db1"));
     assert_succeeds(run_as(&world, "ana", &["apply", &shop, &copy]));

@@ -80,9 +80,8 @@ fn marking_reachable_standby_as_lost_requires_override_flag() {
     assert_eq!((output.code, standing()), (0, "lost".into()), "{output:?}");
 }
 
-/// Regression test. In a group with a lease, a restarted agent does not start tasks that it received before the
-/// restart, so the leader must send them again. The bug was that the leader did not resend them, and the step waited
-/// until its timeout.
+/// Regression test: the leader did not resend a task to a restarted agent, so the step waited until its timeout. The
+/// resend is needed in a group with a lease, where an agent does not start tasks that it received before its restart.
 #[test]
 fn restarted_agent_resumes_task_of_halted_run() {
     let mut world = TestInstallation::start(&HOSTS);

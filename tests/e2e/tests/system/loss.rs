@@ -1,5 +1,5 @@
-//! Tests a forced failover that loses data. The last replication status sample of each host stays available after the
-//! host is gone, even to a new leader. The operator must type the group's name to accept the data loss.
+//! Tests a forced failover that loses data. A host's last reported replication status must stay available after the
+//! host is lost, even to a new coordinator leader. The operator must type the group's name to accept the data loss.
 
 use baton_model::data_loss::DataLossEstimate;
 use baton_platform::identity::OperatorRole;

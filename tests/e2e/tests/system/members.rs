@@ -40,8 +40,8 @@ fn apply_numbered_group(world: &TestInstallation, number: usize) {
 fn coordinator_with_lost_disk_can_be_replaced() {
     let mut world = TestInstallation::start(&["app1"]);
     apply_numbered_group(&world, 1);
-    // Move leadership to c2 before wiping the disk of c1. The test chooses c1 because it always starts with
-    // `--bootstrap`, even when its disk is empty.
+    // Move leadership to c2 before wiping the disk of c1. The test wipes c1 because it is the coordinator that always
+    // starts with `--bootstrap`, even on an empty disk.
     eventually("c2 is the leader", || {
         world.baton(&["cluster", "transfer", "--to", "c2"]);
         let leader = world.cluster.leader().map_err(|error| format!("{error:#}"))?;

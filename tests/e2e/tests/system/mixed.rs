@@ -54,8 +54,9 @@ fn crash_and_restart_leader(world: &mut TestInstallation, turn: &mut u32) {
     wait_for_rejoin(world, leader);
 }
 
-/// Waits until the leader lists the coordinators that still run the older version, and so keep the cluster from
-/// enabling newer features. The leader must be upgraded already, because an older one does not report this.
+/// Waits until the leader reports which coordinators still run the older version. Those coordinators keep the cluster
+/// from enabling newer features. The leader itself must be upgraded already, because the older version does not report
+/// this.
 fn wait_for_outdated_members(world: &TestInstallation, older: &[usize]) {
     eventually("the older coordinators are listed", || {
         let response = members(world);
@@ -102,7 +103,7 @@ fn new_cluster_features_are_enabled_only_after_last_coordinator_is_upgraded() {
     crash_and_restart_leader(&mut world, turn);
     transfer_leadership(&world, 1);
     wait_for_outdated_members(&world, &[2]);
-    // Make the only coordinator that still runs the older version the leader.
+    // Transfer leadership to the only coordinator that still runs the older version.
     transfer_leadership(&world, 2);
     assert_cluster_works(&world, turn);
     crash_and_restart_leader(&mut world, turn);
@@ -110,8 +111,8 @@ fn new_cluster_features_are_enabled_only_after_last_coordinator_is_upgraded() {
     wait_for_outdated_members(&world, &[2]);
     assert_no_unknown_entries(&world);
 
-    // Upgrade the last coordinator and crash the leader. The cluster must still enable the newer features, even if the
-    // leader had not yet polled its peers' versions or logged the new feature level.
+    // Upgrade the last coordinator and crash the leader. The leader may crash before it has noticed the upgrade, or
+    // before it has recorded in the Raft log that newer features are enabled. The cluster must still enable them.
     restart_with_binaries(&mut world, ProcessUnderTest::Coordinator(2), &newer);
     wait_for_rejoin(&world, 2);
     crash_and_restart_leader(&mut world, turn);

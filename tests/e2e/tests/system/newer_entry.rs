@@ -1,5 +1,5 @@
-//! Tests that a coordinator exits, and says how to fix the problem, when it reads a Raft log entry written by a newer
-//! version. It never skips the entry, however often it is restarted.
+//! Tests a coordinator that reads a Raft log entry written by a newer Baton version. It must exit and say how to fix
+//! the problem. It must never skip the entry, however often it is restarted.
 //!
 //! To simulate the newer version, the test runs a Raft node with one coordinator's identity and disk. That node writes
 //! an entry that the current binary does not know.

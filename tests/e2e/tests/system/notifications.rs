@@ -88,8 +88,8 @@ fn mail_server(received: ReceivedMessages<String>) -> u16 {
     })
 }
 
-/// Allows `/bin/sh` as a notification program, and restarts the coordinators. Such programs can only be allowed in each
-/// coordinator's configuration file.
+/// Adds `/bin/sh` to the programs that may be run to send notifications, and restarts the coordinators. This list can
+/// only be set in each coordinator's configuration file.
 fn allow_programs(world: &mut TestInstallation) {
     for number in 0..3 {
         let path = world.cluster.coordinator_directory(number).join("coordinator.toml");

@@ -18,8 +18,8 @@ fn coordinator_that_forced_quorum_can_later_be_replaced() {
     site.follow_manual_section("The majority is gone");
     site.assert_healthy_on_b();
 
-    // The new coordinators received a Raft snapshot that lists c3 as the only voter. Check that c3 can still be
-    // replaced despite that snapshot.
+    // The rebuilt coordinators c1 and c2 received a Raft snapshot that lists c3 as the only voter. Check that this
+    // outdated snapshot does not prevent replacing c3.
     site.operator("baton switchover shop --reason test");
     site.switch_over();
     site.lose_disks(&["c3"]);
@@ -32,7 +32,7 @@ fn coordinator_that_forced_quorum_can_later_be_replaced() {
 }
 
 #[test]
-fn restored_cluster_uses_higher_cluster_generation_than_agents_have_seen() {
+fn restored_cluster_uses_generation_higher_than_any_that_agents_saw() {
     let mut site = RecoveryTestCluster::start();
     site.operator("baton cluster backup last.baton");
     site.switch_over();
@@ -125,8 +125,8 @@ fn coordinator_restored_alongside_running_cluster_requires_manual_recovery() {
     });
 
     site.kill(&["c2", "c3"]);
-    // Wait until `cluster recover` considers c2 and c3 unreachable. Pass a wrong cluster name, so that the command
-    // fails right after that check and changes nothing.
+    // Wait until `baton cluster recover` considers c2 and c3 unreachable. To test this without changing anything, pass
+    // a wrong cluster name. The command rejects the name only after its reachability check has passed.
     eventually("the other coordinators are unreachable", || {
         let output = site.try_operator(&format!("{restored} cluster recover --reason test --cluster wrong"));
         if output.stderr.contains("BTN-0299") { Ok(()) } else { Err(output.stderr) }
@@ -142,8 +142,8 @@ fn restored_coordinator_does_not_take_over_from_healthy_quorum() {
     let mut site = RecoveryTestCluster::start();
     site.operator("baton cluster backup last.baton");
     site.switch_over();
-    // Replace c2 and c3 with c4 and c5. The configuration file of c1 still lists c2 and c3 as its peers, so after a
-    // restore c1 knows none of the running coordinators.
+    // Replace c2 and c3 with c4 and c5. The configuration file of c1 still lists c2 and c3 as its peers. If c1 is then
+    // restored from a backup, it knows none of the running coordinators.
     for (old, new) in [("c2", "c4"), ("c3", "c5")] {
         site.world.cluster.add_coordinator(&site.world.registry).expect("one more");
         site.operator(&format!("baton cluster replace {old} {new} --reason test"));
@@ -168,9 +168,9 @@ fn restored_coordinator_does_not_take_over_from_healthy_quorum() {
     assert_eq!(site.serving(), ["db2"]);
 }
 
-/// Coordinators c1 and c2 commit a switchover. Then the disk of c2 is reverted to an earlier copy, and c2 and c3 elect
-/// a leader in the Raft term that c1 has already used. Their log now differs from the log of c1, and Raft itself cannot
-/// detect that.
+/// Creates diverged Raft logs, which Raft itself cannot detect. First c1 and c2 commit a switchover. Then the disk of
+/// c2 is reverted to an earlier copy. Finally c2 and c3 elect a leader in the same Raft term as that switchover, so
+/// their log conflicts with the log of c1.
 #[test]
 fn coordinator_with_diverged_raft_log_raises_alert() {
     let mut site = RecoveryTestCluster::start();
@@ -184,8 +184,8 @@ fn coordinator_with_diverged_raft_log_raises_alert() {
     site.switch_over();
     let lost_term = term(&site).as_u64();
     site.kill(&["c1"]);
-    // Retry until c2 and c3 elect a leader in exactly the term of the lost switchover. An election can take more than
-    // one term, and so skip that one.
+    // Retry until c2 and c3 elect a leader in the same Raft term in which the lost switchover was committed. An
+    // election can take several terms, so an attempt may skip past that term.
     eventually("the term is used twice", || {
         site.revert(&["c2", "c3"]);
         site.start_coordinators(&["c2", "c3"]);

@@ -74,8 +74,8 @@ fn certificate_revocation_works_when_leader_clock_is_behind() {
     let mut world = TestInstallation::start(&[]);
     let _leftovers = restart_with_clock(&mut world, 1, "-10m");
     make_leader(&world, 1);
-    // Date the certificate one minute ahead, so that it is clearly newer than the last Raft log entry. The leader's
-    // slow clock is not enough for that, because timestamps in the log never decrease.
+    // Issue the certificate with a time one minute ahead, so that it is clearly newer than the last Raft log entry.
+    // Setting the leader's clock back does not achieve this, because timestamps in the log never decrease.
     let stolen = issue(&world, "stolen", "+1m");
     expect_accepted(&world, &stolen);
     revoke(&world, "operator/eva");
@@ -189,7 +189,7 @@ fn revoking_with_an_outdated_revocation_id_is_rejected() {
 }
 
 #[test]
-fn repeated_revocation_after_backup_restore_does_not_revoke_reissued_certificate() {
+fn repeating_revocation_after_restoring_backup_keeps_reissued_certificate_valid() {
     let mut world = TestInstallation::start(&["db1"]);
     let backup = world.path("backup.baton").display().to_string();
     assert_succeeds(&mut world.cluster.command(&["cluster", "backup", &backup]));
@@ -215,8 +215,8 @@ fn repeated_revocation_after_backup_restore_does_not_revoke_reissued_certificate
     world.cluster.start_agent(&world.registry, "db1").expect("the agent starts");
     world.wait_for_agents(&["db1"]);
 
-    // Revoke operator eva again, without the ID of the original revocation. The restored coordinator has never seen
-    // eva's replacement certificate, so it accepts the command and only prints a warning.
+    // Revoke the operator `eva` again, without passing the ID of the original revocation. The command succeeds with
+    // only a warning, because the restored coordinator has never seen the certificate that was reissued to `eva`.
     let warned = revoke_again(&world, "operator/eva", &[]);
     assert!(warned.code == 0 && warned.stderr.contains("--id"), "{warned:?}");
     let shown = assert_succeeds(&mut ca_command(&world, &["ca", "show", "operator-eva"])).stdout;
@@ -225,8 +225,8 @@ fn repeated_revocation_after_backup_restore_does_not_revoke_reissued_certificate
     expect_accepted(&world, &replacement);
     expect_revoked(&world, &stolen);
 
-    // Suppose that operator bob's certificate was issued after an earlier revocation, and was then stolen too. Revoking
-    // such a certificate requires `--anyway`.
+    // Give the operator `bob` a certificate that was reissued after an earlier revocation. If this certificate is
+    // stolen too, revoking it requires `--anyway`.
     assert_succeeds(&mut ca_command(
         &world,
         &["ca", "operator", "bob", "--role", "admin", "--after-revocation", "0000000a"],

@@ -16,8 +16,8 @@ use baton_system_tests::{
 };
 use serde_json::Value;
 
-/// Returns a runbook with one blocking step for every process that is upgraded, so that each upgrade happens in the
-/// middle of a step.
+/// Returns a runbook with one step for each process to upgrade. Each step blocks until the test releases it, so that
+/// every upgrade happens in the middle of a step.
 fn runbook() -> String {
     format!(
         "runbook: switchover\nsteps:\n  - name: Stop the old one\n    {}  - confirm: Is everybody out?\n  - together:\n      - name: Application\n        {}      \

@@ -9,7 +9,7 @@ use baton_system_tests::{
     world::TestInstallationOptions,
 };
 
-/// The secret's value. It contains characters that each of the searched encodings has to escape.
+/// The secret's value. It contains characters that must be escaped in each encoding that the leak search covers.
 const VALUE: &str = "c0rrect \"horse\\ b@tterY/staple+7é";
 /// A non-secret text that the leak search must find, to prove that the search works.
 const MARKER: &str = "marker-that-may-be-seen-4711";
@@ -104,8 +104,8 @@ fn secret_never_appears_in_logs_state_files_or_cli_output() {
     for step in ["1", "2", "5"] {
         run_cli(&world, &["output", "shop-1", step, "app1"], 0);
     }
-    // Plan twice, because a dry run shows no diff while the file is in the desired state. After the edit it shows a
-    // diff, which would contain the secret unless it is redacted.
+    // Plan once before and once after editing the file that contains the secret. Only the second plan shows a diff, and
+    // the secret must be redacted in it.
     run_cli(&world, &["plan", "shop", "use"], 0);
     world.write("target.properties", "# mine\ndb.password=else\n");
     run_cli(&world, &["plan", "shop", "use"], 0);

@@ -45,7 +45,7 @@ fn new_leader_waits_for_task_dispatched_by_previous_leader() {
     let leader = world.cluster.leader().expect("a leader");
     world.cluster.kill_coordinator(leader);
     world.cluster.wait_for_leader(WAIT_TIMEOUT).expect("another leader");
-    // As a control, start a run whose unreachable host never received the task. The new leader must skip that step.
+    // For comparison, start a run whose task never reached its unreachable host. The new leader must skip that step.
     let nothing = world.start_run(&["run", "ghosts", "nothing"]);
     let view = world.wait_for_end(&nothing, "succeeded");
     assert_eq!(view["steps"][0]["tasks"][0]["state"], "skipped", "{}", format_run(&view));

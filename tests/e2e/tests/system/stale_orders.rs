@@ -16,7 +16,7 @@ fn runbook() -> String {
 }
 
 #[test]
-fn resumed_stale_leader_does_not_repeat_tasks() {
+fn paused_former_leader_does_not_repeat_tasks_when_it_resumes() {
     let world = TestInstallation::start(&HOSTS);
     define(&world, &[("work", &runbook())]);
     let run = world.start_run(&["run", "shop", "work"]);
@@ -61,7 +61,7 @@ fn abort_command_cancels_task_of_frozen_agent() {
     assert_eq!(view["over"], false, "an abort must wait for the host's report: {view}");
     assert!(world.cluster.signal_agent("app1", Signal::CONT));
     let view = world.wait_for_end(&run, "aborted");
-    // Unblock the aborted run's command, which was interrupted midway. It must never take effect.
+    // The run was aborted while its command was blocked. Unblock the command now, to check that it never takes effect.
     world.release("first");
     let next = world.start_run(&["run", "shop", "work"]);
     world.wait_for_gate("second", 1);

@@ -53,8 +53,8 @@ fn unreachability_precheck_passes_only_when_enough_coordinators_agree() {
     let lines: Vec<&str> = lines.filter(|what| what.starts_with("step p1: ")).collect();
     assert_eq!(lines.len(), 2, "both results must be in the history: {lines:?}");
 
-    // The precheck must fail if it requires three coordinators while only two are running, or requires more
-    // coordinators than the cluster has. An operator can still override it.
+    // The precheck must fail if it requires results from three coordinators while only two are running. It must also
+    // fail if it requires more coordinators than the cluster has. An operator can still override it.
     define(&world, port, 3);
     let output = world.baton(&["run", "shop", "work", "--yes"]);
     assert_eq!(output.code, 3, "{output:?}");

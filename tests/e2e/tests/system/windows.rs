@@ -30,8 +30,8 @@ fn define(world: &TestInstallation, window: &str) {
         "windows:\n  later: {{ from: \"{}\", to: \"{}\", time_zone: Etc/UTC }}\n  present: {{ from: \"{}\", to: \"{}\", time_zone: Europe/Berlin }}\n",
         hours_from_now(3),
         hours_from_now(4),
-        // This is the current UTC time, but the window reads it as Berlin time, which is one or two hours ahead. The
-        // window has therefore already opened.
+        // Start the `present` window at the current UTC time of day. The window is in Berlin time, which is one or two
+        // hours ahead, so it is already open.
         hours_from_now(0),
         hours_from_now(4),
     );

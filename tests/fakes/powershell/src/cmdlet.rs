@@ -1,12 +1,15 @@
 //! Simulates the Persistent Chat cmdlets of Lync Server and Skype for Business Server.
 //!
-//! The cmdlet names, parameters and values follow Microsoft's documentation (office-docs-powershell), which also states
-//! the following. The active servers form a single collection with its own `Identity`. Lync Server 2013 shows the
-//! mirror only for some databases. Omitting the instance name selects the default instance. All cmdlets query the
-//! Central Management store. There is no `Get-CsPersistentChatActiveServer`.
+//! The cmdlet names, parameters and values follow Microsoft's documentation (office-docs-powershell).
 //!
-//! Three things are assumptions. `Get-CsService` shows the active servers, unless `hides_active_servers` is set. A
-//! pool's mirror is the mirror of its current database. The wording of most errors is a guess.
+//! These behaviors are documented too. The active chat servers form a single collection with its own `Identity`. Lync
+//! Server 2013 shows the database mirror only for some databases. Omitting the SQL Server instance name selects the
+//! default instance. All cmdlets query the Central Management store. There is no `Get-CsPersistentChatActiveServer`
+//! cmdlet.
+//!
+//! Three behaviors are undocumented assumptions. First, `Get-CsService` shows the active servers, unless
+//! `hides_active_servers` is set. Second, a pool's mirror is the mirror of its current database. Third, the wording of
+//! most errors is a guess.
 
 use serde_json::{Value, json};
 
@@ -276,8 +279,8 @@ fn find_pool<'a>(state: &'a LyncTopologyState, identity: &str, call: &CmdletCall
     })
 }
 
-/// Returns the chat pool that stores the list of active servers. A deployment has only one such list. If the optional
-/// `Identity` parameter is given, it must name that list and not a pool.
+/// Returns the chat pool in which the simulator stores the deployment's only list of active chat servers. Fails if the
+/// `Identity` parameter is given and does not name that list, for example if it names a pool.
 fn collection<'a>(
     state: &'a mut LyncTopologyState,
     identity: Option<&str>,

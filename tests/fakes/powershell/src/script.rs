@@ -1,8 +1,8 @@
 //! Parses the PowerShell script that Baton sends. The script must match the template `expected.ps1` exactly, except for
 //! one base64 data literal.
 //!
-//! The match is strict because a parser that accepted any script would not test Baton's. `expected.ps1` is deliberately
-//! a separate copy, so that a change to Baton's script must be reviewed here too.
+//! A lenient parser would not catch mistakes in Baton's script. `expected.ps1` is deliberately a separate copy of that
+//! script, so that any change to it must be reviewed here too.
 
 use std::collections::BTreeMap;
 

@@ -28,8 +28,8 @@ pub struct LyncTopologyState {
     /// If true, the Central Management store is unavailable, as if its site were down, and every cmdlet fails.
     #[serde(default)]
     pub store_is_down: bool,
-    /// If true, `Get-CsService` omits the active servers. Microsoft's documentation lists no such property, so a real
-    /// server may omit it too.
+    /// If true, the output of `Get-CsService` does not list the active chat servers. A real server may not list them
+    /// either, because Microsoft does not document that property.
     #[serde(default)]
     pub hides_active_servers: bool,
     /// How many times each state-changing cmdlet took effect. The count is saved atomically with the change, so it is

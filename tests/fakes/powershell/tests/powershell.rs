@@ -4,8 +4,8 @@ use std::{fs, path::PathBuf, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use baton_agent_actions::{
-    action::{ActionContext, ActionContextOptions, ActionEffect, ActionFailure, HostAction, bind},
-    host::HostEnvironment,
+    action::{ActionContext, ActionContextOptions, ActionFailure, ActionSuccess, HostAction, bind},
+    host::HostServiceEnvironment,
     policy::{Policy, policy_requirements},
     secrets::{Secret, SecretProvider},
 };
@@ -70,7 +70,7 @@ impl FakePowerShellFixture {
             run_directory: Option::None,
             policy: Arc::new(Policy::default()),
             secrets: Arc::new(EmptySecretProvider),
-            host: HostEnvironment::default(),
+            host: HostServiceEnvironment::default(),
             timeout,
             cancel: CancellationToken::new(),
             progress: Option::None,
@@ -85,7 +85,7 @@ impl FakePowerShellFixture {
     async fn observe(&self, action: &dyn HostAction) -> Result<DryRunObservation, Fault> {
         action.observe(&self.context(Duration::from_secs(30))).await
     }
-    async fn act(&self, action: &dyn HostAction) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, action: &dyn HostAction) -> Result<ActionSuccess, ActionFailure> {
         action.act(&self.context(Duration::from_secs(30))).await
     }
 }
@@ -322,7 +322,7 @@ async fn error_for_invalid_expect_expression_includes_cmdlet_result() {
     assert!(fault.message.contains("\"PoolState\":\"Normal\""), "{fault}");
 }
 
-/// Some versions of `Get-CsService` do not show which servers are active.
+/// Simulates a version of `Get-CsService` that does not show which chat servers are active.
 #[tokio::test]
 async fn idempotent_cmdlet_runs_when_current_state_cannot_be_read() {
     let fixture = FakePowerShellFixture::new();

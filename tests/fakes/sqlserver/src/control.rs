@@ -1,7 +1,7 @@
 //! Lets tests create a SQL Server simulation, inject faults into it, and read its internal state.
 //!
-//! SQL clients see only what SQL Server would show them. The internal state is available only through this module,
-//! which the simulated server processes do not use.
+//! Only this module exposes the internal state, and the simulated server processes do not use it. SQL clients therefore
+//! see only what a real SQL Server would show them.
 
 use crate::directory::{SimulationStateDirectory, SimulationStateError};
 use crate::interface::SqlValue;
@@ -409,7 +409,8 @@ impl SqlServerSimulationController {
         })
     }
 
-    /// Limits log transfer from the primary to this instance, in KB per second. `None` means unlimited.
+    /// Limits the rate at which the primary sends transaction log to this instance, in KB per second. `None` means
+    /// unlimited.
     pub fn set_send_limit(&self, instance: &str, limit: Option<u32>) -> Result<(), SimulationStateError> {
         self.change(|world| match limit {
             Some(limit) => world.send_limit.insert(instance.to_owned(), limit),

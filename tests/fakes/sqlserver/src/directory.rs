@@ -1,9 +1,9 @@
-//! The state directory that all instances of a simulation share. It holds the state file, its lock, and one file per
-//! process that shows whether the process is alive. No other code touches these files.
+//! The state directory that all instances of a simulation share. It holds the state file and its lock. It also holds
+//! one file per process, which shows whether that process is alive. No other code touches these files.
 //!
-//! Changed state is written to a temporary file and renamed, so a process killed at any point leaves a complete file.
-//! Every change requires the lock. A process that takes the lock always reads the file, but decodes it only if the
-//! bytes differ from its cached copy.
+//! Every change requires the lock. The new state is written to a temporary file and renamed, so a killed process never
+//! leaves a partial file. After taking the lock, a process always reads the state file, but decodes it only if it
+//! differs from the cached copy.
 
 use crate::world::{InstanceProcessState, ProcessStates, SimulationState};
 use std::collections::BTreeMap;
@@ -197,7 +197,8 @@ impl SimulationStateDirectory {
         Err(SimulationStateError::Running { name: instance.to_owned(), path: self.path.clone() })
     }
 
-    /// Returns the process state of each instance. `own` names the caller's instance, which always counts as running.
+    /// Returns the state of each instance's process, such as running or dead. `own` names the caller's instance, which
+    /// always counts as running.
     pub fn alive(&self, world: &SimulationState, own: Option<&str>) -> ProcessStates {
         let hung_after = Duration::from_millis(u64::try_from(world.options.hung_after_ms).unwrap_or(3000));
         let mut alive = BTreeMap::new();

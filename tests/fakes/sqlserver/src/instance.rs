@@ -32,7 +32,8 @@ pub fn system_clock() -> UnixClock {
 
 /// How often the simulation advances in the background.
 const TICK: Duration = Duration::from_millis(50);
-/// An instance skips its periodic tick if any instance advanced the simulation less than this many milliseconds ago.
+/// An instance skips its periodic update of the simulation if any instance has updated it within this many
+/// milliseconds.
 const RECENT_MS: i64 = 25;
 /// Maximum sleep between two polls of a waiting batch.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -62,12 +63,13 @@ pub struct SimulatedSqlServerProcess {
 struct SqlServerProcessState {
     sessions: SqlSessionRegistry,
     disconnect_tokens: BTreeMap<SqlSessionId, CancellationToken>,
-    /// The simulation state as last read or written, with its encoding. `None` after a failed change, which forces a
-    /// reload.
+    /// The simulation state as last read or written, together with its serialized bytes. It is `None` after a failed
+    /// change, which forces a reload.
     last: Option<(Vec<u8>, SimulationState)>,
 }
 
-/// The process's sessions and the shared simulation state, which may be used only while the state directory is locked.
+/// Access to the shared simulation state and to this process's sessions. It may be used only while the state directory
+/// is locked.
 struct LockedSimulationState<'a> {
     inner: &'a mut SqlServerProcessState,
     world: SimulationState,

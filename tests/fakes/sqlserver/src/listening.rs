@@ -57,8 +57,8 @@ pub async fn serve(
     loop {
         tokio::select! {
             biased;
-            // Unless shutdown was requested, the listener on the instance's own address exits only on an error. Return
-            // that error.
+            // The task that listens on the instance's own address has ended although no shutdown was requested. It must
+            // have failed, so return its error.
             result = &mut own, if !shutdown.is_cancelled() => return flatten_join_result(result),
             () = shutdown.cancelled() => break,
             () = tokio::time::sleep(POLL_INTERVAL) => {}

@@ -39,8 +39,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SimulationState {
-    /// The time up to which the simulation has advanced, in Unix milliseconds. The state file stores it apart from the
-    /// other fields, because often nothing else has changed.
+    /// The time that the simulation has reached, in Unix milliseconds. The state file stores the clock separately,
+    /// because it is often the only field that has changed.
     #[serde(skip)]
     pub clock: i64,
     /// The state of the random number generator, which is the simulation's only source of randomness.

@@ -59,8 +59,7 @@ fn property_files() -> Vec<Vec<u8>> {
 fn properties(case: &[u8]) -> u64 {
     let document = PropertiesDocument::parse(case);
     assert_eq!(document.to_bytes(), case, "an unedited document is preserved byte for byte");
-    // Set several properties in the document. One has its key and value cut from the fuzz input, and the others have
-    // ordinary keys.
+    // Edit the document with an arbitrary key and value taken from the fuzz input, and then with two ordinary keys.
     let third = text(&case[..case.len() / 3]);
     let (key, value) = third.split_at(third.char_indices().nth(third.chars().count() / 2).map_or(0, |(at, _)| at));
     for (key, value) in [(key, value), ("db.host", "10.0.0.2"), ("list", third.as_str())] {
@@ -128,7 +127,8 @@ fn action(case: &[u8]) -> u64 {
     let Ok(params) = serde_json::from_str::<Value>(params) else { return 0 };
     let action = Action::parse(name, &params);
     let bound = action.as_ref().ok().map(|action| {
-        // Compute the action's policy requirements first, as the real agent does.
+        // Work out what the host's policy must allow for this action before binding the action. The real agent uses the
+        // same order.
         let needs = baton_agent::policy::requirements::policy_requirements(action);
         combine_shapes([shape(&format!("{needs:?}")), shape_of(baton_agent::action::bind(action).map(drop))])
     });

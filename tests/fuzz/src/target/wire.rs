@@ -78,7 +78,7 @@ fn agent_messages() -> Vec<Vec<u8>> {
         marks: vec![(order.task.run.clone(), 300)],
         floors: vec![(order.task.run.group.clone(), 16)],
     };
-    let raised = agent::AdvanceFenceRequest { request: 2, run: order.task.run.clone(), fence: order.fence };
+    let raised = agent::AdvanceFencingTokenRequest { request: 2, run: order.task.run.clone(), fence: order.fence };
     let observed = agent::observed(3, &Ok(DryRunObservation::Differs { change: "stop POM".to_owned() }));
     let down = [
         Down::Execute(agent::execute(&order)),

@@ -1,9 +1,9 @@
-//! Models a coordinator that is the leader or believes it is. The model covers which role assignments it sends, how
-//! long it keeps renewing leases, and when it considers a lease expired.
+//! Models a coordinator that is the Raft leader or believes it is. The model covers which role assignments it sends,
+//! how long it keeps renewing leases, and when it considers a lease expired.
 //!
-//! It replaces `leader/lease_renewal.rs`, `leader/assigner.rs` and `leader/old_primary.rs`, which need real sessions
-//! and clocks. Baton's real engine still decides how long a renewed lease stays valid, and which unreachable hosts
-//! count as fenced after lease expiry.
+//! This module stands in for `leader/lease_renewal.rs`, `leader/assigner.rs` and `leader/old_primary.rs`, which need
+//! real sessions and clocks. Two decisions still come from Baton's real engine: how long a renewed lease stays valid,
+//! and which unreachable hosts count as fenced once it expires.
 
 use baton_model::ids::Epoch;
 
@@ -39,8 +39,9 @@ pub struct LeaseModelHostConnection {
     /// The time until which a lease renewed by this coordinator may still be valid on the host. It is reset to zero
     /// once that time has passed.
     promised_until_ms: u64,
-    /// Set if the host reported that its service is still running although it should have stopped. Holds the epoch of
-    /// that report, and the Raft log index at which the role transfer began to wait for lease expiry.
+    /// The host's report, if any, that its service is still running although it should have stopped. The first value is
+    /// the epoch of the report. The second is the Raft log index at which the transfer of the primary role began to
+    /// wait for lease expiry.
     still_running: Option<(Epoch, u64)>,
     pub beat: HeartbeatState,
 }
@@ -85,9 +86,9 @@ impl LeaseModelCoordinator {
         Self { id, view, inherited_until_ms: ms(now) + waits, connections: [LeaseModelHostConnection::NEW; 2] }
     }
 
-    /// Returns the next role assignment to send to the host. Returns `None` if the assignment is unchanged, or if the
-    /// host has not acknowledged this leader. For a primary, the leader starts the lease timer before sending the
-    /// assignment.
+    /// Returns the next role assignment to send to the host, or `None` if the assignment is unchanged or the host has
+    /// not acknowledged this leader. If it assigns the primary role, the leader counts the host's lease as valid from
+    /// now, before the assignment is sent.
     pub fn next_assignment(
         &mut self,
         record: &LeaseModelCommittedState,

@@ -1,16 +1,17 @@
-//! Models a host in a group that uses a lease. The host has an agent, the agent's persisted state, and one primary-only
-//! service (an exclusive component).
+//! Models a host in a group that uses a lease. The host has an agent, the agent's persisted state, and one service that
+//! may run only on the primary. The code calls that service an exclusive component.
 //!
-//! Baton's real code decides which leader terms and role assignments the host accepts. It also applies them, and the
-//! lease renewals, to the host's state. Only two things are simulated. One is the supervisor code in `guard/*`, which
-//! stops the service after a delay and observes that it has stopped. The other is a run that starts the service
-//! whenever the agent allows it.
+//! Baton's real code decides which leader terms and role assignments the host accepts, and updates the host's state for
+//! them and for lease renewals.
+//!
+//! Only two things are simulated. The supervisor in `guard/*` stops the service after a delay, and then observes that
+//! it has stopped. A runbook run starts the service whenever the agent allows it.
 
 use std::sync::Arc;
 
 use baton_agent_engine::{
     assignments, decide,
-    host_state::{ComponentKey, HostState, SupervisorAction},
+    host_state::{ComponentKey, ComponentSupervisorAction, HostState},
     lease,
     ledger::{JournalChange, JournalContents},
 };
@@ -34,13 +35,13 @@ use crate::{
     procedure::{group_name, member, name},
 };
 
-/// The maximum time to stop a component that must no longer run. It is the sum of the stop timeout and a fixed delay,
-/// which covers restarting a crashed agent.
+/// The longest time that it may take to stop a service that must no longer run. It is the stop timeout plus three
+/// seconds, which allow for restarting a crashed agent.
 const STOP_DELAY_MAX_MS: u64 = 3_000 + LEASE.stop_within.0;
 /// The length of one model tick, which equals the lease duration. Shorter events happen within one tick.
 const TICK_MS: u64 = LEASE.lasts.0;
-/// The message for every health observation of the service. It affects no decision, so it is constant: different
-/// messages would only create extra model states.
+/// The status message for all health checks of the service. No decision depends on it, and varying it would only add
+/// model states.
 const NOT_PROBED: &str = "not probed yet";
 /// The initial value of the model's clock, which is deliberately not zero.
 const START_MS: u64 = 100_000;
@@ -58,7 +59,7 @@ pub struct LeaseModelHost {
     state: HostState,
     /// Whether the component is actually running, regardless of what the agent believes.
     pub serves: bool,
-    /// The time since which the service should have been stopped, if it is still running.
+    /// When the service lost its right to run. `None` if it has stopped or is allowed to run.
     overdue_ms: Option<u64>,
     /// Whether an attempt to stop the component is hanging, so that the component keeps running.
     pub hangs: bool,
@@ -91,7 +92,7 @@ pub enum LeaseModelHostAction {
     Stop,
     /// The supervisor's attempt to stop the component hangs.
     Hang,
-    /// A run starts the component.
+    /// A runbook run starts the service.
     Start,
     /// The agent crashes and restarts.
     Crash,
@@ -109,8 +110,8 @@ pub struct ModelLeaseReport {
 }
 
 impl LeaseModelHost {
-    /// Creates a host that has received its first role assignment from the first leader. Host `h1` is running the
-    /// component and waits for its first lease renewal.
+    /// Creates a host that has received its first role assignment from the first leader. Only the first host, `h1`,
+    /// starts with the service running. It has not had a lease renewal yet.
     pub fn new(number: usize, sent_assignment: RoleAssignmentMessage) -> Self {
         let mut ledger = JournalContents::default();
         let changes = decide::accept_leader(
@@ -205,8 +206,8 @@ impl LeaseModelHost {
                 next.hangs = true;
             }
             LeaseModelHostAction::Start => {
-                // A run starts the component only on the primary host, even if the group file would let it run on other
-                // hosts.
+                // Runbooks start the service only on the primary, even if the group's configuration lets it run on
+                // other hosts.
                 let starts = !self.serves && self.must_stop(now).is_none() && self.believes_to_be_primary();
                 if !starts || self.state.may_begin(&group_name(), Some(ms(now)), ms(now)).is_err() {
                     return None;
@@ -222,8 +223,8 @@ impl LeaseModelHost {
                 );
             }
             LeaseModelHostAction::Crash => {
-                // A restarted agent stops no service until it hears from a leader or times out. Postpone the deadline
-                // for stopping by that timeout.
+                // A restarted agent stops no service until it receives a message from a leader, or
+                // `FIRST_MESSAGE_TIMEOUT` passes. Give it that much extra time to stop the service.
                 next.overdue_ms = self.overdue_ms.map(|since_ms| since_ms + FIRST_MESSAGE_TIMEOUT.0);
                 next.start_agent(now);
             }
@@ -265,19 +266,19 @@ impl LeaseModelHost {
     fn must_stop(&self, now: u8) -> Option<u64> {
         let duties = self.state.supervisor_actions(ms(now));
         duties.into_iter().find_map(|(key, _, duty)| match duty {
-            SupervisorAction::Stop(stopping) if key == self.key() => Some(stopping.index),
-            SupervisorAction::Stop(_) | SupervisorAction::Probe(_) => None,
+            ComponentSupervisorAction::Stop(stopping) if key == self.key() => Some(stopping.index),
+            ComponentSupervisorAction::Stop(_) | ComponentSupervisorAction::Probe(_) => None,
         })
     }
 
-    /// Records that the group's second primary-only service is stopped, if the group has one. That service never runs
-    /// in this model.
+    /// Marks the placeholder service `engine` as stopped, if the group has it. That service exists only so that the
+    /// group has a lease, and it never runs in this model.
     fn observe_other_components(&mut self, now: u8) {
         if self.ledger.assigned.list.iter().all(|assignment| assignment.components.len() == 1) {
             return;
         }
         for (key, _, duty) in self.state.supervisor_actions(ms(now)) {
-            if let SupervisorAction::Stop(stopping) = duty
+            if let ComponentSupervisorAction::Stop(stopping) = duty
                 && key != self.key()
             {
                 self.state.record_observation(
@@ -332,8 +333,8 @@ fn assignment(host: usize, sent_assignment: RoleAssignmentMessage) -> RoleAssign
         lease: Some(LEASE),
         components: match sent_assignment.strict {
             true => vec![watched("worker", true)],
-            // In this group file, the modelled service `worker` may run on any host. Add a primary-only service
-            // `engine`, because a group needs one to have a lease.
+            // The modelled service `worker` may run on any host here. But a group has a lease only if some service is
+            // restricted to the primary, so add the placeholder service `engine`.
             false => vec![watched("engine", true), watched("worker", false)],
         },
         forced: false,

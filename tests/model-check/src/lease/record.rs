@@ -10,7 +10,7 @@ use baton_engine::{
     },
     due::{self, PendingLeaseExpiryWait},
     level::FeatureLevel,
-    state::{AuditHead, ReplicatedState},
+    state::{AuditTrailHead, ReplicatedState},
 };
 use baton_model::{
     assignment::HostRole,
@@ -25,8 +25,8 @@ use crate::procedure::{self, NOW, group_name, host_name, member, step};
 
 /// The shortest possible lease, so that a few ticks cover it.
 pub const LEASE: Lease = Lease { lasts: TimeSpan::from_secs(4), stop_within: TimeSpan::from_secs(1) };
-/// The text of the group file in which the service may run on several hosts. The model treats any other text as making
-/// the service primary-only.
+/// The text of the group's configuration file when the service may run on several hosts. Any other text means that the
+/// service may run only on the primary.
 const LENIENT: &str = "group: g # lenient";
 
 /// The committed engine state in the lease model.
@@ -57,14 +57,14 @@ pub enum LeaseModelLogEntry {
     GiveUp,
     /// An operator retries the transfer.
     Retry,
-    /// Applies a group file that makes the service primary-only. If `as_before` is set, the log entry claims that the
-    /// new file changes nothing about any host's lease.
+    /// Changes the group's configuration so that the service may run only on the primary. If `as_before` is set, the
+    /// log entry wrongly claims that the lease requirements of both hosts are unchanged.
     Define { as_before: bool },
 }
 
 impl LeaseModelCommittedState {
-    /// Builds the initial state. `level` selects which log features the cluster has enabled. If `lenient` is set, the
-    /// initial group file lets the service run on several hosts.
+    /// Builds the initial state. `level` selects which Raft log features the cluster has enabled. If `lenient` is set,
+    /// the service may initially run on several hosts at once.
     pub fn initial(level: FeatureLevel, lenient: bool) -> Self {
         let mut record = Self(ReplicatedState::default());
         record.apply(LogCommand::RaiseLevel { level });
@@ -124,7 +124,7 @@ impl LeaseModelCommittedState {
             ChangeAuthor { who: ChangeActor::Operator("anna".to_owned()), when: NOW, why: "because".to_owned() };
         let position = LogPosition { index: self.0.index + 1, term: 1 };
         let answer = apply(&mut self.0, position, &Proposal { author, request: None, command });
-        self.0.audit = AuditHead::default();
+        self.0.audit = AuditTrailHead::default();
         self.0.runs.values_mut().for_each(|run| run.history.clear());
         answer
     }
@@ -179,8 +179,8 @@ impl LeaseModelCommittedState {
         self.0.groups[&group_name()].doubted.contains_key(&host_name(host))
     }
 
-    /// Returns the epoch for which the leader renews this host's lease. Returns `None` unless the host is the primary
-    /// and is keeping that role.
+    /// If this host's lease may be renewed, returns the epoch of that lease. It may be renewed only if the host is the
+    /// primary and is not handing that role over.
     pub fn renews(&self, host: usize) -> Option<Epoch> {
         let (role, epoch) = self.role(host);
         (role == ModelHostRole::Primary).then_some(epoch)

@@ -18,7 +18,8 @@ pub enum DisabledDispatchSafeguard {
     TermNotAnnounced,
     /// The agent acknowledges a new fencing token while tasks with older tokens are still running.
     FenceAcknowledgedEarly,
-    /// The leader sends a skippable task without first recording in the Raft log that it was sent.
+    /// The leader sends a task without first recording the dispatch in the Raft log, although the task can be skipped
+    /// if its host is unreachable.
     OrderedUnrecorded,
 }
 
@@ -39,8 +40,8 @@ pub struct DispatchModelBounds {
     pub actions: ActionEffectDetectability,
     /// The number of leader terms: the number of elections plus one.
     pub terms: u64,
-    /// Whether a second coordinator also acts as leader in term 2. This can happen if `baton cluster force-quorum` is
-    /// run on two coordinators. The second one commits nothing.
+    /// Whether two coordinators both act as leader in term 2. This can happen if `baton cluster force-quorum` is run on
+    /// both. Only one of them commits log entries.
     pub twin: bool,
     pub runs: u64,
     pub budget: DispatchModelEventLimits,

@@ -1,9 +1,11 @@
 //! Models a host: an agent, its journal, and the service that its tasks stop and start.
 //!
-//! The journal state and all decisions based on it use Baton's real code (`baton_agent_engine::decide`). `executor.rs`,
-//! `executor/attempt.rs` and `executor/raises.rs` are modelled: the sequence of their calls, what is persisted at each
-//! point, and what a crash loses. In the model, observing the host and checking whether an action may start are one
-//! atomic step. An action's effect is also atomic: it either happens or does not.
+//! The journal and all decisions based on it use Baton's real code (`baton_agent_engine::decide`). The model replaces
+//! only the agent's executor (`executor.rs`, `executor/attempt.rs` and `executor/raises.rs`). It reproduces the order
+//! of the executor's calls, what is persisted at each point, and what a crash loses.
+//!
+//! Observing the host and deciding whether an action may start are one atomic step in the model. An action's effect is
+//! also atomic: it either happens or does not.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,7 +43,8 @@ pub struct DispatchModelHost {
     /// Whether the service is really running, regardless of what the agent believes.
     pub serves: bool,
     pub effects: BTreeMap<TaskId, u8>,
-    /// The coordinators that this host has accepted commands from, by leader term. Only the invariant check uses this.
+    /// For each Raft term, the coordinators whose commands this host has accepted. Used only to check that there is at
+    /// most one per term.
     obeyed: BTreeMap<u64, BTreeSet<&'static str>>,
 }
 
@@ -91,7 +94,7 @@ pub enum ModelHostOutput {
 
 /// The model settings that affect a host.
 #[derive(Debug, Clone, Copy)]
-pub struct HostModelSettings {
+pub struct ModelHostSettings {
     pub switch: DisabledDispatchSafeguard,
     pub actions: ActionEffectDetectability,
 }
@@ -134,7 +137,8 @@ impl DispatchModelHost {
         !self.active.is_empty() || !self.raises.is_empty() || self.grace_period
     }
 
-    /// Whether this action counts against the fault budget.
+    /// Whether this action is a crash or a task failure, of which the model allows only a limited number. The failure
+    /// of a cancelled task does not count.
     pub fn is_fault(&self, step: &DispatchModelHostAction) -> bool {
         match step {
             DispatchModelHostAction::Crash => true,
@@ -150,7 +154,7 @@ impl DispatchModelHost {
         self.obeyed.values().all(|coordinators| coordinators.len() <= 1)
     }
 
-    pub fn after(&self, step: &DispatchModelHostAction, rules: HostModelSettings) -> (Self, Vec<ModelHostOutput>) {
+    pub fn after(&self, step: &DispatchModelHostAction, rules: ModelHostSettings) -> (Self, Vec<ModelHostOutput>) {
         let mut next = self.clone();
         let mut outputs = Vec::new();
         match step {
@@ -183,7 +187,7 @@ impl DispatchModelHost {
         &mut self,
         leader_id: LeaderIdentity,
         message: &CoordinatorMessage,
-        rules: HostModelSettings,
+        rules: ModelHostSettings,
         outputs: &mut Vec<ModelHostOutput>,
     ) {
         let from = leader_id.coordinator;
@@ -223,7 +227,7 @@ impl DispatchModelHost {
         leader_id: LeaderIdentity,
         task: &TaskId,
         index: u64,
-        rules: HostModelSettings,
+        rules: ModelHostSettings,
         outputs: &mut Vec<ModelHostOutput>,
     ) {
         if rules.switch == DisabledDispatchSafeguard::TermNotAnnounced
@@ -275,7 +279,7 @@ impl DispatchModelHost {
 
     /// Returns the journal state that the fencing checks use. If those checks are disabled, the fencing data is removed
     /// from it.
-    fn effective_ledger(&self, rules: HostModelSettings) -> JournalContents {
+    fn effective_ledger(&self, rules: ModelHostSettings) -> JournalContents {
         let mut ledger = self.ledger.clone();
         if rules.switch == DisabledDispatchSafeguard::NoFenceCheck {
             ledger.marks.clear();
@@ -297,11 +301,11 @@ impl DispatchModelHost {
         self.ledger.tasks.get(task).and_then(JournaledTaskState::order).expect("an active task was admitted").clone()
     }
 
-    fn is_stale(&self, task: &TaskId, rules: HostModelSettings) -> bool {
+    fn is_stale(&self, task: &TaskId, rules: ModelHostSettings) -> bool {
         decide::may_begin(&self.effective_ledger(rules), task, self.order(task).fence).is_err()
     }
 
-    fn crash(&mut self, rules: HostModelSettings) {
+    fn crash(&mut self, rules: ModelHostSettings) {
         self.active.clear();
         self.raises.clear();
         self.grace_period = false;
@@ -332,8 +336,8 @@ fn fence(leader_id: LeaderIdentity, index: u64) -> FencingToken {
     FencingToken { generation: 1, term: leader_id.term, index }
 }
 
-/// Filters out journal changes that would lower a recorded fencing token, because the journal asserts that these never
-/// decrease. Such changes occur only when the model disables the fencing check.
+/// Drops journal changes that would lower a recorded fencing token, because they would fail an assertion in the
+/// journal. Such changes occur only when the model disables the fencing check.
 fn increasing_changes(ledger: &JournalContents, changes: Vec<JournalChange>) -> Vec<JournalChange> {
     let rises = |change: &JournalChange| match change {
         JournalChange::Mark(run, index) => *index > ledger.high_water_mark(run),

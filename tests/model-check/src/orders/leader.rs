@@ -34,7 +34,7 @@ pub struct DispatchModelHostConnection {
     pub sent_orders: u32,
 }
 
-/// The dispatched tasks, each with the index of the entry that authorized it.
+/// The tasks sent to a host, each with the index of the Raft log entry that allowed it to start.
 pub type SentTaskOrders = BTreeMap<TaskId, u64>;
 
 /// Builds the leader announcement for a new session with a host.
@@ -55,8 +55,9 @@ pub fn announcement(
     }
 }
 
-/// Returns the tasks and fencing requests to send to a host that has acknowledged the leader's term. Some tasks must
-/// wait until their dispatch is recorded in the Raft log. If `unrecorded` is set, they are sent without waiting.
+/// Returns the tasks and fencing requests to send to a host that has acknowledged the leader's term.
+///
+/// Some tasks may be sent only after the Raft log records their dispatch. Setting `unrecorded` disables that safeguard.
 pub fn orders(
     leader_id: LeaderIdentity,
     record: &DispatchModelCommittedState,

@@ -46,8 +46,8 @@ impl TaskDispatchModel {
         if self.unreachable() == UnreachableHostPolicy::Skip {
             entries.extend(due.iter().cloned().map(DispatchModelLogEntry::Dispatch));
         }
-        // A task may be skipped as unreachable even if its host is reachable, because the leader's view of reachability
-        // can be stale.
+        // Allow any task to be skipped because of an unreachable host, even if the host is in fact reachable. The
+        // leader's knowledge of which hosts are reachable can be stale.
         if model_state.budget.skips > 0 {
             entries.extend(due.into_iter().map(DispatchModelLogEntry::SkipUnreachable));
         }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use baton_engine::{
     apply::{LogPosition, apply},
     command::{LogCommand, Proposal, ProposalResult, TaskSelector},
-    state::{AuditHead, ReplicatedState, TaskState, TaskStatus},
+    state::{AuditTrailHead, ReplicatedState, TaskState, TaskStatus},
 };
 use baton_model::{
     author::{ChangeActor, ChangeAuthor},
@@ -37,9 +37,9 @@ pub enum DispatchModelLogEntry {
         index: u64,
     },
     Expire(TaskId),
-    /// The task is about to be dispatched.
+    /// Records that the leader is about to send this task to its host.
     Dispatch(TaskId),
-    /// The task's host is unreachable, and its step has `unreachable: skip`.
+    /// Skips this task because its host is unreachable. Allowed only if its runbook step has `unreachable: skip`.
     SkipUnreachable(TaskId),
     Abort(RunId),
     Skip(RunId, StepId),
@@ -56,7 +56,7 @@ pub struct DispatchModelCommittedState {
     pub authorized_orders: BTreeSet<(TaskId, u64)>,
     /// The highest fencing token that each host has acknowledged, per run.
     pub fenced: BTreeMap<(RunId, HostName), u64>,
-    /// The steps' policy for an unreachable host.
+    /// What every runbook step does when its host is unreachable.
     unreachable: UnreachableHostPolicy,
 }
 
@@ -90,7 +90,7 @@ impl DispatchModelCommittedState {
         let author = ChangeAuthor { who: ChangeActor::Operator("anna".to_owned()), when, why: "because".to_owned() };
         let position = LogPosition { index: self.state.index + 1, term: 1 };
         let answer = apply(&mut self.state, position, &Proposal { author, request: None, command });
-        self.state.audit = AuditHead::default();
+        self.state.audit = AuditTrailHead::default();
         self.state.latest = NOW;
         for run in self.state.runs.values_mut() {
             run.history.clear();

@@ -27,8 +27,8 @@ pub fn check(
     let key = key(&ordered.action, &ordered.params)?;
     let happened = hosts.effect_count(task);
     match outcome {
-        // A failed or refused task must have had no effect. Idempotent steps (keys ending in `-c`) are exempt, because
-        // a second attempt may fail after the first one succeeded.
+        // A failed or refused task must have had no effect. Idempotent steps are exempt, because a second attempt may
+        // fail after the first one succeeded. The simulation's runbooks mark them with an effect key that ends in `-c`.
         TaskOutcome::Failed | TaskOutcome::Refused if happened > 0 && !key.ends_with("-c") => {
             Some(InvariantViolation::new(
                 "truth",
@@ -92,7 +92,7 @@ mod tests {
     use crate::trace::SimulationTrace;
 
     #[test]
-    fn outcome_check_rejects_reported_start_of_service_that_never_ran() {
+    fn checker_rejects_successful_start_report_if_service_never_ran() {
         let hosts = SimulatedHosts::new(1, &["e1"], SimulationTrace::default());
         let task: TaskId =
             serde_json::from_value(serde_json::json!({ "run": "g-1", "step": "1", "host": "e1", "attempt": 1 }))

@@ -14,12 +14,12 @@ use crate::{
 
 /// The number of effects so far, per task and per step.
 #[derive(Default)]
-pub struct TaskEffectCounts {
+pub struct HostChangeCountsByTask {
     by_task: BTreeMap<TaskId, u64>,
     by_step: BTreeMap<(String, String, String), (u64, u32)>,
 }
 
-impl TaskEffectCounts {
+impl HostChangeCountsByTask {
     pub fn check(
         &mut self,
         effect: &RecordedHostChange,
@@ -27,8 +27,8 @@ impl TaskEffectCounts {
     ) -> Option<InvariantViolation> {
         let (HostOperation::Insert(key) | HostOperation::Once(key)) = &effect.work else { return None };
         let task = effect.task.as_ref()?;
-        // Keys that end in `-c` belong to steps that the runbook declares idempotent, so they may take effect more than
-        // once.
+        // An idempotent step may take effect more than once. The simulation's runbooks mark such steps with an effect
+        // key that ends in `-c`.
         if key.ends_with("-c") {
             return None;
         }

@@ -29,7 +29,8 @@ pub fn check(
         };
         let Some(run) = request.run.as_ref().filter(|_| !committed.is_lost) else { continue };
         let Some(stored_run) = state.runs.get(run) else {
-            // The replicated state prunes old runs, so a missing run is acceptable if at least 25 newer ones exist.
+            // The coordinators delete old runbook runs from their state. A missing run is therefore not a lost request
+            // if at least 25 newer runs exist.
             if state.groups.get(&run.group).is_some_and(|group| group.last_run >= run.number + 25) {
                 continue;
             }

@@ -1,13 +1,15 @@
-//! Invariant: `baton status` never shows an outdated group state unless it marks the group's primary as unconfirmed. A
-//! state is outdated if the group's hosts have already acted on a newer epoch or run number.
+//! Invariant: if `baton status` shows an outdated state of a group, it must also mark the group's primary as
+//! unconfirmed. A state is outdated if the group's hosts have already acted on a later epoch or a later runbook run.
 
 use baton_engine::state::ReplicatedState;
 use baton_model::view::GroupView;
 
 use super::InvariantViolation;
 
-/// Checks that the group status shown to an operator is not outdated. `shown` is that status, and `stored` is the
-/// coordinators' state at the time. `acted_on` is an earlier state whose runs have all finished on the hosts.
+/// Checks that the group status `shown` to an operator is not outdated.
+///
+/// `stored` is the coordinators' state when the status was shown. `acted_on` is a state from earlier in the simulation,
+/// which the hosts are known to have reached. Neither `shown` nor `stored` may be behind it.
 pub fn check(acted_on: &ReplicatedState, shown: &[GroupView], stored: &ReplicatedState) -> Option<InvariantViolation> {
     shown.iter().filter(|view| view.unsettled.is_none()).find_map(|view| {
         let (seen, last_run) = (acted_on.groups.get(&view.name)?, stored.groups.get(&view.name)?.last_run);

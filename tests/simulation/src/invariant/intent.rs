@@ -1,8 +1,8 @@
-//! Invariant: every change on a host belongs to a task that was committed to the Raft log and has not ended. A task has
-//! ended once its outcome is committed, or once the host has acknowledged a fencing token that revokes the task.
+//! Invariant: every change on a host is made by a task that is committed to the Raft log and has not ended. A task ends
+//! when its outcome is committed, or when the host acknowledges a fencing token that revokes it.
 //!
-//! There are two exceptions. An agent may stop services without a task. A machine that was paused along with its clock
-//! may still execute old tasks.
+//! There are two exceptions. An agent may stop services without a task. And a machine that was paused, with its clock
+//! stopped, may execute old tasks when it resumes.
 
 use super::{
     InvariantViolation,
@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_change_allowed_without_task_is_stopping_service() {
+    fn host_may_stop_service_without_task_but_change_nothing_else() {
         let effect = |work| RecordedHostChange { tick: 1, host: "e1".to_owned(), work, task: None };
         let check_operation =
             |work| check(&effect(work), &OrdersByTask::new(), &HostsExemptFromSafetyChecks::default());

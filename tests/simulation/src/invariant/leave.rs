@@ -1,19 +1,20 @@
 //! Temporarily exempts a host from the safety invariants if it lacks a safeguard, such as a watchdog (see
 //! docs/reliability.md). A host with all safeguards is never exempt.
 //!
-//! An exemption counts down only while the host's agent is running. The countdown starts over whenever the agent is
-//! down, because nothing monitors the host during that time.
+//! An exemption expires after the host's agent has run for a fixed number of ticks. That count restarts whenever the
+//! agent is down, because nothing monitors the host during that time.
 
 use std::collections::BTreeMap;
 
 /// The number of ticks that an agent needs to detect and stop a service that must not run. The agent checks every
 /// second, gives the service two seconds to stop, and kills it at the next check.
 const DETECT_AND_STOP_TICKS: u64 = 600;
-/// The number of ticks that it takes for the longest usual lease to expire and for the agent to stop the primary-only
-/// service.
+/// The number of ticks until a lease of the usual length has certainly expired, and the agent has stopped the service
+/// that may run only on the primary.
 const LEASE_REMAINDER_TICKS: u64 = 2_000;
 /// An agent counts as hung when its downtime score exceeds this limit. The score rises while the agent is down and
-/// falls while it runs. The limit allows one crash followed by a restart a second later, which every lease tolerates.
+/// falls while it runs. A single crash with a restart one second later stays within the limit, because every lease
+/// tolerates that.
 const MAX_DOWNTIME_SCORE: u64 = 440;
 /// How much the downtime score rises for each tick in which an agent is down. The score falls by one for each tick in
 /// which the agent runs.
@@ -22,12 +23,12 @@ const DOWNTIME_WEIGHT: u64 = 4;
 /// A safeguard that a host lacks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum MissingHostSafeguard {
-    /// The host has no start condition, the check that blocks a primary-only service without the agent's permission. A
-    /// service could therefore start outside a runbook run.
+    /// The host does not ask the agent for permission before it starts a primary-only service. The service could
+    /// therefore start without a runbook.
     StartCondition,
     /// The agent hung, and no watchdog reset the host.
     Watchdog,
-    /// The machine was paused along with the agent's clock.
+    /// The agent's clock stopped while the machine was paused, so the agent cannot tell how much time has passed.
     Clock,
 }
 
@@ -58,7 +59,8 @@ impl HostsExemptFromSafetyChecks {
         self.remaining.contains_key(&(host.to_owned(), safeguard))
     }
 
-    /// Whether this host is currently exempt from the rule that a primary-only service runs on only one member.
+    /// Whether this host is currently exempt from the invariant that a primary-only service never runs on two group
+    /// members at once.
     pub fn is_exempt(&self, host: &str) -> bool {
         self.remaining.keys().any(|(of, _)| of == host)
     }
@@ -90,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn host_exemption_from_safety_checks_expires_only_while_agent_runs() {
+    fn exemption_from_safety_checks_counts_down_only_while_agent_runs() {
         let mut exemptions = HostsExemptFromSafetyChecks::default();
         exemptions.grant("e1", MissingHostSafeguard::StartCondition);
         // While the agent is not running, the exemption does not count down.
@@ -102,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn crash_looping_agent_exempts_only_hosts_without_watchdog_from_safety_checks() {
+    fn host_without_watchdog_is_exempt_from_checks_if_agent_keeps_crashing() {
         for has_watchdog in [false, true] {
             let mut exemptions = HostsExemptFromSafetyChecks::default();
             (0..101).for_each(|_| exemptions.record_tick("e1", false, has_watchdog));

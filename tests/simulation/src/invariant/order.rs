@@ -1,7 +1,7 @@
 //! Invariant: a runbook step takes effect only after the outcomes of all tasks in earlier stages are committed to the
 //! Raft log.
 
-use baton_engine::state::{ReplicatedState, StepState, TaskStatus, run::StepVerdict};
+use baton_engine::state::{ReplicatedState, StepState, TaskStatus, run::StepStatus};
 use baton_model::outcome::TaskOutcome;
 
 use super::InvariantViolation;
@@ -28,16 +28,16 @@ pub fn check(effect: &RecordedHostChange, state: &ReplicatedState) -> Option<Inv
     None
 }
 
-/// Whether a step has finished, according to the outcome that each of its hosts reported to the Raft log. This
-/// deliberately avoids the engine's own function, which may contain the bug under test.
+/// Whether a step has finished, judging by the outcome that each of its hosts reported to the Raft log. The engine has
+/// its own function for this, but using it could hide a bug in that function.
 fn is_finished(step: &StepState) -> bool {
     let settled = match step.verdict {
-        StepVerdict::Open => false,
-        StepVerdict::Done { .. } | StepVerdict::Skipped { .. } | StepVerdict::Failed { .. } => true,
-        StepVerdict::Waiting
-        | StepVerdict::AwaitsWindow
-        | StepVerdict::Probing { .. }
-        | StepVerdict::AwaitsLease { .. } => {
+        StepStatus::Open => false,
+        StepStatus::Done { .. } | StepStatus::Skipped { .. } | StepStatus::Failed { .. } => true,
+        StepStatus::Waiting
+        | StepStatus::AwaitsWindow
+        | StepStatus::Probing { .. }
+        | StepStatus::AwaitsLease { .. } => {
             return false;
         }
     };
@@ -83,9 +83,9 @@ mod tests {
         for open in [ended(TaskOutcome::Unknown), due, TaskStatus::Pending] {
             assert!(!is_finished(&step(&[ended(TaskOutcome::Changed), open.clone()])), "{open:?}");
         }
-        let skipped_step = StepVerdict::Skipped { why: "when: x is false".to_owned() };
+        let skipped_step = StepStatus::Skipped { why: "when: x is false".to_owned() };
         assert!(is_finished(&StepState { verdict: skipped_step, ..step(&[TaskStatus::Pending]) }));
-        assert!(!is_finished(&StepState { verdict: StepVerdict::Waiting, ..step(&[]) }));
+        assert!(!is_finished(&StepState { verdict: StepStatus::Waiting, ..step(&[]) }));
     }
 
     #[test]

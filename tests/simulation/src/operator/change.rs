@@ -144,8 +144,8 @@ impl SimulatedOperator {
         });
         let first = serves.unwrap_or(view.primary.as_str());
         let result = self.confirm_primary(view, first).await;
-        // If the coordinators reject the first member, try the other one. The agents may have reported that the other
-        // one was the last primary.
+        // The coordinators may reject the chosen member as primary if the agents have reported that the other member
+        // was primary last. In that case, confirm the other member.
         match product::MEMBERS.into_iter().find(|other| *other != first) {
             Some(other)
                 if serves.is_none() && result.as_ref().is_err_and(|failure| failure.fault.code == "BTN-0294") =>

@@ -15,14 +15,15 @@ pub(super) use members::undisturbed;
 
 /// One in this many simulations has a scripted fault sequence.
 const ONE_IN: u64 = 3;
-/// The network latency, in ticks, that each step of a gradual slowdown adds. A larger increase would make the agent's
-/// session time out.
+/// The latency, in ticks, that is added at each step while a scenario gradually slows a network link. A larger step
+/// would make the agent's session time out.
 const DELAY_STEP: u64 = 150;
 /// Ticks between two latency steps.
 const DELAY_STEP_INTERVAL: u64 = 200;
-/// The hosts whose network a scenario may slow down. These hosts belong only to the group with the longer lease. On a
-/// host with a shorter lease, the agent's session would close before the latency got high enough. Host `w2` is listed
-/// twice so that the initial primary is picked more often.
+/// The hosts whose network a scenario may slow down. They belong only to the group with the longer lease. With a
+/// shorter lease, the agent's session would close before the latency got high enough.
+///
+/// `w2` is a host of the initial primary, and is listed twice so that it is picked more often.
 const LONG_LEASED: [&str; 3] = ["e2", "w2", "w2"];
 /// Ticks until a new leader is elected and knows that it leads.
 const ELECTION: u64 = 250;
@@ -117,8 +118,9 @@ impl ScenarioBuilder {
         self.operator_command(0, at, OperatorCommand::Start { group, runbook });
     }
 
-    /// Scenario: a host that was powered off during a run restarts and learns that the run was aborted. Its agent then
-    /// crashes. The restarted agent first hears from the old leader, which still sends a task of the aborted run.
+    /// Scenario: tests that an agent still rejects the tasks of an aborted run after a crash. A host is powered off
+    /// during a run. It restarts and learns that the run was aborted, and then its agent crashes. The first message to
+    /// the restarted agent is a task of the aborted run, sent by the old leader.
     fn remembered_fence(&mut self) {
         let (host, leader) = (pick_name(&mut self.rng, &AGENTS), self.leader());
         self.abort_open_run("ledger");
@@ -142,8 +144,8 @@ impl ScenarioBuilder {
         }
     }
 
-    /// Transfers leadership before the scenario starts, and returns the new leader. It never picks the first
-    /// coordinator, because reconnecting clients try that one first.
+    /// Moves Raft leadership to a random coordinator before the scenario starts, and returns its name. The first
+    /// coordinator is never chosen, because reconnecting clients try that one first.
     fn leader(&mut self) -> String {
         let leader = pick_name(&mut self.rng, &coordinator::NAMES[1..]);
         self.operator_command(0, self.begin, OperatorCommand::Lead { to: leader.clone() });
@@ -164,8 +166,8 @@ impl ScenarioBuilder {
         self.operator_command(0, self.begin - 200, OperatorCommand::Abort { group: group.to_owned() });
     }
 
-    /// Raises the network latency from the coordinators in `from` to `host`, in `steps` or `steps + 1` increments.
-    /// Returns the tick at which the latency peaks.
+    /// Gradually raises the network latency from the coordinators in `from` to `host`. The number of increments is
+    /// randomly `steps` or `steps + 1`. Returns the tick at which the latency peaks.
     fn ramp_up_latency(&mut self, from: &[String], host: &str, steps: u64) -> u64 {
         let (steps, end) = (self.rng.between(steps, steps + 1), self.begin + 3_000);
         let mut at = self.begin + self.rng.between(50, 300);

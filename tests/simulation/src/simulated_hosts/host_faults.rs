@@ -14,8 +14,8 @@ pub(super) const HUNG_STOP_TICKS: u64 = 1_000;
 /// transfer of the primary role usually waits for a lease to expire.
 pub(super) const LINGER_TICKS: u64 = 2_000;
 
-/// How a service misbehaves when it is stopped. `Hangs` and `EndsEarly` apply only when the agent stops the service on
-/// its own initiative. Stops in a runbook run already fail at random.
+/// How a service misbehaves when it is stopped. `Hangs` and `EndsEarly` affect only stops that the agent makes on its
+/// own, not stops in a runbook. Runbook steps already get random failures.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ServiceStopFault {
@@ -23,7 +23,8 @@ pub enum ServiceStopFault {
     Hangs,
     /// The stop reports success, but the service keeps running.
     EndsEarly,
-    /// The service stops, but the host starts it again, unless the host requires the agent's permission for that.
+    /// The service stops, but the host then restarts it. This has no effect on a host that asks the agent for
+    /// permission before it starts a service.
     ComesBack,
 }
 
@@ -34,7 +35,7 @@ impl SimulatedHosts {
         });
     }
 
-    /// Removes the host's start condition, so that its primary-only services can start without the agent's permission.
+    /// Lets the host start its primary-only services without asking the agent for permission.
     pub fn remove_start_condition(&self, host: &str) {
         self.with_host(host, |host| host.lacks_start_condition = true);
     }
@@ -143,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn killed_service_restarts_only_on_host_that_allows_unsupervised_starts() {
+    fn killed_service_restarts_by_itself_only_if_host_lacks_start_condition() {
         for starts_freely in [false, true] {
             let hosts = running_host();
             hosts.inject_stop_fault("e1", "solo", ServiceStopFault::ComesBack);

@@ -64,8 +64,8 @@ impl Simulator {
         self.trace.record(&sim_node.name, format!("loses power for {} ms", ticks * super::TICK_MS));
     }
 
-    /// Cuts the machine's power and replaces its disk with an empty one. If another power cut is scheduled for a later
-    /// disk sync, it stays in effect. It may hit while the new Raft log file is being created.
+    /// Cuts the machine's power and replaces its disk with an empty one. A second power cut that is scheduled for a
+    /// later disk sync is not cancelled, and may happen while the new Raft log file is being created.
     pub(super) fn lose_disk(&mut self, at: usize, ticks: u64) {
         self.stop_keeping_scheduled_cut(at, |simulator| simulator.power_cut(at, ticks));
         self.nodes[at].disk.replace(Vec::new());
@@ -93,8 +93,8 @@ impl Simulator {
             .expect("the temporary directory is writable");
     }
 
-    /// Stops a coordinator by calling `end`, but keeps any power cut that is scheduled for a later disk sync. Used when
-    /// the coordinator will restart with a different or empty Raft log.
+    /// Stops a coordinator by calling `end`, without cancelling a power cut that is scheduled for a later disk sync.
+    /// Use this if the coordinator will restart with a different or empty Raft log.
     fn stop_keeping_scheduled_cut(&mut self, at: usize, end: impl FnOnce(&mut Self)) {
         let (cut, sync) = (self.nodes[at].cut, self.nodes[at].disk.dies_at());
         end(self);

@@ -138,9 +138,8 @@ impl Simulator {
         self.settle(&self.operator_log.members())?;
         self.revert(snapshot);
         self.advance(RECONNECT)?;
-        // If the coordinator with the reverted disk was the leader, the cluster may not notice the rollback. The next
-        // leader then simply sends it the missing entries. So replace the disk only if `baton status` reports the
-        // rollback.
+        // Replace the disk only if `baton status` reports that it was rolled back. The cluster may not notice if that
+        // coordinator was the leader. The next leader then simply sends it the missing entries.
         let status = self.until_status("a leader answers", |_| true)?;
         if status.cluster.members.iter().any(|member| member.rolled_back) {
             self.replace_disk(name)?;

@@ -364,8 +364,8 @@ impl TestBatonCluster {
         Ok(directory)
     }
 
-    /// Returns the directory with an agent's certificate and key. Tests use it to check that an agent's certificate is
-    /// rejected for requests that agents may not make.
+    /// Returns the directory with an agent's certificate and key. Tests use them to pose as the agent, and check that
+    /// requests which agents may not make are rejected.
     pub fn agent_identity(&self, host: &str) -> PathBuf {
         self.directory.join(host).join("identity")
     }
@@ -428,8 +428,8 @@ fn create_private_directory(path: &Path) -> Result<()> {
         .with_context(|| format!("cannot create directory {}", path.display()))
 }
 
-/// Polls until the check succeeds or times out. After each attempt, it sleeps at least as long as the attempt took.
-/// This limits CPU use, because most attempts spawn a process.
+/// Polls until the check succeeds or times out. To limit CPU use, it sleeps after each attempt for at least as long as
+/// the attempt took. Most attempts spawn a process.
 pub fn poll_until<T>(timeout: Duration, description: &str, mut check: impl FnMut() -> Result<T>) -> Result<T> {
     let started = Instant::now();
     loop {

@@ -2,20 +2,22 @@
 //! machines called appliances. Each simulated appliance has services, scripts and files like the vendor's, and a real
 //! PostgreSQL 15 server that replicates with real Slony-I.
 //!
-//! The simulation is independent of Baton, so it can verify Baton's behaviour: it logs service starts and stops itself,
-//! queries the servers directly, and kills processes on request. It is based on the vendor's page "Database Failover"
-//! and on measurements with Slony-I 2.2.11.
+//! The simulation does not use Baton, so tests can use it to verify Baton's behaviour. It logs service starts and stops
+//! itself, queries the servers directly, and kills processes on request. It is based on the vendor's page "Database
+//! Failover" and on measurements with Slony-I 2.2.11.
 //!
-//! **From the vendor's page**: the names and the order of the services, databases, files and scripts; the variables
-//! `DB_HOST` and `DB_PASSWORD`; the `capabilities` bits that mark a primary; the result of the query that verifies
-//! replication; the two lines of `application.properties`.
+//! **Taken from the vendor's page**: the names and the order of the services, databases, files and scripts; the
+//! variables `DB_HOST` and `DB_PASSWORD`; the `capabilities` bits that mark a primary; the result of the query that
+//! verifies replication; the two lines of `application.properties`.
 //!
-//! **Real**: PostgreSQL 15, and Slony-I with its triggers and its replication daemons (slons).
+//! **Not simulated, but real**: PostgreSQL 15, and Slony-I with its triggers and its replication daemons (slons).
 //!
 //! **Assumed**: the key `db.hosts` and the other contents of the properties files; the ports and the HTTP health
 //! checks; what the `av-setup` script does, and that it leaves no record; the watchdog for the slons and its start
-//! script; the other columns of the table `appliance`. Each of these can be set in Baton's group file, and the runbooks
-//! check them while the service is still running.
+//! script; the other columns of the table `appliance`. Users can override each assumption in the group's configuration
+//! file. The runbooks check the assumptions before they stop the service.
+//!
+//! The layout of the test environment's directory, `WORLD`:
 //!
 //! ```text
 //! WORLD/processes                  the processes of this environment (see [`crate::processes`])
@@ -113,7 +115,8 @@ fn format_postgres_error(error: &tokio_postgres::Error) -> String {
     }
 }
 
-/// Runs one of the hidden subcommands of `baton-lab`, if `arguments` (without the program name) selects one.
+/// Runs one of the hidden subcommands of `baton-lab`, which implement helper processes such as the simulated services.
+/// Returns `None` if `arguments` selects none of them. `arguments` excludes the program name.
 ///
 /// `baton-lab` calls this before it parses its own command line.
 pub fn run_hidden_subcommand(arguments: &[String]) -> Option<ExitCode> {

@@ -1,7 +1,7 @@
-//! Installs Baton on the simulated Horizon DaaS: starts an agent on every appliance, applies the group files, and runs
-//! test clients that write to the databases.
+//! Installs Baton on the simulated Horizon DaaS. Starts an agent on every appliance (a Horizon virtual machine),
+//! applies the configuration of the failover groups, and runs test clients that write to the databases.
 //!
-//! The shipped sample files are used as a customer would use them: only names and addresses are filled in.
+//! The tests use the sample files that ship with Baton, as a customer would: only names and addresses are filled in.
 
 use std::{
     collections::BTreeMap,
@@ -36,11 +36,12 @@ const SHIPPED_RUNBOOKS: &[(&str, &str)] = &[
     ("switchover.yaml", include_str!("../../../../deploy/runbooks/horizon-daas/switchover.yaml")),
 ];
 
-/// The sample group file for the Horizon DaaS service provider that ships with Baton. The tests copy its `components`
-/// section and its `samples` section (replication status checks).
+/// Baton's sample configuration file for the failover group of a Horizon DaaS service provider. The tests copy two of
+/// its sections: `components`, and `samples`, which defines the replication status checks.
 const SHIPPED_GROUP: &str = include_str!("../../../../deploy/runbooks/horizon-daas/group-provider.yaml");
 
-/// The wrapper script that ships with Baton and runs the vendor's `av-setup` script only once per failover.
+/// A script that ships with Baton. It wraps the vendor's `av-setup` script, so that `av-setup` runs only once per
+/// failover.
 const AV_SETUP_ONCE: &str = include_str!("../../../../deploy/runbooks/horizon-daas/av-setup-once");
 
 const AGENT_CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -121,7 +122,8 @@ impl HorizonInstallation {
         organizations
     }
 
-    /// The applied group file. Its runbooks are in the same directory.
+    /// Returns the path of the configuration file that was applied for this organisation's failover group. The group's
+    /// runbooks are in the same directory.
     pub fn group_file(&self, organization: HorizonOrganization) -> PathBuf {
         self.files.join(match organization {
             HorizonOrganization::Provider => "group-provider.yaml",
@@ -147,9 +149,11 @@ impl HorizonInstallation {
             HorizonOrganization::Provider => ("desktone-provider", "[fdb]", "fdb", "promote-provider.yaml"),
             HorizonOrganization::Tenant => ("desktone-org1001", "[fdb, edb, avdb]", "avdb", "promote-tenant.yaml"),
         };
-        // The two groups test different setups. The service provider's group uses the wrapper `av-setup-once`, so its
-        // runs can resume automatically after a crash. It also checks a console URL that redirects. The tenant's group
-        // calls the vendor's `av-setup` script directly, like most installations.
+        // Configure the two groups differently, to test both ways of calling the vendor's `av-setup` script. The
+        // service provider's group uses the wrapper `av-setup-once`, which lets a runbook resume automatically after a
+        // crash. The tenant's group calls `av-setup` directly, like most installations.
+        //
+        // The service provider's group also has a health check whose URL responds with a redirect.
         let own_vars = match organization {
             HorizonOrganization::Provider => {
                 "  av_setup: /usr/local/lib/baton/av-setup-once\n  av_setup_done: /var/lib/baton/av-setup.done\n  \
@@ -243,8 +247,9 @@ impl HorizonInstallation {
         fs::write(self.primary_file(organization), "").context("cannot clear the primary's address for the clients")
     }
 
-    /// Redirects the test clients during a switchover to the appliance `side`. They stop writing when Horizon's main
-    /// service, `dtService`, stops on the old primary. They resume when it responds on the new primary.
+    /// Spawns a task that moves the test clients to the new primary, `side`, during a switchover. The task pauses the
+    /// clients when Horizon's main service, `dtService`, stops on the old primary. It resumes them when `dtService`
+    /// responds on the new primary.
     pub fn follow_services(
         &self,
         organization: HorizonOrganization,
@@ -289,14 +294,14 @@ impl HorizonInstallation {
     }
 }
 
-/// Returns the `samples` section (replication status checks) and the components of the shipped group file, with the
-/// sampling interval reduced to 2 s.
+/// Returns the monitoring sections of the sample group configuration: `components`, and `samples` (the replication
+/// status checks). The replication check interval is reduced to 2 s.
 fn monitoring() -> String {
     let position = |key| SHIPPED_GROUP.find(key).expect("the shipped group has this key") + 1;
     SHIPPED_GROUP[position("\nsamples:")..position("\nrunbooks:")].replacen("every: 10s", "every: 2s", 1)
 }
 
-/// Returns the name that identifies a replicated database in the commit ledger, such as `sp/fdb`.
+/// Returns the name under which the test clients record their commits to a database, such as `sp/fdb`.
 pub fn ledger_database_name(organization: HorizonOrganization, database: ApplianceDatabase) -> String {
     let group = match organization {
         HorizonOrganization::Provider => "sp",

@@ -19,7 +19,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-/// The table that a ledger entry was written to.
+/// The table to which a test client wrote a row. Clients alternate between two tables.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TestWriteTargetTable {
@@ -46,8 +46,8 @@ pub struct CommitLedgerEntry {
     pub place: String,
     /// The name of the client that wrote the row.
     pub writer: String,
-    /// The sequence number of this write attempt. Each writing client counts its own attempts, so `writer` and `number`
-    /// together are unique.
+    /// The number of this write attempt. Each client numbers its own attempts, so the pair (`writer`, `number`) is
+    /// unique.
     pub number: i64,
     pub table: TestWriteTargetTable,
     /// The key that the database sequence generated. Set only for rows in [`TestWriteTargetTable::LedgerSession`].

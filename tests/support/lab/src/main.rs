@@ -73,8 +73,7 @@ struct LabScenarioOptions {
 }
 
 impl LabScenarioOptions {
-    /// Returns how much of a runbook run to display. That is the `interactive` argument, unless `--json` selects quiet
-    /// output.
+    /// Returns how much output to show for a runbook run: `Quiet` if `--json` is set, and `interactive` otherwise.
     fn verbosity(&self, interactive: RunOutputVerbosity) -> RunOutputVerbosity {
         if self.json { RunOutputVerbosity::Quiet } else { interactive }
     }
@@ -88,7 +87,8 @@ fn main() -> ExitCode {
     let runtime = tokio::runtime::Runtime::new().expect("build the tokio runtime");
     let result = match LabCliArgs::parse().lab {
         None => {
-            // The program name differs between a cargo build and an unpacked release.
+            // Use the name under which this program was started, because it differs between a cargo build and an
+            // unpacked release.
             let program_name = std::env::args().next().unwrap_or_else(|| "baton-lab".to_owned());
             println!(
                 "Labs:\n  avaya-pom             Avaya POM: SQL Server AlwaysOn in one data centre, \
@@ -164,8 +164,8 @@ async fn run_lab<World>(
     let mut reporter = ScenarioReporter::new(name);
     reporter.chapter("Building the lab environment");
     let context = LabBuildContext { directory: &lab_directory.path, helper, binaries };
-    // Listen for Ctrl-C so that all processes can be cleaned up. Ctrl-C also interrupts any running `baton` command, so
-    // the scenario may fail before this task sees the signal.
+    // Catch Ctrl-C, so that all processes can be cleaned up before exiting. The signal also interrupts any running
+    // `baton` command. The scenario may therefore return an error before this task has noticed the signal.
     let mut interrupted = tokio::spawn(tokio::signal::ctrl_c());
     let result = tokio::select! {
         result = run_scenario(context, &mut reporter) => Some(result),
@@ -278,8 +278,8 @@ async fn postgresql(options: &LabScenarioOptions) -> Result<bool> {
     let run_scenario = async |context: LabBuildContext<'_>, reporter: &mut ScenarioReporter| {
         print_progress("starting a PostgreSQL primary, a standby, and clients that write continuously");
         let world = postgresql::PostgresTestServers::build(context.directory, &programs).await?;
-        // Measure the plain-script switchover before Baton is installed, because Baton's agents would stop a server
-        // that is promoted outside Baton.
+        // For comparison, first measure a switchover done by a plain script. This must happen before Baton is
+        // installed, because Baton's agents would stop a server that the script promotes.
         story::postgresql::run_script_baseline(&world, reporter).await?;
         let mut lab = postgresql::PostgresServersWithBaton::take_over(
             world,

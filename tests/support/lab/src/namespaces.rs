@@ -1,9 +1,9 @@
 //! A test environment in Linux network namespaces. It has three coordinators and two hosts, and a test can cut their
 //! connections in either direction.
 //!
-//! It runs one primary-only test service, called the component, which must never run on both hosts at once. The service
-//! and its clients log their activity with the machine's shared monotonic clock. The split-brain checker uses only
-//! these logs, never Baton's own reports.
+//! It runs one test service, which must never run on both hosts at once. The code calls that service the component. The
+//! service and its clients log their activity with timestamps from the same monotonic clock. Split brain is detected
+//! from these logs alone, never from Baton's own reports.
 
 pub mod clients;
 pub mod clocks;

@@ -156,8 +156,8 @@ async fn installed(name: &str) -> Result<bool, PackageError> {
     }
 }
 
-/// Downloads packages and their dependencies into apt's cache without installing them. Each container-like test host
-/// (`VirtualHost`) later installs them for itself.
+/// Downloads packages and their dependencies into apt's cache without installing them. They are installed later,
+/// separately inside each container-like test host (`VirtualHost`).
 pub async fn fetch(packages: &[DebianPackage], mut progress: impl FnMut(&str)) -> Result<(), PackageError> {
     let _lock = lock_apt().await?;
     run_apt_install(packages, ("fetching", &["install", "--download-only"]), &mut progress).await

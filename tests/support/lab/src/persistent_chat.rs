@@ -1,9 +1,10 @@
-//! A simulated Lync Persistent Chat deployment in two data centres, with Baton installed. It has two SQL Server
-//! instances with log shipping of the chat database `mgc`, chat servers, a file share, and a fake PowerShell that
-//! stores the chat pool's topology.
+//! A simulated Lync Persistent Chat deployment in two data centres, with Baton installed. It has chat servers, a file
+//! share, and two SQL Server instances that replicate the chat database `mgc` by log shipping. A fake PowerShell stands
+//! in for Lync's management commands, and stores the chat pool's topology.
 //!
-//! The shipped files are used as a customer would use them: only names and addresses are filled in. Tests read results
-//! from the simulated SQL Server's state and the fake PowerShell's call log, never from Baton's reports.
+//! The sample files that ship with Baton are used as a customer would use them: only names and addresses are filled in.
+//! Tests read results from the simulated SQL Server's state and the fake PowerShell's call log, never from Baton's
+//! reports.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -51,7 +52,8 @@ const SHIPPED: [(&str, &str); 2] = [
     ("failover.yaml", include_str!("../../../../deploy/runbooks/persistent-chat/failover.yaml")),
     ("failback.yaml", include_str!("../../../../deploy/runbooks/persistent-chat/failback.yaml")),
 ];
-/// The shipped example group file. The test group copies its components and its replication status checks (`samples`).
+/// Baton's sample configuration file for this failover group. The tests copy two of its sections: `components`, and
+/// `samples`, which defines the replication status checks.
 const SHIPPED_GROUP: &str = include_str!("../../../../deploy/runbooks/persistent-chat/group.yaml");
 
 /// Timeout for agents to connect and for services to start.
@@ -92,7 +94,8 @@ impl PersistentChatSite {
         format!("{}-sql-1.litwareinc.com", self.short())
     }
 
-    /// Returns the name of the SQL Server instance's mirror. The mirror itself is not simulated.
+    /// Returns the name of the server that mirrors this site's SQL Server instance (database mirroring). That server is
+    /// not simulated.
     pub fn mirror(self) -> String {
         format!("{}-sql-2.litwareinc.com", self.short())
     }
@@ -226,8 +229,8 @@ impl PersistentChatLab {
         self.wait_for_agents(&[site])
     }
 
-    /// Returns the row numbers of the test client's writes that are durable in the transaction log of a site's SQL
-    /// Server instance.
+    /// Returns the numbers of the test rows that a site's SQL Server instance has written durably to its transaction
+    /// log.
     pub fn rows(&self, site: PersistentChatSite) -> Result<BTreeSet<i64>> {
         writer::hardened(self.control(), &site.instance(), DATABASE)
     }
@@ -306,8 +309,8 @@ impl PersistentChatLab {
     }
 }
 
-/// Returns the components and replication status checks (`samples`) of the example group file, changed to poll every
-/// second.
+/// Returns the monitoring sections of the sample group configuration: `components`, and `samples` (the replication
+/// status checks). They are changed to poll every second.
 fn monitoring() -> String {
     let lines = SHIPPED_GROUP.lines().skip_while(|line| *line != "components:").take_while(|line| *line != "runbooks:");
     lines.map(|line| line.replace("every: 30s", "every: 1s") + "\n").collect()

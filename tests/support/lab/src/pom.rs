@@ -1,16 +1,17 @@
 //! A simulated Avaya POM (Proactive Outreach Manager) deployment with Baton installed. It has three SQL Server replicas
 //! (one in a remote data centre), a primary POM server and two auxiliary POM servers.
 //!
-//! The shipped sample files are used as a customer would use them: only names, addresses and a maintenance window are
-//! filled in.
+//! The sample files that ship with Baton are used as a customer would use them: only names, addresses and a maintenance
+//! window are filled in.
 //!
-//! According to Avaya's documentation, POM Manager has ten services. The director service, both manager services and
-//! the rule server run on every POM server. POM connects to its database only through the availability group's
-//! listener. Data movement stays suspended after a failover.
+//! **From Avaya's documentation**: POM Manager has ten services. The director service, both manager services and the
+//! rule server run on every POM server. POM connects to its database only through the availability group's listener.
+//! Replication (data movement) stays suspended after a failover.
 //!
-//! The simulation assumes the service names, and that one operating system service starts the others. The auxiliary
-//! servers wait for the director service on the primary server, so that a test detects a start order that differs from
-//! Avaya's.
+//! **Assumed**: the service names, and that one operating system service starts the others.
+//!
+//! In the simulation, the auxiliary servers wait for the primary server's director service. A test therefore fails if
+//! the servers start in a different order than Avaya prescribes.
 
 use std::{
     collections::BTreeMap,
@@ -61,7 +62,8 @@ pub const PORT: u16 = 8080;
 pub const SERVERS: [(&str, &str, u8); 3] = [("pomdb1", "POMDB1", 1), ("pomdb2", "POMDB2", 2), ("pomdb3", "POMDB3", 3)];
 /// The Avaya POM servers, each as its machine name and last IP address octet. The first is the primary.
 pub const POM_SERVERS: [(&str, u8); 3] = [("pom1", 4), ("pom2", 5), ("pom3", 6)];
-/// The last IP address octet of the availability group's listener, which always leads to the current primary.
+/// The last octet of the IP address of the availability group's listener. Connections to the listener always reach the
+/// current primary.
 const LISTENER: u8 = 7;
 /// The listener's name in the sample group.
 const LISTENER_NAME: &str = "pom-listener.example.org";
@@ -210,7 +212,7 @@ impl AvayaPomLab {
             fs::write(self.files.join(name), text)?;
         }
         let mut text = GROUP_FILE.to_owned();
-        // Replace the longer address first, because the shorter one is a prefix of it.
+        // Replace the sample file's addresses and host names with the addresses of the simulated machines.
         let addresses = [("10.1.0.11", "pomdb3"), ("10.0.0.11", "pomdb1"), ("10.0.0.12", "pomdb2")];
         let names =
             [("pomdb1.example.org", "pomdb1"), ("pomdb2.example.org", "pomdb2"), ("pomdb3.example.org", "pomdb3")];
@@ -293,8 +295,8 @@ fn sql_server_builder(
         })
 }
 
-/// Returns the definition of the Avaya POM service on one server. On auxiliary servers, it depends on the primary
-/// server's campaign director, so the primary must start first.
+/// Returns the definition of the Avaya POM service for one server. On an auxiliary server, the service depends on the
+/// campaign director service of the primary POM server, so that server must start first.
 fn pom_service(
     fleet: &SimulatedMachineFleet,
     machine: &str,

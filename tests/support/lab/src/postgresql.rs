@@ -178,7 +178,8 @@ impl PostgresServersWithBaton {
     pub fn apply_edited(&self, mode: &str, reason: &str, edit: impl Fn(&str, String) -> String) -> Result<()> {
         fs::create_dir_all(&self.files)?;
         for (name, text) in RUNBOOKS {
-            // Use a per-host `server` variable, because both servers run on one machine and need separate directories.
+            // Make the runbooks read the `server` variable from each host instead of from the group. Both test servers
+            // run on one machine, so they need different data directories.
             fs::write(self.files.join(name), edit(name, text.replace("${vars.server}", "${host.vars.server}")))?;
         }
         let path = self.files.join("group.yaml");
@@ -214,8 +215,8 @@ impl PostgresServersWithBaton {
         replace("port: 5432", &format!("port: {}", self.world.servers[0].port))?;
         replace("replicator: repl", "replicator: postgres")?;
         replace("every: 1s", "every: 200ms")?;
-        // Keep `stop_within`, the time that a server gets to stop before it is killed, short. It adds to client
-        // downtime, and killing a server when its lease expires loses no data.
+        // Use a short `stop_within`, the time that a server gets to stop before it is killed. That time adds to the
+        // clients' downtime, and killing a server whose lease has expired loses no data.
         let lease = format!("lease: {{ lasts: {}s, stop_within: 100ms }}", LEASE.as_secs());
         replace("lease: { lasts: 5s, stop_within: 2s }", &lease)?;
         replace("mode: observe\n", &format!("mode: {mode}\n  grace: 3s\n  cooldown: 1s\n"))?;

@@ -58,8 +58,8 @@ impl SqlServerInstances {
         &self.control
     }
 
-    /// Returns the SQL requests that an instance received and that contain `needle`, ignoring case and whitespace.
-    /// Their timestamps are in Unix milliseconds.
+    /// Returns the SQL requests that an instance received and whose text contains `needle`. The match ignores case and
+    /// differences in whitespace. Each request's timestamp is in Unix milliseconds.
     pub fn requests_containing(&self, instance: &str, needle: &str) -> Vec<ReceivedSqlRequest> {
         let plain = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ").to_lowercase();
         let needle = plain(needle);

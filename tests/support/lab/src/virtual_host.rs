@@ -26,7 +26,7 @@ const JOURNAL: &str = "/var/log/journal";
 /// The fixed `PATH` for commands. Tests run as root, so they must not run programs from other directories.
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// The boot target: starts D-Bus and the enabled units.
+/// The systemd target that the virtual host boots into. It starts D-Bus and the enabled units.
 const BOOT_TARGET: &str = "[Unit]\nRequires=dbus.service\nAfter=dbus.service\nAllowIsolate=yes\n";
 /// The systemd units that are masked in the virtual host, because they would reconfigure the real machine's kernel and
 /// devices.
@@ -57,8 +57,8 @@ pub fn is_supported() -> bool {
     if rustix::process::geteuid().is_root() && Path::new(SYSTEMD).exists() {
         return true;
     }
-    // In CI, fail instead of skipping the test. `tests/run` installs systemd, so missing systemd or root access means
-    // that the CI setup is broken.
+    // In CI, fail instead of skipping the test. The CI script `tests/run` installs systemd, so a lack of systemd or of
+    // root access means that the CI setup is broken.
     assert!(std::env::var_os("CI").is_none(), "a virtual host needs root and systemd");
     eprintln!("NOT TRIED: a virtual host needs root and systemd");
     false

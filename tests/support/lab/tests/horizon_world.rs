@@ -247,8 +247,8 @@ async fn simulated_horizon_services_use_whichever_database_server_accepts_writes
     until("20 more commits", async || writer.counts().acknowledged >= before + 20).await;
 
     world.crash(a, &[]).unwrap();
-    // Poll for the response, because the service waits a few seconds for each database server and may be slow to answer
-    // on a busy machine.
+    // Poll until the service gives this reason. It waits only a few seconds for each database server, so on a busy
+    // machine it may report a timeout first.
     until("the service reports that B refuses writes", async || {
         let down = horizon::application::get_health(b.health(ApplianceService::DtService)).await.unwrap();
         assert_eq!(down.0, 503, "{}", down.1);
@@ -256,8 +256,8 @@ async fn simulated_horizon_services_use_whichever_database_server_accepts_writes
     })
     .await;
 
-    // The `av-setup` script succeeds only with both of its environment variables, the correct password and a writable
-    // database.
+    // The `av-setup` script must succeed only if `DB_HOST` and `DB_PASSWORD` are both set, the password is correct, and
+    // the database is writable.
     let av_setup = |password: Option<&str>| {
         let mut command = Command::new(b.av_setup());
         command.env("DB_HOST", b.address.to_string()).env_remove("DB_PASSWORD");
@@ -293,8 +293,8 @@ async fn simulated_horizon_services_use_whichever_database_server_accepts_writes
     until("20 commits on B", async || writer.counts().acknowledged >= before + 20).await;
     writer.stop().await.unwrap();
     let entries = ledger.entries().unwrap();
-    // Count every gap between commits as an outage, however short. The actual length depends on the speed of the test
-    // machine.
+    // Use a threshold of 0 ms, so that every gap between commits counts as an outage. No higher threshold is safe,
+    // because the length of the real outage depends on the speed of the test machine.
     let outages = ledger::outages(&entries, "Provider/fdb", 0);
     assert!(outages.iter().any(|outage| (outage.from, outage.to) == (a.server(), b.server())), "{outages:?}");
     let on_b = ledger::compare(&entries, "Provider/fdb", &fdb(b)).await.unwrap();
@@ -303,7 +303,8 @@ async fn simulated_horizon_services_use_whichever_database_server_accepts_writes
         "{}",
         on_b.summary()
     );
-    // The new primary's sequences were not advanced, so they reuse the IDs of the lost rows.
+    // The sequences on the new primary were not advanced past the lost rows, so new rows must have received the same
+    // IDs as lost ones.
     assert!(!on_b.reused_ids.is_empty(), "{}", on_b.summary());
     let runs =
         world.effects(b).unwrap().into_iter().filter(|effect| effect.subject == "av-setup" && effect.verb == "run");

@@ -121,7 +121,8 @@ async fn simulated_service_starts_once_despite_concurrent_start_commands() {
     let part =
         fleet.service("pom1", "manager", "status").await.expect_err("the sub-service stopped with its parent service");
     assert!(part.to_string().contains("exit status: 3"), "{part:#}");
-    // The two concurrent start commands may appear in the service log in either order.
+    // The two concurrent start commands are logged as `start` and `start-again` in either order, so sort those two
+    // entries.
     let mut counts = journal_entries(&fleet, "pom1");
     counts[..2].sort();
     assert_eq!(counts, ["POM start", "POM start-again", "POM start", "POM stop", "POM stop-again"]);

@@ -34,7 +34,7 @@ fn start() -> Result<ExitCode, String> {
     if !path.exists() {
         eprintln!("Building Baton and its lab from source. The first time takes minutes; later ones take seconds.");
     }
-    // Passed as argv[0], so that the program's help shows the command the user typed.
+    // This name becomes the program's `argv[0]`, so that its help text shows the command that the user typed.
     let command_name = format!("cargo {}", program.to_string_lossy().trim_start_matches("baton-"));
     // Build with `--workspace`, so that the libraries get the same features as in the tests and are not compiled twice.
     let mut build = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::{check_argv, expectation::ProgramOutputExpectation};
 use crate::{
-    action::{ActionContext, ActionEffect, ActionFailure, HostAction},
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction},
     host::program::{OutputCaptureMode, ProgramError, ProgramOutput, ProgramSpec, line},
 };
 
@@ -19,7 +19,7 @@ use crate::{
 const REGISTERED_BYTES_MAX: usize = 8 * 1024;
 
 /// A read-only command and its expected result.
-pub struct CheckCommand {
+pub struct ExecCheckAction {
     check: ExecCheckParams,
     expect: Option<ProgramOutputExpectation>,
 }
@@ -36,7 +36,7 @@ pub enum CheckCommandOutcome {
     NotRun(Fault),
 }
 
-impl CheckCommand {
+impl ExecCheckAction {
     /// Creates the check command, or fails if its parameters are invalid. `action_name` identifies the action in error
     /// messages.
     pub fn new(action_name: &str, check: ExecCheckParams) -> Result<Self, Fault> {
@@ -124,11 +124,11 @@ fn truncate_to_json_size(text: &str, bytes_max: usize) -> &str {
 
 /// Validates the parameters and creates the action.
 pub fn bind(check: &ExecCheckParams) -> Result<Box<dyn HostAction>, Fault> {
-    Ok(Box::new(CheckCommand::new("exec.check", check.clone())?))
+    Ok(Box::new(ExecCheckAction::new("exec.check", check.clone())?))
 }
 
 #[async_trait]
-impl HostAction for CheckCommand {
+impl HostAction for ExecCheckAction {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
         Ok(match self.run_once(context).await {
             CheckCommandOutcome::Expected { description, .. } => DryRunObservation::InPlace { note: description },
@@ -141,10 +141,10 @@ impl HostAction for CheckCommand {
         self.check.argv.first().map(String::as_str)
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         match self.run_once(context).await {
             CheckCommandOutcome::Expected { description, data } => {
-                Ok(ActionEffect { summary: description, data, changed: Some(false) })
+                Ok(ActionSuccess { summary: description, data, changed: Some(false) })
             }
             CheckCommandOutcome::Unexpected(description) => {
                 let remedy =
@@ -173,7 +173,7 @@ mod tests {
 
     const TIMEOUT: Duration = Duration::from_secs(20);
 
-    async fn run_check(fixture: &ActionTestFixture, script: &str, more: Value) -> Result<ActionEffect, Fault> {
+    async fn run_check(fixture: &ActionTestFixture, script: &str, more: Value) -> Result<ActionSuccess, Fault> {
         let mut params = json!({ "argv": ["/bin/bash", "-c", script] });
         params.as_object_mut().expect("a map").extend(more.as_object().expect("a map").clone());
         match action("exec.check", params).act(&fixture.context("1", TIMEOUT)).await {

@@ -81,7 +81,7 @@ async fn exec_run_checks_expect_expression_and_exit_code() {
 /// A database client exits with the same code whether its password is rejected or the server is down. That code cannot
 /// prove that the server stopped, even if the configuration lists it as a success.
 #[tokio::test]
-async fn ambiguous_exit_code_does_not_prove_that_service_stopped() {
+async fn stop_command_that_accepts_several_exit_codes_does_not_prove_shutdown() {
     let fixture = ActionTestFixture::new();
     for (script, expect, is_proven) in [
         ("exit 1", "exit_code in [0, 1]", false),
@@ -242,7 +242,7 @@ async fn dropping_action_future_kills_process_tree() {
 }
 
 #[tokio::test]
-async fn exec_run_is_skipped_when_creates_or_unless_condition_holds() {
+async fn exec_run_is_skipped_if_output_file_exists_or_check_succeeds() {
     let fixture = ActionTestFixture::new();
     let context = fixture.context("1", TIMEOUT);
     let made = fixture.path("made");

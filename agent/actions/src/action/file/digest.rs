@@ -14,7 +14,7 @@ use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
 use super::worker::{FileOperationWorker, run_file_operation};
-use crate::action::{ActionContext, ActionEffect, ActionFailure, HostAction};
+use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction};
 
 /// Maximum number of files per step.
 const FILES_MAX: usize = 1_000;
@@ -125,13 +125,13 @@ impl HostAction for FileDigestAction {
         })
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let files = self.compute_digests(context).await?;
         if let Some(mismatch) = self.mismatch(&files)? {
             let remedy = "Find out why the files changed, or correct the step's \"expect\", then retry the step.";
             return Err(Fault::new("BTN-0582", mismatch, remedy).into());
         }
-        Ok(ActionEffect { summary: format_digests(&files), data: json!({ "files": files }), changed: Some(false) })
+        Ok(ActionSuccess { summary: format_digests(&files), data: json!({ "files": files }), changed: Some(false) })
     }
 
     fn repeatable(&self) -> bool {

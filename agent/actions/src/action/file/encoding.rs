@@ -27,8 +27,8 @@ pub struct DecodedFile<'a> {
 #[derive(Debug, Clone, Copy)]
 enum FileCharset {
     Known(&'static Encoding),
-    /// The file's encoding is unknown, and the edit uses only ASCII text. Each byte is decoded as the code point of the
-    /// same value.
+    /// The file's encoding is unknown. The edit itself uses only ASCII text, so each byte can be decoded as the code
+    /// point with the same value.
     Unknown,
     /// The file is partly UTF-8. Valid UTF-8 is decoded and other bytes are preserved: see [`mixed_encoding`].
     Mixed,
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn display_conversion_decodes_text_but_leaves_binary_content_unchanged() {
+    fn conversion_to_utf8_for_display_leaves_binary_content_unchanged() {
         assert_eq!(to_display_utf8(b"\xff\xfea\0").as_ref(), b"a");
         assert_eq!(to_display_utf8(b"K\xf6ln").as_ref(), "Köln".as_bytes());
         assert_eq!(to_display_utf8(b"\xef\xbb\xbfa").as_ref(), b"\xef\xbb\xbfa");

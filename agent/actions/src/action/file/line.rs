@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn matching_line_is_replaced_even_if_new_line_exists_elsewhere() {
+    fn matching_line_is_replaced_even_if_replacement_already_exists_elsewhere() {
         let text = "[a]\nport=1\n[b]\nport=2\n";
         assert_eq!(edit("port=2", Some("^port=1$"), false).apply(text).unwrap().0, "[a]\nport=2\n[b]\nport=2\n");
     }

@@ -1,7 +1,8 @@
 //! Splits text into lines, keeping each line's ending. LF, CRLF, CR and NEL are supported, so that an edited file keeps
 //! the line endings it had.
 
-/// NEL, the line ending of IBM mainframes. It is a line ending only in files that have no other kind.
+/// The NEL (next line) character, which IBM mainframes use as a line ending. It counts as a line ending only in files
+/// that contain no LF or CR.
 const NEXT_LINE: char = '\u{85}';
 
 /// Splits the text after each line end.

@@ -32,11 +32,11 @@ pub fn encode(text: &str) -> Vec<u8> {
     bytes
 }
 
-/// Whether UTF-8 may be used for an edit's non-ASCII words in a file with mixed encodings. This is safe in two cases.
-/// Either the file already contains one of the words in UTF-8. Or the edit writes no such words, and the words it
-/// searches for are absent in every encoding.
+/// Whether an edit may assume UTF-8 for its non-ASCII words, although the file mixes encodings. `text` is the result of
+/// [`decode`].
 ///
-/// `text` is the result of [`decode`].
+/// The assumption is safe if the file already contains one of those words in UTF-8. It is also safe if the edit writes
+/// no non-ASCII words, and the file does not contain the searched ones in any encoding.
 pub fn can_assume_utf8(bytes: &[u8], text: &str, searched: &[&str], written: &[&str]) -> bool {
     let (searched, written) = (non_ascii_words(searched), non_ascii_words(written));
     let mut words = searched.iter().chain(&written);

@@ -23,8 +23,8 @@ const UTF8_BOM: &[u8] = b"\xef\xbb\xbf";
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PropertiesDocument {
     pieces: Vec<PropertiesFileLine>,
-    /// Whether the file is valid UTF-8. In such a file, a Latin-1 parser and a UTF-8 parser read non-ASCII characters
-    /// differently.
+    /// Whether the file is valid UTF-8. If so, its non-ASCII characters are ambiguous, because some programs read the
+    /// file as UTF-8 and others as Latin-1.
     utf8: bool,
 }
 
@@ -56,8 +56,8 @@ impl PropertiesDocument {
             let start = bom_len + leading_blank_len(&rest[bom_len..]);
             let is_entry = match &rest[start..] {
                 [] | [b'#' | b'!' | b'\n' | b'\r', ..] => false,
-                // If a line contains only a backslash, the backslash just removes the line ending. It does not begin an
-                // entry, so the next line is parsed as a new line.
+                // A line that contains only a backslash does not begin an entry. The next line is parsed on its own,
+                // not as a continuation.
                 [b'\\', after @ ..] => !after.is_empty() && line_ending_len(after) == 0,
                 _ => true,
             };
@@ -300,8 +300,8 @@ impl PropertyEntry {
         self.value = encode_value(value, !self.has_explicit_separator());
     }
 
-    /// Adds a separator to a key that has none. A backslash at the end of the key has no meaning, but would escape the
-    /// separator, so it is removed.
+    /// Adds a separator after the key if the entry has none. A trailing backslash in the key is removed first, because
+    /// it would escape the separator.
     fn ensure_separator(&mut self) {
         if self.separator.is_empty() {
             if ends_with_open_escape(&self.key) {
@@ -412,7 +412,8 @@ fn logical_line(bytes: &[u8]) -> (usize, usize) {
     }
 }
 
-/// The length of an escape sequence. An escaped line ending includes the next line's leading white space.
+/// Returns the length of the escape sequence at the start of `bytes`. For a line continuation, this includes the next
+/// line's leading white space.
 fn escape_len(bytes: &[u8]) -> usize {
     match line_ending_len(&bytes[1..]) {
         0 => 2,

@@ -147,14 +147,16 @@ fn match_count_error(replace: &FileReplaceParams, found: usize, replacement_coun
         0 => String::new(),
         times => format!(" The replacement text occurs {times} times."),
     };
-    let message =
-        format!("the text to replace occurs {found} times in {}, expected {expected}.{replacement}", replace.path);
+    let message = format!(
+        "the text to replace occurs {found} times in {}, but the step expects it {expected}.{replacement}",
+        replace.path
+    );
     Fault::new("BTN-0525", message, "Inspect the file: its content is not what the runbook expects.")
 }
 
 /// Whether an earlier run already made the replacement. This is evaluated when a file does not contain the search text.
 #[derive(Debug, PartialEq, Eq)]
-enum EarlierReplacementEvidence {
+enum AlreadyReplacedVerdict {
     Done,
     /// It is unknown whether the replacement was made: either the replacement text is empty, or it occurs more often
     /// than expected.
@@ -162,14 +164,14 @@ enum EarlierReplacementEvidence {
     None,
 }
 
-fn replacement_evidence(replace: &FileReplaceParams, replacement_count: usize) -> EarlierReplacementEvidence {
+fn replacement_evidence(replace: &FileReplaceParams, replacement_count: usize) -> AlreadyReplacedVerdict {
     let is_removal = replace.with.is_empty();
     match replace.count.map(|count| count as usize) {
-        Some(0) => EarlierReplacementEvidence::Done,
-        None if is_removal || replacement_count > 0 => EarlierReplacementEvidence::Done,
-        Some(count) if !is_removal && replacement_count == count => EarlierReplacementEvidence::Done,
-        Some(count) if is_removal || replacement_count > count => EarlierReplacementEvidence::Unclear,
-        _ => EarlierReplacementEvidence::None,
+        Some(0) => AlreadyReplacedVerdict::Done,
+        None if is_removal || replacement_count > 0 => AlreadyReplacedVerdict::Done,
+        Some(count) if !is_removal && replacement_count == count => AlreadyReplacedVerdict::Done,
+        Some(count) if is_removal || replacement_count > count => AlreadyReplacedVerdict::Unclear,
+        _ => AlreadyReplacedVerdict::None,
     }
 }
 
@@ -207,11 +209,11 @@ impl FileEdit for FileReplaceParams {
             times => format!(", and the replacement text occurs {times} times"),
         };
         match replacement_evidence(self, replacement_count) {
-            EarlierReplacementEvidence::Done => {
+            AlreadyReplacedVerdict::Done => {
                 let in_place = format!("it contains nothing to replace{replacement}");
                 Ok(DesiredFileState { unchanged_reason: Some(in_place), ..unchanged() })
             }
-            EarlierReplacementEvidence::Unclear if worker.originals.is_dry_run() => {
+            AlreadyReplacedVerdict::Unclear if worker.originals.is_dry_run() => {
                 let unknown_reason = format!(
                     "{} contains nothing to replace{replacement}. A dry run cannot determine whether an earlier \
                      run replaced the text or the file differs from what the runbook expects",
@@ -219,11 +221,11 @@ impl FileEdit for FileReplaceParams {
                 );
                 Ok(DesiredFileState { unknown_reason: Some(unknown_reason), ..unchanged() })
             }
-            EarlierReplacementEvidence::Unclear if was_already_applied(self, worker)? => Ok(DesiredFileState {
+            AlreadyReplacedVerdict::Unclear if was_already_applied(self, worker)? => Ok(DesiredFileState {
                 unchanged_reason: Some("a run of this group already replaced the text".to_owned()),
                 ..unchanged()
             }),
-            EarlierReplacementEvidence::Unclear | EarlierReplacementEvidence::None => {
+            AlreadyReplacedVerdict::Unclear | AlreadyReplacedVerdict::None => {
                 Err(match_count_error(self, 0, replacement_count))
             }
         }
@@ -268,7 +270,7 @@ mod tests {
             };
             assert_eq!(
                 replacement_evidence(&replace, replacement_count),
-                EarlierReplacementEvidence::Done,
+                AlreadyReplacedVerdict::Done,
                 "{find:?} by {with:?}"
             );
         }
@@ -299,16 +301,16 @@ mod tests {
     }
 
     #[test]
-    fn earlier_replacement_is_inferred_from_occurrences_of_new_text() {
+    fn replace_counts_as_already_done_if_new_text_occurs_as_expected() {
         for (with, count, replacement_count, wanted) in [
-            ("mode", None, 1, EarlierReplacementEvidence::Done),
-            ("mode", None, 0, EarlierReplacementEvidence::None),
-            ("mode", Some(2), 2, EarlierReplacementEvidence::Done),
-            ("mode", Some(2), 3, EarlierReplacementEvidence::Unclear),
-            ("mode", Some(2), 1, EarlierReplacementEvidence::None),
-            ("mode", Some(0), 0, EarlierReplacementEvidence::Done),
-            ("", None, 0, EarlierReplacementEvidence::Done),
-            ("", Some(2), 0, EarlierReplacementEvidence::Unclear),
+            ("mode", None, 1, AlreadyReplacedVerdict::Done),
+            ("mode", None, 0, AlreadyReplacedVerdict::None),
+            ("mode", Some(2), 2, AlreadyReplacedVerdict::Done),
+            ("mode", Some(2), 3, AlreadyReplacedVerdict::Unclear),
+            ("mode", Some(2), 1, AlreadyReplacedVerdict::None),
+            ("mode", Some(0), 0, AlreadyReplacedVerdict::Done),
+            ("", None, 0, AlreadyReplacedVerdict::Done),
+            ("", Some(2), 0, AlreadyReplacedVerdict::Unclear),
         ] {
             assert_eq!(
                 replacement_evidence(&replace("port=5432", with, count), replacement_count),

@@ -15,7 +15,7 @@ use super::original::{FileSnapshot, sha256};
 use super::replace_file::{self, DirEntryHandle, FileWriteResult, NewFileAttributes};
 use super::undo_store::{self, OriginalFileMetadata};
 use super::worker::{self, FileOperationWorker, run_file_operation};
-use crate::action::{ActionContext, ActionEffect, ActionFailure, HostAction};
+use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction};
 
 pub struct FileBackupAction(pub BackupParameters);
 
@@ -40,14 +40,14 @@ impl HostAction for FileBackupAction {
         .await
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let requested_path = self.0.path.clone();
         let effect = run_file_operation(context, move |worker| {
             let path = worker.allowed_path(&requested_path)?;
             let original = worker.read(&path)?;
             let bytes = original.required(&requested_path)?;
             let saved_path = undo_store::save_original(&worker.originals, &path, &original, bytes)?;
-            Ok(ActionEffect {
+            Ok(ActionSuccess {
                 summary: format!("backed up {} to {}", path.display(), saved_path.display()),
                 data: json!({ "path": path, "copy": saved_path, "bytes": bytes.len() }),
                 changed: Some(true),
@@ -77,7 +77,7 @@ impl HostAction for FileRestoreAction {
         run_file_operation(context, move |worker| observe_restore(&worker.allowed_path(&requested_path)?, worker)).await
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let requested_path = self.0.path.clone();
         Ok(run_file_operation(context, move |worker| restore(&worker.allowed_path(&requested_path)?, worker)).await?)
     }
@@ -111,8 +111,8 @@ fn observe_restore(path: &Path, worker: &FileOperationWorker<'_>) -> Result<DryR
     Ok(DryRunObservation::Differs { change })
 }
 
-fn restore(path: &Path, worker: &FileOperationWorker<'_>) -> Result<ActionEffect, Fault> {
-    let unchanged = |summary: String| ActionEffect { summary, changed: Some(false), ..ActionEffect::default() };
+fn restore(path: &Path, worker: &FileOperationWorker<'_>) -> Result<ActionSuccess, Fault> {
+    let unchanged = |summary: String| ActionSuccess { summary, changed: Some(false), ..ActionSuccess::default() };
     let Some((saved, bytes)) = undo_store::find_original(&worker.originals, path)? else {
         return Ok(unchanged(format!("this run did not change {}", path.display())));
     };
@@ -138,7 +138,7 @@ fn restore(path: &Path, worker: &FileOperationWorker<'_>) -> Result<ActionEffect
                 summary.extend(
                     sync_warning.map(|reason| format!("; the change may not survive a power failure: {reason}")),
                 );
-                return Ok(ActionEffect { summary, changed: Some(true), ..ActionEffect::default() });
+                return Ok(ActionSuccess { summary, changed: Some(true), ..ActionSuccess::default() });
             }
             FileWriteResult::ConcurrentlyModified => before = Some(current),
         }
@@ -146,8 +146,8 @@ fn restore(path: &Path, worker: &FileOperationWorker<'_>) -> Result<ActionEffect
     Err(worker::concurrent_write_error(path))
 }
 
-/// Restores the saved original of a file. The write fails if the file has changed since `current` was read. Setting
-/// `is_unchanged` skips that check.
+/// Restores the saved original of a file. The write fails if the file has changed since the snapshot `current` was
+/// read, unless `is_unchanged` is true.
 fn write_original(
     path: &Path,
     saved: &OriginalFileMetadata,

@@ -21,7 +21,7 @@ async fn act(
     step: &str,
     name: &str,
     params: Value,
-) -> Result<ActionEffect, ActionFailure> {
+) -> Result<ActionSuccess, ActionFailure> {
     action(name, params).act(&fixture.context(step, TIMEOUT)).await
 }
 
@@ -101,7 +101,7 @@ async fn file_edits_are_undone_in_reverse_order() {
 }
 
 #[tokio::test]
-async fn undo_of_file_creation_saves_external_changes_before_deleting() {
+async fn undoing_file_creation_backs_up_externally_modified_file_before_deleting_it() {
     let fixture = ActionTestFixture::new();
     let path = fixture.path("made.conf").to_str().unwrap().to_owned();
     act(&fixture, "1", "file.template", json!({ "path": path, "content": "ours\n", "mode": "0600" })).await.unwrap();
@@ -280,7 +280,7 @@ async fn file_replace_requires_expected_match_count() {
 }
 
 #[tokio::test]
-async fn file_replace_detects_earlier_replacement_from_saved_originals() {
+async fn file_replace_uses_saved_original_to_detect_it_already_ran() {
     let mut fixture = ActionTestFixture::new();
     let path = fixture.file("a", "port=5432 mode port=5432 mode mode");
     let replace = |with: &str| json!({ "path": path, "find": "port=5432", "with": with, "count": 2 });
@@ -360,7 +360,7 @@ async fn new_file_gets_owner_from_parameter_or_source_file() {
     let template = |owner: &str| json!({ "path": path, "content": "x", "owner": owner });
     let unknown = act(&fixture, "1", "file.template", template("no-such-user-here")).await.unwrap_err();
     assert_eq!((error_code(unknown).as_str(), path.exists()), ("BTN-0516", false));
-    // Only root can change owners; other users can only keep their own.
+    // Only root can give a file to another user. A non-root test therefore uses its own user as the owner.
     let own = rustix::process::geteuid();
     let expected = if own.is_root() { 65534 } else { own.as_raw() };
     std::os::unix::fs::chown(&from, Some(expected), None).unwrap();

@@ -17,8 +17,8 @@ use crate::action::ActionContext;
 /// The subdirectory of the run's directory that holds the originals.
 const ORIGINALS_DIRECTORY: &str = "files";
 
-/// Metadata of a file as it was before a step changed it. `file.backup` saves a file without changing it, so its
-/// entries have `written_sha256` equal to `original_sha256`.
+/// Metadata of a file as it was before a step changed it. For a file saved by the `file.backup` action, which changes
+/// nothing, `written_sha256` equals `original_sha256`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OriginalFileMetadata {
     pub step: String,
@@ -156,8 +156,10 @@ pub fn is_known_content(originals: &FileUndoStore, path: &Path, sha256: &str) ->
     Ok(candidates.any(|saved| saved.written_sha256 == sha256 || saved.original_sha256 == sha256))
 }
 
-/// Whether a run of this failover group has already applied an edit to the file at `path`. `make` applies the edit to a
-/// file's content. The edit was applied if `make` turns a saved original into the content that the run wrote.
+/// Whether a run of this failover group has already applied an edit to the file at `path`.
+///
+/// `make` computes the edited content from the original content. It is tried on each saved original of the file. If the
+/// result equals what that run wrote, the edit was applied.
 pub fn was_edit_applied(
     originals: &FileUndoStore,
     path: &Path,

@@ -20,7 +20,7 @@ use super::{
     sessions::{KilledSessions, kill_for_exclusive_access},
 };
 use crate::{
-    action::{ActionContext, ActionEffect, ActionFailure, HostAction, sql::sqlserver::fault},
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction, sql::sqlserver::fault},
     host::sqlserver::text::{literal, name},
 };
 
@@ -43,11 +43,11 @@ impl std::ops::Deref for SqlServerBackupAction {
 
 /// What the backup action finds at its target path: nothing, this step's own backup, another backup, or an unreadable
 /// file.
-enum ExistingBackupFile {
+enum BackupDestinationState {
     Absent,
     /// A backup written by this step.
     Own(Box<BackupSetHeader>),
-    /// A backup from another source, or one that does not match the parameters.
+    /// A backup that this step did not write, or one that does not match the step's parameters.
     Other(String),
     Unreadable(String),
 }
@@ -63,15 +63,15 @@ fn describe_kind(kind: MssqlBackupKind) -> &'static str {
 async fn inspect_backup_file(
     backup: &MssqlBackupParams,
     instance: &mut SqlServerInstanceSession<'_>,
-) -> Result<ExistingBackupFile, Fault> {
+) -> Result<BackupDestinationState, Fault> {
     let contents = instance.headers(&backup.path, &backup.path).await?;
     let sets = match contents {
-        None => return Ok(ExistingBackupFile::Absent),
-        Some(BackupFileContents::Unreadable { reason, .. }) => return Ok(ExistingBackupFile::Unreadable(reason)),
+        None => return Ok(BackupDestinationState::Absent),
+        Some(BackupFileContents::Unreadable { reason, .. }) => return Ok(BackupDestinationState::Unreadable(reason)),
         Some(BackupFileContents::Sets(sets)) => sets,
     };
     let Some(last) = sets.last() else {
-        return Ok(ExistingBackupFile::Unreadable("it contains no backup set".to_owned()));
+        return Ok(BackupDestinationState::Unreadable("it contains no backup set".to_owned()));
     };
     let kind_matches = match backup.kind {
         MssqlBackupKind::Full => last.kind == BackupSetKind::Full,
@@ -81,10 +81,10 @@ async fn inspect_backup_file(
     let tag = backup_name(instance.context());
     let own = tag.is_some_and(|tag| tag == last.name);
     if own && kind_matches && !last.damaged && last.database.eq_ignore_ascii_case(&backup.database) {
-        return Ok(ExistingBackupFile::Own(Box::new(last.clone())));
+        return Ok(BackupDestinationState::Own(Box::new(last.clone())));
     }
     let named = if last.name.is_empty() { "without a name".to_owned() } else { format!("named {:?}", last.name) };
-    Ok(ExistingBackupFile::Other(format!("a backup of {} {named}, finished at {}", last.database, last.finished)))
+    Ok(BackupDestinationState::Other(format!("a backup of {} {named}, finished at {}", last.database, last.finished)))
 }
 
 /// Returns the name for this step's backup set, built from the run id and the step. Returns `None` in a dry run.
@@ -158,8 +158,9 @@ impl SqlServerBackupAction {
         format!("BACKUP {what} {} TO DISK = {} WITH {}", name(&self.database), literal(&self.path), options.join(", "))
     }
 
-    /// Runs the BACKUP statement and returns the header of the new backup set. `before` is an outdated backup that this
-    /// step wrote earlier, if any. It is not accepted as the result.
+    /// Runs the BACKUP statement and returns the header of the new backup set. `before` is the header of an outdated
+    /// backup that this step wrote earlier, if any. It is passed so that the old backup is not mistaken for the new
+    /// one.
     async fn write(
         &self,
         instance: &mut SqlServerInstanceSession<'_>,
@@ -174,7 +175,7 @@ impl SqlServerBackupAction {
         loop {
             let result = instance.execute_with_progress(&sql, &what, MultiStatementProgress::default()).await;
             match (inspect_backup_file(self, instance).await, result) {
-                (Ok(ExistingBackupFile::Own(header)), _)
+                (Ok(BackupDestinationState::Own(header)), _)
                     if before.is_none_or(|before| backup_set_id(before) != backup_set_id(&header)) =>
                 {
                     return Ok(header);
@@ -189,10 +190,10 @@ impl SqlServerBackupAction {
                 (Err(unreadable), Ok(())) => return Err(ActionFailure::UnknownOutcome(unreadable)),
                 (Ok(found), Ok(())) => {
                     let found = match found {
-                        ExistingBackupFile::Absent => "the server cannot open the file".to_owned(),
-                        ExistingBackupFile::Other(what) => format!("the last backup in the file is {what}"),
-                        ExistingBackupFile::Unreadable(reason) => reason,
-                        ExistingBackupFile::Own(_) => {
+                        BackupDestinationState::Absent => "the server cannot open the file".to_owned(),
+                        BackupDestinationState::Other(what) => format!("the last backup in the file is {what}"),
+                        BackupDestinationState::Unreadable(reason) => reason,
+                        BackupDestinationState::Own(_) => {
                             "the last backup in the file is still the one from an earlier attempt".to_owned()
                         }
                     };
@@ -244,7 +245,7 @@ impl HostAction for SqlServerBackupAction {
         let planned =
             format!("{} of {} ({}) to {}", describe_kind(self.kind), self.database, copy.format_state(), self.path);
         Ok(match inspect_backup_file(self, &mut instance).await? {
-            ExistingBackupFile::Own(header) if !self.is_in_expected_state(&mut instance).await? => {
+            BackupDestinationState::Own(header) if !self.is_in_expected_state(&mut instance).await? => {
                 DryRunObservation::Differs {
                     change: format!(
                         "{planned}; the backup from {} exists, but the database is not RESTORING",
@@ -252,7 +253,7 @@ impl HostAction for SqlServerBackupAction {
                     ),
                 }
             }
-            ExistingBackupFile::Own(header)
+            BackupDestinationState::Own(header)
                 if !self.verify || has_marker(context, &self.path, "verified", &backup_set_id(&header)) =>
             {
                 DryRunObservation::InPlace {
@@ -264,18 +265,18 @@ impl HostAction for SqlServerBackupAction {
                     ),
                 }
             }
-            ExistingBackupFile::Own(_) => DryRunObservation::Differs { change: format!("verify {}", self.path) },
-            ExistingBackupFile::Absent => DryRunObservation::Differs { change: planned },
-            ExistingBackupFile::Other(what) => DryRunObservation::Differs {
+            BackupDestinationState::Own(_) => DryRunObservation::Differs { change: format!("verify {}", self.path) },
+            BackupDestinationState::Absent => DryRunObservation::Differs { change: planned },
+            BackupDestinationState::Other(what) => DryRunObservation::Differs {
                 change: format!("{planned}: will be refused, because the file contains {what}"),
             },
-            ExistingBackupFile::Unreadable(reason) => {
+            BackupDestinationState::Unreadable(reason) => {
                 DryRunObservation::Differs { change: format!("{planned}: the file already exists, and {reason}") }
             }
         })
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let mut instance = SqlServerInstanceSession::open(&self.connection, context).await?;
         wait_until_recovered(&mut instance, &self.database).await?;
         let mut killed = KilledSessions::default();
@@ -283,22 +284,22 @@ impl HostAction for SqlServerBackupAction {
         let found = inspect_backup_file(self, &mut instance).await?;
         let mut changed = true;
         let header = match found {
-            ExistingBackupFile::Own(header) if self.is_in_expected_state(&mut instance).await? => {
+            BackupDestinationState::Own(header) if self.is_in_expected_state(&mut instance).await? => {
                 changed = false;
                 header
             }
-            ExistingBackupFile::Absent => {
+            BackupDestinationState::Absent => {
                 write_marker(context, &self.path, "begun", &started_marker)?;
                 self.write(&mut instance, false, None, &mut killed).await?
             }
             // This step already took a tail-log backup, but the database has been brought online since, so a new one is
             // needed. Append it to the file, because the earlier backup is the only copy of its log records.
-            ExistingBackupFile::Own(before) => self.write(&mut instance, false, Some(&before), &mut killed).await?,
+            BackupDestinationState::Own(before) => self.write(&mut instance, false, Some(&before), &mut killed).await?,
             // This run started the file but did not finish it, so it is safe to overwrite.
-            ExistingBackupFile::Unreadable(_) if has_marker(context, &self.path, "begun", &started_marker) => {
+            BackupDestinationState::Unreadable(_) if has_marker(context, &self.path, "begun", &started_marker) => {
                 self.write(&mut instance, true, None, &mut killed).await?
             }
-            ExistingBackupFile::Unreadable(what) | ExistingBackupFile::Other(what) => {
+            BackupDestinationState::Unreadable(what) | BackupDestinationState::Other(what) => {
                 let message = format!(
                     "cannot write the backup on {}: {} already exists and was not written by this run: {what}",
                     instance.label(),
@@ -326,7 +327,7 @@ impl HostAction for SqlServerBackupAction {
         let verified = if self.verify { ", verified" } else { "" };
         let sessions =
             if killed.count() > 0 { format!("; sessions killed: {}", killed.describe()) } else { String::new() };
-        Ok(ActionEffect {
+        Ok(ActionSuccess {
             summary: format!(
                 "{} of {} in {}{verified}, LSN {} to {}{sessions}",
                 describe_kind(self.kind),
@@ -343,7 +344,7 @@ impl HostAction for SqlServerBackupAction {
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
         let mut instance = SqlServerInstanceSession::open(&self.connection, context).await?;
         Ok(match inspect_backup_file(self, &mut instance).await? {
-            ExistingBackupFile::Own(header) => result_data(self, &header),
+            BackupDestinationState::Own(header) => result_data(self, &header),
             _ => Value::Null,
         })
     }

@@ -77,8 +77,8 @@ pub struct BackupSetHeader {
     /// The BackupName given when the backup was taken.
     pub name: String,
     pub family: Option<String>,
-    /// The recovery fork id at the backup set's first log record. The `fork` field is the recovery fork id at its last
-    /// log record.
+    /// The recovery fork id at the backup set's first log record. Compare `fork`, which is the id at its last log
+    /// record.
     pub first_fork: Option<String>,
     pub fork: Option<String>,
     pub set: Option<String>,
@@ -106,7 +106,7 @@ impl BackupSetHeader {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BackupFileContents {
     Sets(Vec<BackupSetHeader>),
-    /// The file's backup header cannot be read, or its name shows that it is still being copied.
+    /// The file's backup header cannot be read, or the file name shows that the file is still being copied.
     Unreadable {
         file: String,
         reason: String,
@@ -151,8 +151,8 @@ pub enum LogBackupChainStatus {
 pub struct LogChainGap {
     /// The LSN that the missing log backup must contain.
     pub needed: SqlServerLsn,
-    /// The last backup set before the gap. It is `None` if the gap starts at the last LSN that the database has
-    /// applied.
+    /// The last backup set before the gap. It is `None` if the very first log backup that the database needs is
+    /// missing.
     pub after: Option<BackupSetHeader>,
     /// The first backup set after the gap. It is `None` if there is no later set and the chain simply ends before the
     /// target LSN.
@@ -259,8 +259,9 @@ fn furthest_next_set<'a>(
         header.damaged == damaged
             && header.first <= at.applied
             && at.applied < header.last
-            // Accept a log backup that either begins or ends in the database's recovery fork. If a full backup was
-            // taken after a recovery, the next log backup begins in the old fork and ends in the new one.
+            // A log backup may span two recovery forks, so accept it if either its first or its last fork is the
+            // database's. This happens when a database is recovered and then gets a full backup: its next log backup
+            // begins in the old fork and ends in the new one.
             && (!differs(&at.fork, &header.first_fork) || !differs(&at.fork, &header.fork))
     };
     logs.iter()
@@ -280,7 +281,7 @@ fn chain_verdict(
     if let Some(header) = furthest_next_set(end, logs, true) {
         return LogBackupChainStatus::Damaged(Box::new(header.clone()));
     }
-    // The chain has a gap if a backup set has later log records but could not be added to the chain. Either a file is
+    // If a backup set ends after the chain does but could not be added to it, the chain has a gap. Either a file is
     // missing, or that set belongs to another recovery fork.
     let beyond_gap = logs.iter().filter(|header| header.last > end.applied).min_by_key(|header| header.first);
     let unreached = until.filter(|until| *until > end.applied);
@@ -301,7 +302,7 @@ fn chain_verdict(
     }
 }
 
-/// Explains why a log backup is skipped although it has not been applied: other backups contain the same log records.
+/// Returns the reason for skipping a redundant log backup: other backups contain the same log records.
 fn redundancy_reason(header: &BackupSetHeader, chosen: &[BackupSetHeader]) -> String {
     if header.damaged {
         return "it is damaged, and another file contains the same log".to_owned();
@@ -313,8 +314,8 @@ fn redundancy_reason(header: &BackupSetHeader, chosen: &[BackupSetHeader]) -> St
 }
 
 impl LogChainGap {
-    /// Returns the first backup set after the gap if the gap is caused by a different recovery fork. In that case the
-    /// set's LSNs would continue the chain.
+    /// Returns the first backup set after the gap if that set belongs to a different recovery fork. Such a set has the
+    /// right LSNs to continue the chain, but cannot be restored.
     pub fn other_fork(&self) -> Option<&BackupSetHeader> {
         self.before.as_ref().filter(|before| before.first <= self.needed)
     }

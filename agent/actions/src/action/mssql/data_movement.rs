@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::{
     decide::{
-        DiscardedTransactionLog, NO_PRIMARY, SuspendedDatabase, select_databases, suspended_databases, target_replica,
+        LogDiscardedOnResume, NO_PRIMARY, SuspendedDatabase, select_databases, suspended_databases, target_replica,
     },
     replica_sessions::AvailabilityGroupSessions,
     send::{
@@ -21,7 +21,7 @@ use super::{
     },
     state::{AvailabilityGroupState, AvailabilityReplicaRole},
 };
-use crate::action::{ActionContext, ActionEffect, ActionFailure, HostAction};
+use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction};
 
 #[async_trait]
 impl HostAction for AgResumeParams {
@@ -41,7 +41,7 @@ impl HostAction for AgResumeParams {
         })
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let mut sessions =
             AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
         let state = sessions.read_state().await?;
@@ -49,7 +49,11 @@ impl HostAction for AgResumeParams {
         let name = target_replica(&state)?.name.clone();
         if before.is_empty() {
             let summary = format!("{name}: no database is suspended");
-            return Ok(ActionEffect { summary, data: json!({ "replica": name, "resumed": {} }), changed: Some(false) });
+            return Ok(ActionSuccess {
+                summary,
+                data: json!({ "replica": name, "resumed": {} }),
+                changed: Some(false),
+            });
         }
         if target_replica(&state)?.role != AvailabilityReplicaRole::Primary && state.primary().is_none() {
             let message = format!(
@@ -72,7 +76,7 @@ impl HostAction for AgResumeParams {
         let data: serde_json::Map<String, Value> =
             before.iter().map(|database| (database.database.clone(), suspended_json(database))).collect();
         let summary = format!("{name}: resumed {}", describe_suspended(&before));
-        Ok(ActionEffect { summary, data: json!({ "replica": name, "resumed": data }), changed: Some(true) })
+        Ok(ActionSuccess { summary, data: json!({ "replica": name, "resumed": data }), changed: Some(true) })
     }
 
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
@@ -101,7 +105,7 @@ impl HostAction for AgSuspendParams {
         })
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let mut sessions =
             AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
         let state = sessions.read_state().await?;
@@ -109,7 +113,7 @@ impl HostAction for AgSuspendParams {
         let name = target_replica(&state)?.name.clone();
         if active.is_empty() {
             let summary = format!("{name}: all databases were already suspended");
-            return Ok(ActionEffect {
+            return Ok(ActionSuccess {
                 summary,
                 data: json!({ "replica": name, "suspended": [] }),
                 changed: Some(false),
@@ -117,7 +121,7 @@ impl HostAction for AgSuspendParams {
         }
         set_data_movement(&mut sessions, &active, "SUSPEND", true, context).await?;
         let summary = format!("{name}: suspended {}", active.join(", "));
-        Ok(ActionEffect { summary, data: json!({ "replica": name, "suspended": active }), changed: Some(true) })
+        Ok(ActionSuccess { summary, data: json!({ "replica": name, "suspended": active }), changed: Some(true) })
     }
 
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
@@ -204,11 +208,11 @@ fn describe_suspended(suspended_list: &[SuspendedDatabase]) -> String {
 
 fn suspended_json(suspended_list: &SuspendedDatabase) -> Value {
     let discarded = match &suspended_list.discarded {
-        DiscardedTransactionLog::Nothing => json!({ "known": true, "above_lsn": null, "until_lsn": null }),
-        DiscardedTransactionLog::Log { above, until } => {
+        LogDiscardedOnResume::Nothing => json!({ "known": true, "above_lsn": null, "until_lsn": null }),
+        LogDiscardedOnResume::Log { above, until } => {
             json!({ "known": true, "above_lsn": above.to_string(), "until_lsn": until.to_string() })
         }
-        DiscardedTransactionLog::Unknown(why) => json!({ "known": false, "why": why }),
+        LogDiscardedOnResume::Unknown(why) => json!({ "known": false, "why": why }),
     };
     json!({ "reason": suspended_list.reason, "thrown_away": discarded, "words": suspended_list.discarded.describe() })
 }

@@ -11,7 +11,7 @@ use super::{
 
 /// The state of a database on one SQL Server instance, read from `sys.databases`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct InstanceDatabaseState {
+pub struct SqlServerDatabaseState {
     /// The `state_desc` value of the database, such as `ONLINE`, `RESTORING` or `RECOVERING`.
     pub state: String,
     /// Whether the database is in STANDBY mode, in which it is readable and accepts further log restores.
@@ -20,7 +20,7 @@ pub struct InstanceDatabaseState {
     pub in_group: bool,
 }
 
-impl InstanceDatabaseState {
+impl SqlServerDatabaseState {
     /// Whether further log backups can be restored.
     pub fn accepts_log_restores(&self) -> bool {
         self.state == "RESTORING" || (self.state == "ONLINE" && self.standby)
@@ -43,10 +43,10 @@ impl InstanceDatabaseState {
 pub async fn read_database_state(
     instance: &mut SqlServerInstanceSession<'_>,
     database: &str,
-) -> Result<Option<InstanceDatabaseState>, Fault> {
+) -> Result<Option<SqlServerDatabaseState>, Fault> {
     const SQL: &str = "SELECT state_desc, is_in_standby, replica_id FROM sys.databases WHERE name = @P1";
     let rows = instance.rows(SQL, &[database.into()]).await?;
-    Ok(rows.first().map(|row| InstanceDatabaseState {
+    Ok(rows.first().map(|row| SqlServerDatabaseState {
         state: row.text("state_desc").unwrap_or_default(),
         standby: row.flag("is_in_standby").unwrap_or(false),
         in_group: read_guid(row, "replica_id").is_some(),
@@ -57,7 +57,7 @@ pub async fn read_database_state(
 pub async fn require_database(
     instance: &mut SqlServerInstanceSession<'_>,
     database: &str,
-) -> Result<InstanceDatabaseState, Fault> {
+) -> Result<SqlServerDatabaseState, Fault> {
     read_database_state(instance, database).await?.ok_or_else(|| {
         let message = format!("SQL Server instance {} has no database {database}", instance.label());
         Fault::new("BTN-0661", message, "Correct the database name or the connection, or restore the database first.")
@@ -69,7 +69,7 @@ pub async fn require_database(
 pub async fn wait_until_recovered(
     instance: &mut SqlServerInstanceSession<'_>,
     database: &str,
-) -> Result<InstanceDatabaseState, Fault> {
+) -> Result<SqlServerDatabaseState, Fault> {
     const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(200);
     loop {
         let copy = require_database(instance, database).await?;

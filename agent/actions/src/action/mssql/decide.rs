@@ -9,14 +9,14 @@ use baton_model::outcome::Fault;
 use super::state::{
     AvailabilityGroupClusterType, AvailabilityGroupState, AvailabilityReplicaRole, AvailabilityReplicaState,
     DatabaseReplicaState, DatabaseSynchronizationState, ReplicaAvailabilityMode, ReplicaOperationalState,
-    SqlServerInstanceReport, same_name,
+    ReplicaStateQueryResult, same_name,
 };
 
 mod lag;
 mod suspension;
 
 pub use lag::{ReplicaSynchronizationProgress, check_synchronization};
-pub use suspension::{DiscardedTransactionLog, SuspendedDatabase, has_diverged, select_databases, suspended_databases};
+pub use suspension::{LogDiscardedOnResume, SuspendedDatabase, has_diverged, select_databases, suspended_databases};
 
 /// Error code for an availability group without a reachable primary.
 pub const NO_PRIMARY: &str = "BTN-0632";
@@ -36,9 +36,10 @@ pub fn split_brain_error(state: &AvailabilityGroupState) -> Option<Fault> {
     Some(Fault::new(
         "BTN-0630",
         message,
-        "Keep clients away from the replica that should not be primary, and save the data written to it \
-         since the split, which will be lost. Then demote it manually: ALTER AVAILABILITY GROUP … SET (ROLE \
-         = SECONDARY) for cluster types NONE and EXTERNAL, preceded by OFFLINE if that is refused.",
+        "Keep clients away from the replica that should not be primary. Save the data written to it since \
+         the split, because demoting it discards that data. Then demote it manually. For cluster types NONE \
+         and EXTERNAL, run ALTER AVAILABILITY GROUP … SET (ROLE = SECONDARY). If that is refused, run ALTER \
+         AVAILABILITY GROUP … OFFLINE first.",
     ))
 }
 
@@ -46,8 +47,8 @@ pub fn split_brain_error(state: &AvailabilityGroupState) -> Option<Fault> {
 /// the availability group.
 pub fn target_replica(state: &AvailabilityGroupState) -> Result<&AvailabilityReplicaState, Fault> {
     match state.reports.first() {
-        Some((_, SqlServerInstanceReport::Reported(replica))) => Ok(replica),
-        Some((name, SqlServerInstanceReport::Absent)) => {
+        Some((_, ReplicaStateQueryResult::Reported(replica))) => Ok(replica),
+        Some((name, ReplicaStateQueryResult::Absent)) => {
             let message = format!(
                 "SQL Server instance {name} has no replica of availability group {}, or the login lacks \
                  permission to see it",
@@ -60,7 +61,7 @@ pub fn target_replica(state: &AvailabilityGroupState) -> Result<&AvailabilityRep
                  DEFINITION and VIEW SERVER STATE.",
             ))
         }
-        Some((_, SqlServerInstanceReport::Unreachable(fault))) => Err(fault.clone()),
+        Some((_, ReplicaStateQueryResult::Unreachable(fault))) => Err(fault.clone()),
         None => Err(Fault::new(
             "BTN-0631",
             format!("cannot read availability group {}: no SQL Server instance was specified", state.group),
@@ -158,9 +159,9 @@ pub fn decide_planned_failover(state: &AvailabilityGroupState) -> Result<Availab
         return Err(Fault::new(
             "BTN-0634",
             message,
-            "Set the target replica to synchronous commit, wait with mssql.ag.synchronized, then run \
-             mssql.ag.force_failover with data loss accepted. That action demotes the old primary first, so \
-             no data is actually lost.",
+            "Set the target replica to synchronous commit and wait with mssql.ag.synchronized. Then run \
+             mssql.ag.force_failover and accept data loss. No data is actually lost, because that action \
+             demotes the old primary first.",
         ));
     }
     if let Err(fault) = database_names(state, state.primary().unwrap_or(target)) {
@@ -178,8 +179,8 @@ pub fn decide_planned_failover(state: &AvailabilityGroupState) -> Result<Availab
                  databases, wait with mssql.ag.synchronized, then retry."
             }
             None => {
-                "Bring the primary back online. If that is not possible, the forced failover runbook shows the \
-             data that would be lost."
+                "Bring the primary back online. If that is not possible, plan a forced failover: the plan \
+                 shows the data that would be lost."
             }
         };
         let fault = Fault::new("BTN-0633", message, remedy);
@@ -235,7 +236,7 @@ pub fn decide_forced_failover(state: &AvailabilityGroupState) -> Result<Availabi
     }
     if target.local_databases().next().is_none() && target.unjoined().next().is_some() {
         let message = format!(
-            "cannot fail over {} to {}: that replica has joined none of the databases to the availability \
+            "cannot fail over {} to {}: none of the databases on that replica has joined the availability \
              group ({})",
             state.group,
             target.name,
@@ -267,7 +268,8 @@ pub fn decide_forced_failover(state: &AvailabilityGroupState) -> Result<Availabi
         return Err(Fault::new(
             "BTN-0640",
             message,
-            "Choose another replica, or remove these database replicas from the availability group (ALTER DATABASE … SET HADR OFF) and retry to fail over without them.",
+            "Choose another replica. Or, to fail over without these databases, remove them from the \
+             availability group on this replica (ALTER DATABASE … SET HADR OFF) and retry.",
         ));
     }
     if let Some((observer, name)) = connected_secondary(state, target) {
@@ -284,8 +286,8 @@ pub fn decide_forced_failover(state: &AvailabilityGroupState) -> Result<Availabi
     Ok(AvailabilityGroupFailoverStatus::Ready(FailoverSourceAndTarget { target: target.name.clone(), from: None }))
 }
 
-/// Returns the current primary if it can be demoted without losing data. This has two conditions: the availability
-/// group has no cluster manager (CLUSTER_TYPE = NONE), and the failover target has every acknowledged commit.
+/// Returns the current primary if it can be demoted without losing data. That requires an availability group without a
+/// cluster manager (CLUSTER_TYPE = NONE), and a failover target that has every acknowledged commit.
 pub fn demotable_primary(state: &AvailabilityGroupState) -> Option<&AvailabilityReplicaState> {
     let target = target_replica(state).ok().filter(|own| {
         own.cluster == AvailabilityGroupClusterType::None && own.role == AvailabilityReplicaRole::Secondary
@@ -324,7 +326,7 @@ fn primary_alive_error(
             observer.name,
             state.summary()
         );
-        return Fault::new("BTN-0638", message, "Use the planned runbook (mssql.ag.failover).");
+        return Fault::new("BTN-0638", message, "Use the planned failover runbook (mssql.ag.failover).");
     }
     let message = format!(
         "availability group {}: replica {primary} is still the primary according to {} ({}); a forced \
@@ -471,8 +473,9 @@ fn database_blocker(
                 .or_else(unready)
                 .map(|text| FailoverBlocker { text, is_transient: true })
         }
-        // Without a primary, every database replica reports NOT SYNCHRONIZING, so use the failover readiness that the
-        // cluster recorded. If the cluster has no record, leave the decision to SQL Server.
+        // Without a primary, every database replica reports NOT SYNCHRONIZING, so that state says nothing. Check
+        // instead whether the cluster recorded the database as ready for failover. If there is no record, let SQL
+        // Server decide.
         None => match target.membership(&target.name, database).and_then(|replica| replica.ready) {
             Some(false) => Some(FailoverBlocker::permanent(format!(
                 "{database} was not synchronized at the last contact with the primary"

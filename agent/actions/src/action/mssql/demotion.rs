@@ -1,8 +1,8 @@
 //! Demotes a reachable primary in an availability group that has no cluster manager (CLUSTER_TYPE = NONE).
 //!
-//! The steps follow Microsoft's documentation on read-scale groups. First, commits are made to wait for a synchronized
-//! secondary, so that the next primary has every commit. This setting is reverted if the demotion fails. Then the old
-//! primary is taken offline.
+//! The steps follow Microsoft's documentation on read-scale groups. First, REQUIRED_SYNCHRONIZED_SECONDARIES_TO_COMMIT
+//! is raised, so that the next primary has every commit. Then the old primary is taken offline. If the demotion fails,
+//! the setting is reverted.
 //!
 //! The old primary becomes a secondary only after the failover, because SQL Server 2019 refuses SET (ROLE = SECONDARY)
 //! on a primary with error 41104.
@@ -24,7 +24,7 @@ use super::{
 use crate::{
     action::{ActionContext, ActionFailure},
     host::{
-        deadline::DatabaseOperationLimits,
+        deadline::DeadlineAndCancellation,
         sqlserver::{SqlServerConnectionTarget, SqlServerError, SqlServerSession},
     },
 };
@@ -63,7 +63,7 @@ pub async fn demote(
 }
 
 async fn send_best_effort(target: &SqlServerConnectionTarget, sql: &str) -> Result<(), SqlServerError> {
-    let limits = DatabaseOperationLimits::detached(BEST_EFFORT_TIMEOUT);
+    let limits = DeadlineAndCancellation::detached(BEST_EFFORT_TIMEOUT);
     SqlServerSession::open(target, &limits).await?.batch(sql).await
 }
 

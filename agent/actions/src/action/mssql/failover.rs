@@ -21,7 +21,7 @@ use super::{
     send::wait_for_next_poll,
     state::AvailabilityGroupState,
 };
-use crate::action::{ActionContext, ActionEffect, ActionFailure, HostAction};
+use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction};
 
 const FAILOVER_CLAUSE: &str = "FAILOVER";
 /// How long to wait for the target replica to catch up. Applications are already stopped, so a healthy replica needs
@@ -59,7 +59,7 @@ impl HostAction for AgFailoverParams {
         })
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let mut sessions =
             AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
         let mut deadline = None;
@@ -67,7 +67,7 @@ impl HostAction for AgFailoverParams {
             let state = sessions.read_state().await?;
             let start = match decide_planned_failover(&state)? {
                 AvailabilityGroupFailoverStatus::Complete(note) => {
-                    return Ok(ActionEffect { changed: Some(false), ..failover_effect(&state, note, None) });
+                    return Ok(ActionSuccess { changed: Some(false), ..failover_effect(&state, note, None) });
                 }
                 AvailabilityGroupFailoverStatus::NotReady(fault) => return Err(fault.into()),
                 AvailabilityGroupFailoverStatus::Behind(fault) => {
@@ -116,18 +116,18 @@ impl HostAction for AgFailoverParams {
     }
 }
 
-trait BuildRoleChange {
+trait RoleChangeBuilder {
     fn role_change(&self, state: &AvailabilityGroupState) -> ReplicaRoleChange<'_>;
 }
 
-impl BuildRoleChange for AgFailoverParams {
+impl RoleChangeBuilder for AgFailoverParams {
     fn role_change(&self, state: &AvailabilityGroupState) -> ReplicaRoleChange<'_> {
         super::monitor_role_change(&self.group, state, FAILOVER_CLAUSE, decide_planned_failover)
     }
 }
 
-fn failover_effect(state: &AvailabilityGroupState, note: String, from: Option<String>) -> ActionEffect {
+fn failover_effect(state: &AvailabilityGroupState, note: String, from: Option<String>) -> ActionSuccess {
     let data =
         json!({ "primary": state.primary().map(|one| &one.name), "from": from, "paused": state.suspended_json() });
-    ActionEffect { summary: format!("{note} ({})", state.summary()), data, changed: None }
+    ActionSuccess { summary: format!("{note} ({})", state.summary()), data, changed: None }
 }

@@ -25,7 +25,7 @@ use super::{
     send::wait_for_next_poll,
     state::{AvailabilityGroupState, AvailabilityReplicaState},
 };
-use crate::action::{ActionContext, ActionEffect, ActionFailure, HostAction};
+use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction};
 
 const FORCED_FAILOVER_CLAUSE: &str = "FORCE_FAILOVER_ALLOW_DATA_LOSS";
 /// How long to wait for a secondary to notice that its primary has died. It reports CONNECTED until its session times
@@ -76,12 +76,12 @@ impl HostAction for AgForceFailoverParams {
         })
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let mut sessions =
             AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
         let mut deadline = Instant::now() + DISCONNECT_TIMEOUT;
-        // Track whether this action itself raised REQUIRED_SYNCHRONIZED_SECONDARIES_TO_COMMIT while demoting the old
-        // primary. If it did, the result must not report that value as an administrator's setting.
+        // Track whether the demotion of the old primary raised REQUIRED_SYNCHRONIZED_SECONDARIES_TO_COMMIT. The
+        // action's result reports the previous value of that setting, but only if an administrator had set it.
         let mut required_by_demotion = false;
         loop {
             let state = sessions.read_state().await?;
@@ -95,7 +95,7 @@ impl HostAction for AgForceFailoverParams {
                 AvailabilityGroupFailoverStatus::Complete(note)
                     if state.primary().and_then(blocking_requirement).is_none() =>
                 {
-                    return Ok(ActionEffect {
+                    return Ok(ActionSuccess {
                         changed: Some(false),
                         ..forced_failover_effect(&state, note, Value::Null, None)
                     });
@@ -142,8 +142,8 @@ impl HostAction for AgForceFailoverParams {
             };
             let (_, note) = role_change.run(&mut sessions, context).await?;
             let previous_requirement = finish_failover(&self.group, &mut sessions, context).await?;
-            // Read the state again, because only after the failover does the new primary know which database replicas
-            // were suspended.
+            // Read the state again. The new primary learns which database replicas were suspended only after the
+            // failover.
             return Ok(forced_failover_effect(
                 &sessions.read_state_unchecked().await,
                 note,
@@ -171,8 +171,9 @@ impl HostAction for AgForceFailoverParams {
     }
 }
 
-/// Finishes the failover once the new primary is online: unblocks its commits and rejoins an old primary that was taken
-/// offline. Returns the previously required number of synchronized secondaries.
+/// Finishes the failover once the new primary is online. Unblocks commits on it, and turns an old primary that was
+/// taken offline into a secondary. If commits were blocked, returns the number of synchronized secondaries that they
+/// required.
 async fn finish_failover(
     group: &str,
     sessions: &mut AvailabilityGroupSessions,
@@ -206,8 +207,8 @@ impl RequireDataLossAcceptance for AgForceFailoverParams {
     }
 }
 
-/// Describes the databases that are in RECOVERY_PENDING since their instance started. SQL Server cannot tell whether
-/// their files are intact until the replica becomes a primary or a secondary.
+/// Lists the databases that have been in RECOVERY_PENDING since their instance started, as a message suffix. SQL Server
+/// cannot tell whether the database files are intact until the replica becomes a primary or a secondary.
 fn describe_recovery_pending(state: &AvailabilityGroupState) -> String {
     let copies = target_replica(state).ok().into_iter().flat_map(AvailabilityReplicaState::local_databases);
     let names: Vec<&str> =
@@ -245,7 +246,7 @@ fn forced_failover_effect(
     note: String,
     log_positions: Value,
     previous_requirement: Option<i64>,
-) -> ActionEffect {
+) -> ActionSuccess {
     let suspended = state.suspended_json();
     let count = suspended.as_array().map_or(0, Vec::len);
     let unreachable = state.reports.len() - state.reporting_replicas().count();
@@ -266,5 +267,5 @@ fn forced_failover_effect(
         "not_joined": state.primary().into_iter().flat_map(AvailabilityReplicaState::unjoined).collect::<Vec<_>>(),
         "required_synchronized_secondaries": previous_requirement,
     });
-    ActionEffect { summary, data, changed: None }
+    ActionSuccess { summary, data, changed: None }
 }

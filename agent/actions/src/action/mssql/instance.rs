@@ -19,7 +19,7 @@ use crate::{
         },
     },
     host::{
-        deadline::DatabaseOperationLimits,
+        deadline::DeadlineAndCancellation,
         sqlserver::{
             SqlServerConnectionTarget, SqlServerError, SqlServerParameter, SqlServerRow, SqlServerSession,
             text::literal,
@@ -163,7 +163,7 @@ async fn poll_progress(
     let mut monitor: Option<SqlServerSession> = None;
     loop {
         tokio::time::sleep(PROGRESS_POLL_INTERVAL).await;
-        let poll_limits = DatabaseOperationLimits {
+        let poll_limits = DeadlineAndCancellation {
             cancel: context.cancel_token().clone(),
             deadline: Instant::now() + PROGRESS_POLL_TIMEOUT,
         };

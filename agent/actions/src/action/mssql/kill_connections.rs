@@ -15,7 +15,7 @@ use super::{
     instance::SqlServerInstanceSession,
     sessions::{KilledSessions, connected_sessions, kill_all_sessions, require_session_visibility},
 };
-use crate::action::{ActionContext, ActionEffect, ActionFailure, HostAction};
+use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction};
 
 #[async_trait]
 impl HostAction for KillConnectionsParams {
@@ -32,13 +32,17 @@ impl HostAction for KillConnectionsParams {
         Ok(DryRunObservation::Differs { change: format!("kill {}{more}", descriptions.join("; ")) })
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let mut instance = SqlServerInstanceSession::open(&self.connection, context).await?;
         require_session_visibility(&mut instance, &self.database).await?;
         let mut killed = KilledSessions::default();
         kill_all_sessions(&mut instance, &self.database, &mut killed).await?;
         let summary = format!("{}: killed {} sessions: {}", self.database, killed.count(), killed.describe());
-        Ok(ActionEffect { summary, data: json!({ "ended": killed.json_summary() }), changed: Some(killed.count() > 0) })
+        Ok(ActionSuccess {
+            summary,
+            data: json!({ "ended": killed.json_summary() }),
+            changed: Some(killed.count() > 0),
+        })
     }
 
     fn repeatable(&self) -> bool {

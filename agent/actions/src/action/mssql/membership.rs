@@ -20,7 +20,7 @@ use super::{
     state::{AvailabilityGroupState, AvailabilityReplicaRole, same_name},
 };
 use crate::{
-    action::{ActionContext, ActionEffect, ActionFailure, HostAction},
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction},
     host::sqlserver::{SqlServerConnectionTarget, text::name},
 };
 
@@ -36,7 +36,7 @@ impl HostAction for AgAddParams {
         to_observation(check_added(&sessions.read_state().await?, &self.database)?)
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let mut sessions =
             AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
         let sql = format!("ALTER AVAILABILITY GROUP {} ADD DATABASE {};", name(&self.group), name(&self.database));
@@ -60,7 +60,7 @@ impl HostAction for AgJoinParams {
         to_observation(check_joined(&sessions.read_state().await?, &self.database)?)
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let mut sessions =
             AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
         let sql = set_hadr_sql(&self.database, &format!("AVAILABILITY GROUP = {}", name(&self.group)));
@@ -82,7 +82,7 @@ impl HostAction for AgLeaveParams {
         to_observation(check_left(&sessions.read_state().await?, &self.database)?)
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let mut sessions =
             AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
         let sql = set_hadr_sql(&self.database, "OFF");
@@ -155,7 +155,7 @@ async fn send_until_applied(
     select_target: impl Fn(&AvailabilityGroupSessions, &AvailabilityGroupState) -> Option<SqlServerConnectionTarget>,
     sql: &str,
     context: &ActionContext,
-) -> Result<ActionEffect, ActionFailure> {
+) -> Result<ActionSuccess, ActionFailure> {
     let mut sent = false;
     let mut sent_statements = StatementResendThrottle::default();
     let mut last: Option<Fault> = None;
@@ -163,7 +163,7 @@ async fn send_until_applied(
         let state = sessions.read_state().await?;
         let change = match check(&state) {
             Ok(Ok(note)) => {
-                return Ok(ActionEffect { summary: note, data: json!({ "sent": sent }), changed: Some(sent) });
+                return Ok(ActionSuccess { summary: note, data: json!({ "sent": sent }), changed: Some(sent) });
             }
             Ok(Err(change)) => change,
             // A failed check is fatal only if no statement has been sent yet. Afterwards, it may just mean that the
@@ -185,7 +185,7 @@ async fn send_until_applied(
                 SqlServerStatementOutcome::Refused(fault) => {
                     // The server may refuse because the desired state is already reached, so check the catalog.
                     if let Ok(Ok(note)) = check(&sessions.read_state().await?) {
-                        return Ok(ActionEffect { summary: note, data: json!({ "sent": sent }), changed: Some(sent) });
+                        return Ok(ActionSuccess { summary: note, data: json!({ "sent": sent }), changed: Some(sent) });
                     }
                     return Err(fault.into());
                 }

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::{
     decide::split_brain_error,
-    state::{AvailabilityGroupState, AvailabilityGroupViewRows, SqlServerInstanceReport},
+    state::{AvailabilityGroupState, HadrSystemViewRows, ReplicaStateQueryResult},
 };
 use crate::{
     action::{
@@ -18,7 +18,7 @@ use crate::{
         sql::sqlserver::{fault, target},
     },
     host::{
-        deadline::DatabaseOperationLimits,
+        deadline::DeadlineAndCancellation,
         sqlserver::{SqlServerConnectionTarget, SqlServerError, SqlServerRow, SqlServerSession},
     },
 };
@@ -46,9 +46,9 @@ const DATABASES_SQL: &str = "SELECT adc.database_name \
     FROM sys.availability_databases_cluster AS adc \
     JOIN sys.availability_groups AS ag ON ag.group_id = adc.group_id \
     WHERE ag.name = @P1";
-/// The query for the state of the database replicas. It reads each database name from two system views, because the
-/// catalog view hides rows from logins without permission. The views are not joined by name, because their collations
-/// may differ (error 451).
+/// Queries the state of the database replicas. Each database name is read from two system views, because one of them
+/// hides rows from logins that lack permission. The views are not joined by database name, because their collations may
+/// differ (error 451).
 const DATABASE_REPLICAS_SQL: &str = "SELECT cs.database_name, adc.database_name AS listed_name, ar.replica_server_name, \
     drs.is_local, drs.synchronization_state, drs.is_suspended, drs.suspend_reason_desc, drs.database_state, \
     drs.last_hardened_lsn, drs.end_of_log_lsn, drs.last_commit_lsn, \
@@ -127,8 +127,8 @@ impl AvailabilityGroupSessions {
     /// name.
     pub fn target_of(&self, state: &AvailabilityGroupState, name: &str) -> Option<&SqlServerConnectionTarget> {
         let at = state.reports.iter().position(|(_, reports)| match reports {
-            SqlServerInstanceReport::Reported(replica) => super::state::same_name(&replica.name, name),
-            SqlServerInstanceReport::Absent | SqlServerInstanceReport::Unreachable(_) => false,
+            ReplicaStateQueryResult::Reported(replica) => super::state::same_name(&replica.name, name),
+            ReplicaStateQueryResult::Absent | ReplicaStateQueryResult::Unreachable(_) => false,
         })?;
         self.replicas.get(at).map(|session| &session.target)
     }
@@ -163,29 +163,29 @@ impl AvailabilityGroupSessions {
 }
 
 impl SqlServerReplicaSession {
-    async fn query_state(&mut self, group: &str) -> SqlServerInstanceReport {
+    async fn query_state(&mut self, group: &str) -> ReplicaStateQueryResult {
         let timeout = self.target.connect_timeout + QUERY_TIMEOUT;
         // Use a separate deadline and cancellation token, so that the state can still be read after the task has timed
         // out.
-        let limits = DatabaseOperationLimits::detached(timeout);
+        let limits = DeadlineAndCancellation::detached(timeout);
         let mut result = self.query_views(group, &limits).await;
         if matches!(result, Err(SqlServerError::Broken { .. })) {
             // A failover may have closed the old session although the instance is healthy, so retry once.
             result = self.query_views(group, &limits).await;
         }
         match result {
-            Ok(views) => views.read().map_or(SqlServerInstanceReport::Absent, |replica| {
-                SqlServerInstanceReport::Reported(Box::new(replica))
+            Ok(views) => views.read().map_or(ReplicaStateQueryResult::Absent, |replica| {
+                ReplicaStateQueryResult::Reported(Box::new(replica))
             }),
-            Err(error) => SqlServerInstanceReport::Unreachable(fault(&error)),
+            Err(error) => ReplicaStateQueryResult::Unreachable(fault(&error)),
         }
     }
 
     async fn query_views(
         &mut self,
         group: &str,
-        limits: &DatabaseOperationLimits,
-    ) -> Result<AvailabilityGroupViewRows, SqlServerError> {
+        limits: &DeadlineAndCancellation,
+    ) -> Result<HadrSystemViewRows, SqlServerError> {
         let mut session = match self.session.take().filter(|session| !session.is_closed()) {
             Some(mut session) => {
                 session.set_limits(limits.clone());
@@ -203,7 +203,7 @@ impl SqlServerReplicaSession {
         };
         let mut query =
             async |sql: &str| -> Result<Vec<SqlServerRow>, SqlServerError> { session.rows(sql, &group).await };
-        let views = AvailabilityGroupViewRows {
+        let views = HadrSystemViewRows {
             own,
             modes: query(MODES_SQL).await?,
             databases: query(DATABASES_SQL).await?,

@@ -16,13 +16,13 @@ use super::{
         BackupFileContents, BackupSetHeader, DatabaseRestorePosition, LogBackupChainStatus, SkippedBackup,
         SqlServerLsn, newest_full_backup, plan_log_restore,
     },
-    database_copy::{InstanceDatabaseState, read_database_state, restore_state, restored_full_backup_id},
+    database_copy::{SqlServerDatabaseState, read_database_state, restore_state, restored_full_backup_id},
     instance::{MultiStatementProgress, SqlServerInstanceSession},
     log_shipping::{apply::gap_error, format_skipped, skipped_json},
     restoring,
     sessions::{KilledSessions, connected_sessions},
 };
-use crate::action::{ActionContext, ActionEffect, ActionFailure, HostAction};
+use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction};
 
 /// Validates the parameters and creates the action.
 pub fn bind(restore: &MssqlRestoreParams) -> Result<Box<dyn HostAction>, Fault> {
@@ -34,8 +34,8 @@ pub fn bind(restore: &MssqlRestoreParams) -> Result<Box<dyn HostAction>, Fault> 
         ));
     }
     if restore.leave_out_unproven && restore.then == RestoreRecoveryMode::Recovery {
-        let message = "mssql.restore: \"leave_out_unproven\" cannot be combined with \"then: recovery\", because missing \
-         data would go unnoticed";
+        let message = "mssql.restore: \"leave_out_unproven\" cannot be combined with \"then: recovery\", because the \
+         database could come online with data missing and no error";
         return Err(Fault::new("BTN-0498", message, "Use \"leave_out_unproven\" only with \"then: norecovery\"."));
     }
     Ok(Box::new(SqlServerRestoreAction(restore.clone())))
@@ -56,9 +56,9 @@ struct RestoreChainProgress {
     logs: Vec<BackupSetHeader>,
     /// The log backups that are left out because they cannot be verified to continue the chain.
     skipped: Vec<SkippedBackup>,
-    copy: Option<InstanceDatabaseState>,
+    copy: Option<SqlServerDatabaseState>,
     restored: Option<DatabaseRestorePosition>,
-    /// Whether the existing database was restored from the backup set in the `full` field.
+    /// Whether the existing database was restored from the full backup that starts this chain.
     from_same_backup: bool,
 }
 
@@ -212,7 +212,7 @@ impl SqlServerRestoreAction {
         if snapshot.from_same_backup && !copy.accepts_log_restores() {
             let message = format!(
                 "{label}: cannot overwrite {database}: it is {} and was restored from this same backup \
-                 ({}), so any writes since that restore would be lost",
+                 ({}). Any writes since that restore would be lost",
                 copy.format_state(),
                 snapshot.full.location()
             );
@@ -225,8 +225,8 @@ impl SqlServerRestoreAction {
         let other = snapshot.restored.as_ref().is_some_and(|current| {
             current.family.is_some() && snapshot.full.family.is_some() && current.family != snapshot.full.family
         });
-        // Check whether the database is already restored beyond the end of these backup files. Overwriting it would
-        // lose that later log.
+        // Check whether the database has already been restored to a later LSN than these backup files reach.
+        // Overwriting it would lose those later transactions.
         let further =
             snapshot.restored.as_ref().map(|current| current.applied).filter(|applied| *applied > snapshot.end_lsn());
         if !self.replace && (!copy.accepts_log_restores() || other || further.is_some()) {
@@ -294,11 +294,11 @@ impl HostAction for SqlServerRestoreAction {
         Ok(DryRunObservation::Differs { change: format!("{}{refused}", self.describe_plan(&snapshot)) })
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let mut instance = SqlServerInstanceSession::open(&self.connection, context).await?;
         let snapshot = self.read_snapshot(&mut instance).await?;
         if self.is_restored(&snapshot) {
-            return Ok(ActionEffect {
+            return Ok(ActionSuccess {
                 summary: self.describe_restored(&snapshot),
                 data: self.result_data(&snapshot),
                 changed: Some(false),
@@ -365,7 +365,7 @@ impl HostAction for SqlServerRestoreAction {
             );
             return Err(Fault::new("BTN-0673", message, "Check msdb.dbo.restorehistory, then retry.").into());
         }
-        Ok(ActionEffect { summary, data: self.result_data(&snapshot), changed: None })
+        Ok(ActionSuccess { summary, data: self.result_data(&snapshot), changed: None })
     }
 
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {

@@ -185,9 +185,11 @@ pub async fn recover(
                         refused += 1;
                         continue;
                     }
-                    // If the RESTORE may have taken effect but the database is not RECOVERING, report an unknown
-                    // outcome. The next arm ignores error 3153, which means that the database is already online; the
-                    // next poll confirms that.
+                    // Report an unknown outcome if the RESTORE may have taken effect but the database is not
+                    // RECOVERING.
+                    //
+                    // Error 3153 is not treated as a failure below. It means that the database is already online, which
+                    // the next poll confirms.
                     Err(error) if error.is_uncertain() && now.state != "RECOVERING" => {
                         return Err(ActionFailure::UnknownOutcome(fault(&error)));
                     }

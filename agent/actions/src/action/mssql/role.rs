@@ -14,7 +14,7 @@ use super::{
     send::wait_for_next_poll,
     state::{AvailabilityGroupState, AvailabilityReplicaRole},
 };
-use crate::action::{ActionContext, ActionEffect, ActionFailure, HostAction, sql::evaluate_expect};
+use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction, sql::evaluate_expect};
 
 /// Maximum size of the role report. It leaves room in the task's result for the data that the executor adds.
 const BYTES_MAX: usize = DATA_BYTES_MAX - 512;
@@ -31,14 +31,14 @@ impl HostAction for AgRoleParams {
         })
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let mut sessions =
             AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
         loop {
             let state = sessions.read_state().await?;
             let Some(unmet) = check_conditions(self, &state)? else {
                 let data = truncate_to_limit(report(&state));
-                return Ok(ActionEffect { summary: state.summary(), data, changed: Some(false) });
+                return Ok(ActionSuccess { summary: state.summary(), data, changed: Some(false) });
             };
             if !self.wait {
                 return Err(unmet.into());
@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn oversized_availability_group_report_drops_healthy_databases_first() {
+    fn truncating_availability_group_report_omits_healthy_databases_first() {
         let database = |suspended: bool| json!({ "suspended": suspended, "synchronization_state": if suspended { "NOT SYNCHRONIZING" } else { "SYNCHRONIZED" }, "hardened_lsn": "34000000025600001" });
         let databases: serde_json::Map<String, Value> =
             (0..200).map(|number| (format!("database-{number}"), database(number == 7))).collect();

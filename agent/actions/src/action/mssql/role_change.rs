@@ -25,8 +25,8 @@ use crate::action::{ActionContext, ActionFailure};
 /// How long to wait for any replica's state to change after a failover statement returned an ambiguous result. After
 /// that, the statement is considered to have had no effect.
 const NO_EFFECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long to wait for any replica's state to change after SQL Server accepted a failover statement. After that, the
-/// instance is assumed to have stopped before the statement took effect.
+/// How long to wait for any replica's state to change after SQL Server accepted a failover statement. If nothing
+/// changes in that time, the instance is assumed to have gone down before it carried out the failover.
 const LOST_STATEMENT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A planned or forced failover of an availability group: the SQL statement to send, and the check that allows it.
@@ -39,7 +39,7 @@ pub struct ReplicaRoleChange<'a> {
     pub decide: fn(&AvailabilityGroupState) -> Result<AvailabilityGroupFailoverStatus, Fault>,
 }
 
-enum FailoverObservation {
+enum ObservedFailoverState {
     Complete(AvailabilityGroupState, String),
     Unchanged,
 }
@@ -83,8 +83,8 @@ impl ReplicaRoleChange<'_> {
                 drop(polling);
                 let Some(observation) = observation else { return Err(self.unconfirmed_failure(&last_note, outcome)) };
                 match observation {
-                    Some(FailoverObservation::Complete(state, note)) => return Ok((state, note)),
-                    Some(FailoverObservation::Unchanged) => match &outcome {
+                    Some(ObservedFailoverState::Complete(state, note)) => return Ok((state, note)),
+                    Some(ObservedFailoverState::Unchanged) => match &outcome {
                         // The statement was refused and nothing has changed, so the failure is certain.
                         Some(SqlServerStatementOutcome::Refused(fault)) => {
                             return Err(ActionFailure::Failed(fault.clone()));
@@ -146,13 +146,13 @@ impl ReplicaRoleChange<'_> {
                 () = context.cancelled() => return Err(self.unconfirmed_failure(&last_note, None)),
             };
             match observation {
-                Some(FailoverObservation::Complete(state, note)) => return Ok(Some((state, note))),
-                Some(FailoverObservation::Unchanged)
+                Some(ObservedFailoverState::Complete(state, note)) => return Ok(Some((state, note))),
+                Some(ObservedFailoverState::Unchanged)
                     if unchanged_since.get_or_insert_with(Instant::now).elapsed() > NO_EFFECT_TIMEOUT =>
                 {
                     return Ok(None);
                 }
-                Some(FailoverObservation::Unchanged) => {}
+                Some(ObservedFailoverState::Unchanged) => {}
                 None => unchanged_since = None,
             }
             if !wait_for_next_poll(context).await {
@@ -166,14 +166,14 @@ impl ReplicaRoleChange<'_> {
         sessions: &mut AvailabilityGroupSessions,
         context: &ActionContext,
         last_note: &mut String,
-    ) -> Option<FailoverObservation> {
+    ) -> Option<ObservedFailoverState> {
         let state = sessions.read_state_unchecked().await;
         let old = self.start.from.as_deref();
         match state_after_statement(&state, &self.start.target, old) {
-            FailoverStatementOutcome::Complete(note) => Some(FailoverObservation::Complete(state, note)),
+            FailoverStatementOutcome::Complete(note) => Some(ObservedFailoverState::Complete(state, note)),
             FailoverStatementOutcome::Unchanged(note) => {
                 *last_note = note;
-                Some(FailoverObservation::Unchanged)
+                Some(ObservedFailoverState::Unchanged)
             }
             FailoverStatementOutcome::InProgress(note) => {
                 if *last_note != note {

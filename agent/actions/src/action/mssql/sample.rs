@@ -21,7 +21,7 @@ use super::{
         ReplicaAvailabilityMode,
     },
 };
-use crate::action::{ActionContext, ActionEffect, ActionFailure, HostAction};
+use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction};
 
 #[async_trait]
 impl HostAction for AgSampleParams {
@@ -30,9 +30,9 @@ impl HostAction for AgSampleParams {
         Ok(DryRunObservation::InPlace { note })
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let (summary, data) = take_sample(self, context).await?;
-        Ok(ActionEffect { summary, data, changed: Some(false) })
+        Ok(ActionSuccess { summary, data, changed: Some(false) })
     }
 
     fn repeatable(&self) -> bool {
@@ -46,7 +46,7 @@ impl HostAction for AgSampleParams {
 
 async fn take_sample(params: &AgSampleParams, context: &ActionContext) -> Result<(String, Value), Fault> {
     let mut sessions = AvailabilityGroupSessions::new(&params.group, &params.connection, &[], context).await?;
-    // Take the timestamp before the query, so that the replication figures are never older than their timestamp.
+    // Take the timestamp before the query, so that the replication status never appears more recent than it is.
     let taken_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |age| age.as_millis() as u64);
     let state = sessions.read_state_unchecked().await;
     let replica = target_replica(&state)?;

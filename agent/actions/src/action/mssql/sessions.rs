@@ -13,7 +13,8 @@ use crate::{action::sql::sqlserver::fault, host::sqlserver::SqlServerParameter};
 
 /// Delay between KILL rounds: pooled clients reconnect immediately, and a rollback takes time.
 const KILL_ROUND_INTERVAL: Duration = Duration::from_millis(200);
-/// The delays to cycle through before each KILL, when a statement needs exclusive access to a database.
+/// The delays before successive KILL attempts, when a statement needs exclusive access to a database. After the last
+/// delay, the list starts over.
 const KILL_DELAYS: [Duration; 5] = [
     Duration::ZERO,
     Duration::from_millis(2),
@@ -21,8 +22,8 @@ const KILL_DELAYS: [Duration; 5] = [
     Duration::from_millis(32),
     Duration::from_millis(128),
 ];
-/// After SQL Server has refused exclusive access this many times, retries slow down: `BACKOFF_DELAY` replaces the first
-/// delay in `KILL_DELAYS`.
+/// The number of times that SQL Server may refuse exclusive access before retries slow down. From then on,
+/// `BACKOFF_DELAY` replaces the first delay in `KILL_DELAYS`.
 const BACKOFF_AFTER_REFUSALS: usize = 50;
 const BACKOFF_DELAY: Duration = Duration::from_secs(2);
 
@@ -43,8 +44,9 @@ impl SqlServerClientSession {
     }
 }
 
-/// Lists the sessions whose current database is `database`. This misses sessions that lock `database` from another
-/// database. Such a session makes RESTORE fail again with error 3101 (database in use), and callers then retry.
+/// Lists the sessions that are connected to `database`. A session that is connected to another database but holds a
+/// lock in this one is not listed. Such a session makes RESTORE fail with error 3101 (database in use), and callers
+/// then retry.
 pub async fn connected_sessions(
     instance: &mut SqlServerInstanceSession<'_>,
     database: &str,
@@ -175,8 +177,8 @@ fn still_in_use_error(instance: &SqlServerInstanceSession<'_>, database: &str, k
         "SQL Server instance {label}: sessions in {database} keep reconnecting or do not terminate: {}",
         killed.describe()
     );
-    let remedy = "Stop the connecting services and pools, check KILL … WITH STATUSONLY for a session that is rolling \
-         back, then retry.";
+    let remedy = "Stop the services and connection pools that connect to the database. Use KILL … WITH STATUSONLY to see \
+     whether a session is still rolling back. Then retry.";
     Fault::new("BTN-0663", message, remedy)
 }
 

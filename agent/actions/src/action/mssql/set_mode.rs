@@ -21,7 +21,7 @@ use super::{
     },
 };
 use crate::{
-    action::{ActionContext, ActionEffect, ActionFailure, HostAction},
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction},
     host::sqlserver::{
         number::{SqlServerErrorClass, class},
         text::{literal, name},
@@ -42,7 +42,7 @@ impl HostAction for AgSetModeParams {
         })
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let mut sessions =
             AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
         let mut sent: Vec<String> = Vec::new();
@@ -63,7 +63,7 @@ impl HostAction for AgSetModeParams {
             let Some(next) = pending.first() else {
                 let summary = format!("{replica}: {} ({})", self.describe_modes(), state.summary());
                 let data = json!({ "replica": replica, "primary": state.primary().map(|one| &one.name), "set": sent });
-                return Ok(ActionEffect { summary, data, changed: Some(!sent.is_empty()) });
+                return Ok(ActionSuccess { summary, data, changed: Some(!sent.is_empty()) });
             };
             let target = state.primary().and_then(|one| sessions.target_of(&state, &one.name)).cloned();
             if let Some(target) = target.filter(|_| !next.is_empty() && throttle.try_send(next)) {
@@ -178,7 +178,7 @@ fn pending_settings(params: &AgSetModeParams, state: &AvailabilityGroupState) ->
             AvailabilityGroupClusterType::Wsfc => None,
             AvailabilityGroupClusterType::None if mode == AgFailoverMode::Manual => None,
             AvailabilityGroupClusterType::None => Some("only MANUAL"),
-            AvailabilityGroupClusterType::External => Some("only EXTERNAL, which Pacemaker set"),
+            AvailabilityGroupClusterType::External => Some("only EXTERNAL, because Pacemaker manages the group"),
         };
         if let Some(only) = allowed {
             let message = format!(

@@ -236,7 +236,8 @@ impl AvailabilityReplicaState {
         self.local_databases().find(|copy| same_name(&copy.database, database))
     }
 
-    /// The group's databases that this replica has not joined. Empty if the login cannot see every database's name.
+    /// Returns the availability group's databases that have not been joined on this replica. Returns none if some
+    /// database names are hidden from the login.
     pub fn unjoined(&self) -> impl Iterator<Item = &str> {
         self.databases
             .iter()
@@ -268,7 +269,7 @@ impl AvailabilityReplicaState {
 
 /// The result of asking one SQL Server instance for the state of its availability replica.
 #[derive(Debug, Clone, PartialEq)]
-pub enum SqlServerInstanceReport {
+pub enum ReplicaStateQueryResult {
     Reported(Box<AvailabilityReplicaState>),
     /// The instance responds, but has no such group or the login cannot see it.
     Absent,
@@ -280,14 +281,14 @@ pub enum SqlServerInstanceReport {
 pub struct AvailabilityGroupState {
     pub group: String,
     /// The report of each instance, paired with the instance name from its connection settings.
-    pub reports: Vec<(String, SqlServerInstanceReport)>,
+    pub reports: Vec<(String, ReplicaStateQueryResult)>,
 }
 
 impl AvailabilityGroupState {
     pub fn reporting_replicas(&self) -> impl Iterator<Item = &AvailabilityReplicaState> {
         self.reports.iter().filter_map(|(_, report)| match report {
-            SqlServerInstanceReport::Reported(replica) => Some(replica.as_ref()),
-            SqlServerInstanceReport::Absent | SqlServerInstanceReport::Unreachable(_) => None,
+            ReplicaStateQueryResult::Reported(replica) => Some(replica.as_ref()),
+            ReplicaStateQueryResult::Absent | ReplicaStateQueryResult::Unreachable(_) => None,
         })
     }
 
@@ -310,9 +311,9 @@ impl AvailabilityGroupState {
     /// Formats a one-line summary: `SQL1 PRIMARY, ONLINE; SQL2 unreachable`.
     pub fn summary(&self) -> String {
         let parts = self.reports.iter().map(|(name, report)| match report {
-            SqlServerInstanceReport::Reported(replica) => format!("{} {}", replica.name, replica.describe_role()),
-            SqlServerInstanceReport::Absent => format!("{name} not in the availability group"),
-            SqlServerInstanceReport::Unreachable(_) => format!("{name} unreachable"),
+            ReplicaStateQueryResult::Reported(replica) => format!("{} {}", replica.name, replica.describe_role()),
+            ReplicaStateQueryResult::Absent => format!("{name} not in the availability group"),
+            ReplicaStateQueryResult::Unreachable(_) => format!("{name} unreachable"),
         });
         parts.collect::<Vec<_>>().join("; ")
     }
@@ -351,12 +352,12 @@ impl AvailabilityGroupState {
         let mut replicas = serde_json::Map::new();
         for (name, report) in &self.reports {
             let (name, value) = match report {
-                SqlServerInstanceReport::Reported(replica) => (replica.name.clone(), replica_json(replica)),
-                SqlServerInstanceReport::Absent => (
+                ReplicaStateQueryResult::Reported(replica) => (replica.name.clone(), replica_json(replica)),
+                ReplicaStateQueryResult::Absent => (
                     name.clone(),
                     json!({ "error": "the instance has no such availability group, or the login lacks permission to see it" }),
                 ),
-                SqlServerInstanceReport::Unreachable(fault) => {
+                ReplicaStateQueryResult::Unreachable(fault) => {
                     (name.clone(), json!({ "error": format!("{} {}", fault.code, fault.message) }))
                 }
             };
@@ -407,7 +408,7 @@ pub fn same_name(a: &str, b: &str) -> bool {
 }
 
 /// The raw rows of an instance's availability group views.
-pub struct AvailabilityGroupViewRows {
+pub struct HadrSystemViewRows {
     pub own: Vec<SqlServerRow>,
     pub modes: Vec<SqlServerRow>,
     pub databases: Vec<SqlServerRow>,
@@ -415,7 +416,7 @@ pub struct AvailabilityGroupViewRows {
     pub memberships: Vec<SqlServerRow>,
 }
 
-impl AvailabilityGroupViewRows {
+impl HadrSystemViewRows {
     /// Builds the replica's state from the rows. Returns `None` if the instance has no replica of the availability
     /// group. An unknown role number is treated as RESOLVING, which triggers no action.
     pub fn read(&self) -> Option<AvailabilityReplicaState> {

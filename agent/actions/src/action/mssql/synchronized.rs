@@ -13,7 +13,7 @@ use super::{
     replica_sessions::AvailabilityGroupSessions,
     send::wait_for_next_poll,
 };
-use crate::action::{ActionContext, ActionEffect, ActionFailure, HostAction};
+use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction};
 
 #[async_trait]
 impl HostAction for AgSynchronizedParams {
@@ -27,7 +27,7 @@ impl HostAction for AgSynchronizedParams {
         })
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let mut sessions =
             AvailabilityGroupSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
         // The largest send queue seen so far. Progress is reported as a percentage of this size.
@@ -37,7 +37,7 @@ impl HostAction for AgSynchronizedParams {
             let pending = match check_synchronization(&state, self.is_strict()) {
                 Ok(ReplicaSynchronizationProgress::Reached(note)) => {
                     let data = json!({ "primary": state.primary().map(|one| &one.name) });
-                    return Ok(ActionEffect { summary: note, data, changed: Some(false) });
+                    return Ok(ActionSuccess { summary: note, data, changed: Some(false) });
                 }
                 Ok(ReplicaSynchronizationProgress::Blocked(fault)) => return Err(fault.into()),
                 Ok(ReplicaSynchronizationProgress::CatchingUp { note, behind_kb, rate_kb }) => {
@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn replica_catch_up_estimate_omits_unknown_queue_size_and_rate() {
+    fn catch_up_estimate_omits_queue_size_and_rate_when_unknown() {
         assert_eq!(estimate(None, Some(3), 10), (String::new(), None));
         assert_eq!(estimate(Some(10), None, 40), (", 10 KB to send".to_owned(), Some(75)));
         assert_eq!(estimate(Some(10), Some(0), 0), (", 10 KB to send".to_owned(), None));

@@ -14,7 +14,7 @@ use baton_sqlserver::{
 use serde_json::{Value, json};
 
 use super::test_support::{PASSWORD, SqlServerFixture, SqlServerFixtureConfig};
-use crate::action::{ActionContext, ActionEffect, ActionFailure, HostAction, test_support::action};
+use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction, test_support::action};
 
 mod forced;
 mod planned;
@@ -33,7 +33,7 @@ impl SqlServerFixture {
         target: &str,
         extra_params: Value,
         statement: &str,
-    ) -> ActionEffect {
+    ) -> ActionSuccess {
         let observation = self.observe(name, target, extra_params.clone()).await;
         assert!(observation.starts_with("differs"), "{name}: {observation}");
         let effect = self
@@ -64,7 +64,7 @@ impl SqlServerFixture {
         target: &str,
         extra_params: Value,
         seconds: u64,
-    ) -> Result<ActionEffect, ActionFailure> {
+    ) -> Result<ActionSuccess, ActionFailure> {
         self.bind_action(name, target, extra_params).act(&self.context(name, seconds)).await
     }
     async fn observe(&self, name: &str, target: &str, extra_params: Value) -> String {
@@ -77,7 +77,7 @@ impl SqlServerFixture {
     }
 }
 
-fn outcome_label(result: Result<ActionEffect, ActionFailure>) -> String {
+fn outcome_label(result: Result<ActionSuccess, ActionFailure>) -> String {
     match result {
         Ok(effect) => format!("done: {}", effect.summary),
         Err(ActionFailure::Failed(fault)) => fault.code,
@@ -215,7 +215,7 @@ async fn split_brain_blocks_all_availability_group_actions_except_status_samplin
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn set_mode_sets_manual_failover_before_asynchronous_commit() {
+async fn failover_mode_becomes_manual_before_replica_switches_to_asynchronous_commit() {
     let servers = SqlServerFixture::start(SqlServerFixtureConfig::new(AvailabilityGroupClusterType::Wsfc)).await;
     servers
         .act_and_assert_idempotent(

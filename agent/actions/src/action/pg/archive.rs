@@ -14,8 +14,8 @@ use crate::{
 /// Maximum interval between polls of the archiver.
 const ARCHIVER_POLL_INTERVAL_MAX: Duration = Duration::from_millis(500);
 
-/// Waits until `archive_command` has finished its current WAL file, because a shutdown would have to wait for it too.
-/// Waiting before the shutdown lets the server keep serving clients.
+/// Waits until `archive_command` has finished with the current WAL file. A shutdown would have to wait for that too, so
+/// it is better to wait now, while the server still serves clients.
 pub(super) async fn wait_for_archiver(
     server: &LocalPgServer,
     within: Duration,

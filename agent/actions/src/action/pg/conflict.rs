@@ -101,8 +101,8 @@ pub(super) async fn lasting_conflict(session: &PgSession) -> Result<Option<Recov
             return Ok(None);
         }
     }
-    // An unchanged replay LSN does not prove that the conflict still exists, so query it again. If the conflict was on
-    // the last WAL record, the LSN stays the same after it clears.
+    // Query the conflict again, because it may have cleared even though the replay LSN has not advanced. That happens
+    // if the conflict was on the last WAL record.
     Ok(current_conflict(session).await?.map(|_| conflict))
 }
 

@@ -39,7 +39,7 @@ pub(super) struct UpstreamConninfo<'a> {
     pub upstream: &'a PgUpstream,
     password: Option<Secret>,
     options: Vec<ConninfoParameter>,
-    /// Whether the server had no existing `primary_conninfo` to copy options such as `sslmode` from.
+    /// True if the server had no `primary_conninfo`, so that options such as `sslmode` could not be copied from it.
     pub has_no_site_options: bool,
 }
 

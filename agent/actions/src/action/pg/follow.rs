@@ -37,7 +37,7 @@ use super::{
     },
 };
 use crate::{
-    action::{ActionContext, ActionEffect, ActionFailure, HostAction, PollBackoff, context::is_valid_file_name},
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff, context::is_valid_file_name},
     host::{
         postgres::PgSession,
         postmaster::{LocalPgServer, LocalPgServerStatus, Lsn, PgControlState, PgServerMode, PgSetting},
@@ -55,9 +55,10 @@ use stalled_replay::{WalReplayStallReason, replay_hold};
 const STREAMING_TIMEOUT: Duration = Duration::from_secs(20);
 /// The action stops waiting this long before the step's timeout, so that it can report a definite outcome.
 const REPORT_MARGIN: Duration = Duration::from_secs(2);
-/// The `wal_retrieve_retry_interval` to set on the standby. If the upstream rejects the standby, the WAL receiver
-/// restarts at this interval. The interval must be shorter than [`RECEIVER_STABLE_TIME`], so that a rejected standby
-/// does not look as if it were streaming.
+/// The `wal_retrieve_retry_interval` to set on the standby. It must be shorter than [`RECEIVER_STABLE_TIME`].
+///
+/// If the upstream rejects the standby, the WAL receiver restarts at this interval. Baton sees that restart, and so
+/// does not mistake the standby for one that is streaming.
 const WAL_RETRY_INTERVAL: &str = "100ms";
 const RECEIVER_STABLE_TIME: Duration = Duration::from_millis(150);
 /// `pg_rewind` prints this text before it changes any file. Most of its precondition checks run before that.
@@ -71,7 +72,7 @@ const LOCAL_REPLAY_SETTINGS: [PgSetting<'static>; 3] =
     [("primary_conninfo", ""), ("restore_command", ""), ("recovery_target_timeline", "current")];
 
 /// A local PostgreSQL server, together with the upstream server from which `pg.follow` should make it replicate.
-struct StandbyWithUpstream<'a> {
+struct PgFollowContext<'a> {
     params: &'a PgFollowParams,
     login: UpstreamConninfo<'a>,
     server: &'a LocalPgServer,
@@ -81,13 +82,14 @@ struct StandbyWithUpstream<'a> {
 /// The result of starting a server as a standby of the upstream.
 enum StandbyStartOutcome {
     Streaming,
-    /// The standby is configured for the upstream, and will stream once WAL replay continues.
+    /// The standby is configured for the upstream, but its WAL replay is delayed, paused or blocked. It will start
+    /// streaming once replay continues.
     ReplayHeld(WalReplayStallReason),
     /// The standby cannot replicate from the upstream with its current data. The string gives the reason.
     Impossible(String),
 }
 
-impl StandbyWithUpstream<'_> {
+impl PgFollowContext<'_> {
     fn address(&self) -> String {
         format!("{}:{}", self.params.upstream.host, self.params.upstream.port)
     }
@@ -157,7 +159,7 @@ impl StandbyWithUpstream<'_> {
                         self.address()
                     ));
                 }
-                // The standby is already streaming, so an error here is not fatal.
+                // Failing to drop unused replication slots is not fatal, because the standby is already streaming.
                 if let Err(fault) = drop_unneeded(server, &self.login, &session, context).await {
                     context.output().line(format!("cannot drop unused replication slots: {fault}"));
                 }
@@ -176,8 +178,8 @@ impl StandbyWithUpstream<'_> {
                 )));
             }
             match replay_hold(&session, &now, (own, fork), upstream_identity).await? {
-                // Report delayed replay only if the standby is not streaming. If it is still streaming, it is about to
-                // reconnect or to lose its connection to the old upstream.
+                // Report delayed replay (`recovery_min_apply_delay`) only once the standby has stopped streaming. A
+                // standby that still streams is about to reconnect, or to lose its connection to the old upstream.
                 Some(hold @ WalReplayStallReason::Delayed) if now.upstream.is_none() => {
                     return Ok(StandbyStartOutcome::ReplayHeld(hold));
                 }
@@ -250,9 +252,11 @@ impl StandbyWithUpstream<'_> {
     /// Lets a crashed server replay its local WAL, then shuts it down cleanly. Returns the LSN at which its WAL ends,
     /// if known.
     ///
-    /// Two simpler ways do not always work. `pg_rewind` can run crash recovery itself, but fails if there is a signal
-    /// file or the configuration is outside the data directory. And the server refuses to start as a standby of the
-    /// upstream if the archive has the new timeline and the server's last checkpoint is past the fork point.
+    /// Crash recovery is not left to `pg_rewind`, because that fails if there is a signal file or if the configuration
+    /// is outside the data directory.
+    ///
+    /// The server is not simply started as a standby of the upstream either. It would refuse to start if the WAL
+    /// archive contains the new timeline and the server's last checkpoint is past the fork point.
     async fn replay_local_wal(
         &self,
         status: &LocalPgServerStatus,
@@ -269,9 +273,9 @@ impl StandbyWithUpstream<'_> {
         end.and_then(|end| stopped.map(|_| end))
     }
 
-    /// Discards a [partly written WAL record](super::torn_record) at `fork`, the LSN at which the upstream left this
-    /// server's timeline. Only a record that crosses into the next WAL segment is considered. Returns the server's new
-    /// status.
+    /// Discards a [partly written WAL record](super::torn_record) at the LSN `fork`, where the upstream's timeline
+    /// branched off from this server's. This applies only to a record that continues in the next WAL segment. Returns
+    /// the server's new status.
     async fn clear_torn_record(
         &self,
         status: LocalPgServerStatus,
@@ -284,8 +288,8 @@ impl StandbyWithUpstream<'_> {
         else {
             return Ok(status);
         };
-        // Stop the standby and replay its local WAL to find out whether the record is complete. A complete record is
-        // left alone, because the server has replayed it and only `pg_rewind` may discard it.
+        // Stop the standby and replay its local WAL to find out whether the record is complete. If it is, leave it in
+        // place: the server has applied it, so only `pg_rewind` may discard it.
         let status = stop_standby(server, context).await?;
         if self.replay_local_wal(&status, &self.save_local_files()?).await? == Some(fork) {
             record.zero_length().map_err(unusable)?;
@@ -377,7 +381,7 @@ impl HostAction for PgFollowParams {
         let server = LocalPgServer::find(&self.server, context.lookup_timeout()).await?;
         let status = server.inspect(context.lookup_timeout()).await?;
         let login = UpstreamConninfo::load(&server, &self.upstream, context).await?;
-        let target = StandbyWithUpstream { params: self, login, server: &server, context };
+        let target = PgFollowContext { params: self, login, server: &server, context };
         // Read the standby's `application_name`, because synchronous replication identifies a standby only by that
         // name.
         let name = server.auto_conf_value("primary_conninfo").and_then(|conninfo| application_name(&conninfo));
@@ -429,11 +433,11 @@ impl HostAction for PgFollowParams {
         Ok(DryRunObservation::Differs { change })
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let server = LocalPgServer::find(&self.server, context.lookup_timeout()).await?;
         let status = server.inspect(context.lookup_timeout()).await?;
         let login = UpstreamConninfo::load(&server, &self.upstream, context).await?;
-        let target = StandbyWithUpstream { params: self, login, server: &server, context };
+        let target = PgFollowContext { params: self, login, server: &server, context };
         if status.mode() == PgServerMode::Writable && !status.is_starting() {
             let message =
                 format!("cannot make {} a standby while it accepts writes: {}", server.name, status.describe());
@@ -464,7 +468,7 @@ impl HostAction for PgFollowParams {
                 PgRejoinMethod::Copy => "as a new copy",
             };
             let done =
-                |summary| ActionEffect { summary, data: json!({ "how": how, "why": reason }), changed: Some(true) };
+                |summary| ActionSuccess { summary, data: json!({ "how": how, "why": reason }), changed: Some(true) };
             reason = match tried {
                 Ok(StandbyStartOutcome::Streaming) => {
                     return Ok(done(format!("{} follows {} {how}", server.name, target.address())));
@@ -486,8 +490,9 @@ impl HostAction for PgFollowParams {
             method = next_method(method);
         }
         let message = format!("PostgreSQL server {} cannot follow {}: {reason}", server.name, target.address());
-        let remedy = "Set \"at_worst: rewind\" or \"at_worst: copy\" in the step, or run the \"rejoin\" runbook. Do this \
-         only if data that exists only on this server may be discarded.";
+        let remedy = "To allow pg_rewind, set \"at_worst: rewind\" in the step; to allow a new base backup, set \
+         \"at_worst: copy\". Or run the \"rejoin\" runbook. Do this only if you can afford to lose data \
+         that no other server has.";
         Err(Fault::new("BTN-0843", message, remedy).into())
     }
 

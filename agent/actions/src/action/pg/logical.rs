@@ -17,7 +17,7 @@ use serde_json::json;
 
 use crate::{
     action::{
-        ActionContext, ActionEffect, ActionFailure, HostAction,
+        ActionContext, ActionFailure, ActionSuccess, HostAction,
         sql::{fault, limits, target},
     },
     host::postgres::{PgError, PgSession},
@@ -26,8 +26,8 @@ use crate::{
 mod publisher;
 mod subscriber;
 
-/// The key of the WAL position in the `positions` map of a replication status. Publisher and subscriber must use the
-/// same key. The database name cannot serve as the key, because it may differ between them.
+/// The key under which a replication status stores the WAL position in its `positions` map. It is a constant because
+/// publisher and subscriber must use the same key, and their database names may differ.
 const STREAM: &str = "wal";
 /// Maximum size of the list of replicated objects. It keeps a replication status sample below its 16 KiB limit.
 const OBJECTS_BYTES_MAX: usize = 8 * 1024;
@@ -40,9 +40,9 @@ impl HostAction for PgLogicalStateParams {
         Ok(DryRunObservation::InPlace { note: summarize(&status) })
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let status = read_status(self, context).await?;
-        Ok(ActionEffect { summary: summarize(&status), data: json!({ STATUS_KEY: status }), changed: Some(false) })
+        Ok(ActionSuccess { summary: summarize(&status), data: json!({ STATUS_KEY: status }), changed: Some(false) })
     }
 
     fn repeatable(&self) -> bool {

@@ -19,7 +19,7 @@ use super::{
     state::read_replay_lsn, statement_error, wal_end_json,
 };
 use crate::{
-    action::{ActionContext, ActionEffect, ActionFailure, HostAction, PollBackoff},
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff},
     host::{
         postgres::PgSession,
         postmaster::{LocalPgServer, LocalPgServerStatus, PgControlState, PgServerMode},
@@ -27,7 +27,8 @@ use crate::{
     },
 };
 
-/// This setting is cleared on promotion. No standby follows the new primary yet, so its commits would otherwise block.
+/// The setting that is cleared on promotion. Otherwise commits on the new primary would block, because it has no
+/// standbys yet.
 const SYNCHRONOUS_STANDBY_NAMES: &str = "synchronous_standby_names";
 /// Maximum interval between checks for whether the server accepts writes.
 const PROMOTION_POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -37,11 +38,11 @@ const RELOAD_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a query on the standby may block the promotion.
 const CONFLICT_GRACE: Duration = Duration::from_secs(1);
 
-/// Terminates the session that blocks WAL replay, if [`CONFLICT_GRACE`] has elapsed since `since`. Returns the value of
-/// `since` for the next call.
+/// Terminates the session that blocks WAL replay, once [`CONFLICT_GRACE`] has elapsed since the instant `since`.
+/// Returns the instant to pass to the next call.
 ///
-/// PostgreSQL would cancel the query only after `max_standby_streaming_delay`, or never, and no server accepts writes
-/// in the meantime.
+/// PostgreSQL itself would cancel the query only after `max_standby_streaming_delay`, or never. Until then the
+/// promotion cannot finish, and no server accepts writes.
 async fn resolve_conflict(session: &PgSession, since: Instant, context: &ActionContext) -> Instant {
     if since.elapsed() < CONFLICT_GRACE {
         return since;
@@ -69,8 +70,8 @@ async fn observe_promotion(location: &PgServer, context: &ActionContext) -> Resu
 /// Returns `proof`, the evidence that promotion loses no commits, if it still has to be checked. Returns `None` if an
 /// earlier attempt has already checked it and requested the promotion.
 ///
-/// A second check could fail wrongly, because the server may already be on a new timeline. It would also come too late:
-/// only a shutdown could stop the promotion at that point.
+/// A second check could reject a valid proof, because the server may already be on a new timeline. The check would also
+/// be too late, because only a shutdown can stop a promotion that was already requested.
 fn proof_to_check<'a>(proof: Option<&'a Value>, status: &LocalPgServerStatus) -> Option<&'a Value> {
     proof.filter(|_| !status.is_promotion_requested())
 }
@@ -81,12 +82,12 @@ async fn promote(
     location: &PgServer,
     proof: Option<&Value>,
     context: &ActionContext,
-) -> Result<ActionEffect, ActionFailure> {
+) -> Result<ActionSuccess, ActionFailure> {
     let server = LocalPgServer::find(location, context.lookup_timeout()).await?;
     let status = server.inspect(context.lookup_timeout()).await?;
     if status.accepts_writes() {
         let summary = format!("{} is already a primary", server.name);
-        return Ok(ActionEffect {
+        return Ok(ActionSuccess {
             summary,
             data: wal_end_json(&server, &status, "primary", None),
             changed: Some(false),
@@ -124,8 +125,10 @@ async fn promote(
         }
         reason = proof.describe();
     }
-    // Clear `synchronous_standby_names`, except when an undo step promotes the old primary again. In that case the
-    // setting must stay, because Baton still records the group as synchronous and an undo cannot change that.
+    // Clear `synchronous_standby_names`, because no standby follows the new primary yet.
+    //
+    // Keep the setting if an undo step is promoting the old primary again. Baton still records the group's replication
+    // as synchronous, and an undo step cannot change that record.
     if !context.is_undo() && server.auto_conf_value(SYNCHRONOUS_STANDBY_NAMES).is_some_and(|names| !names.is_empty()) {
         server.write_settings(&status, &[(SYNCHRONOUS_STANDBY_NAMES, "")])?;
     }
@@ -161,7 +164,7 @@ async fn promote(
     let slots = slots::format_slot_warnings(&server.name, &session).await;
     let timeline = server.timeline(&status.control);
     let summary = format!("promoted {} to timeline {timeline} in {took} ms{slots}", server.name);
-    Ok(ActionEffect { summary, data: wal_end_json(&server, &status, "primary", None), changed: Some(true) })
+    Ok(ActionSuccess { summary, data: wal_end_json(&server, &status, "primary", None), changed: Some(true) })
 }
 
 async fn read_promotion_result(location: &PgServer, context: &ActionContext) -> Result<Value, Fault> {
@@ -176,7 +179,7 @@ impl HostAction for PgPromoteParams {
         observe_promotion(&self.server, context).await
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         promote(&self.server, Some(&self.proof), context).await
     }
 
@@ -195,7 +198,7 @@ impl HostAction for PgForcePromoteParams {
         observe_promotion(&self.server, context).await
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         if !self.accept_data_loss {
             let message = format!(
                 "cannot promote {}: it may be missing commits, and data loss was not accepted",

@@ -20,7 +20,7 @@ use super::{
     statement_error,
 };
 use crate::{
-    action::{ActionContext, ActionEffect, ActionFailure, HostAction, PollBackoff},
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff},
     host::{
         blocking::{self, BlockingCallHandle},
         postgres::PgSession,
@@ -74,8 +74,8 @@ fn describe_conflict(conflict: RecoveryConflict) -> String {
     format!("its WAL replay is blocked by {conflict}{}", remedy.unwrap_or_default())
 }
 
-/// Collects the reasons why the standby cannot be promoted. `is_slow` is true if WAL replay is taking longer than
-/// expected. Only then does this function look for the cause, because every extra query extends the outage.
+/// Collects the reasons why the standby cannot be promoted. The cause of slow WAL replay is investigated only if
+/// `is_slow` is true, because every extra query extends the outage.
 async fn check_takeover_blockers(
     ready: &PgReadyParams,
     is_slow: bool,
@@ -93,8 +93,8 @@ async fn check_takeover_blockers(
         });
     }
     let session = open_session(&server, &status, context).await?;
-    // If an earlier step supplied evidence that no commit is lost (`proof`), the standby need not be streaming. In that
-    // case skip the slow check that it streams, because clients are waiting for the new primary.
+    // Confirming that the standby is streaming takes time, and clients are waiting for the new primary. Skip that check
+    // if an earlier step supplied `proof` that no commit is lost, because the standby then need not be streaming.
     let replication = match ready.proof {
         Some(_) => read_standby_state(&session).await?,
         None => read_confirmed_standby_state(&session).await?,
@@ -181,8 +181,8 @@ async fn check_takeover_blockers(
 
 /// Whether the standby can still get all of the old primary's WAL.
 ///
-/// If the primary has crashed, the standby can only replay what it has already received. Its received LSN is final only
-/// after it stops streaming, because until then it may still be flushing WAL.
+/// If the primary has crashed, the standby can only replay what it has already received. That amount is known only
+/// after the standby stops streaming, because until then it may still be flushing received WAL.
 fn can_still_catch_up(registered: &Value, proof: &NoDataLossProof, replication: &StandbyReplicationState) -> bool {
     registered["role"] != "dead" || replication.upstream.is_some() || proof.is_met(replication.received)
 }
@@ -191,8 +191,8 @@ fn can_still_catch_up(registered: &Value, proof: &NoDataLossProof, replication: 
 impl HostAction for PgReadyParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
         let found = check_takeover_blockers(self, false, context).await?;
-        // Only `observe` queries the replication slots. `act` skips them, because it runs during the outage and must be
-        // fast.
+        // Check for unused replication slots only here, in `observe`. The `act` method skips this check, because it
+        // runs during the outage and must be fast.
         let slots = match &found.session {
             Some(session) => slots::format_slot_warnings(self.server.name(), session).await,
             None => String::new(),
@@ -207,7 +207,7 @@ impl HostAction for PgReadyParams {
         })
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let (started, mut backoff) = (Instant::now(), PollBackoff::up_to(POLL_INTERVAL_MAX));
         let mut found = check_takeover_blockers(self, false, context).await?;
         while found.is_catching_up && backoff.pause(context).await {
@@ -223,7 +223,7 @@ impl HostAction for PgReadyParams {
             return Err(Fault::new("BTN-0835", message, "Fix these problems, then retry the step.").into());
         }
         let summary = format!("the standby is ready to take over at {}", found.replication.replayed);
-        Ok(ActionEffect { summary, data: json!({ "wal": found.replication.replayed.0 }), changed: Some(false) })
+        Ok(ActionSuccess { summary, data: json!({ "wal": found.replication.replayed.0 }), changed: Some(false) })
     }
 
     fn repeatable(&self) -> bool {

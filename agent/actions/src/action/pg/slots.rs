@@ -56,8 +56,8 @@ pub(super) async fn format_slot_warnings(server: &str, session: &PgSession) -> S
     warnings.map(|warning| format!("; {warning}")).collect()
 }
 
-/// Drops the replication slot that the new upstream used while it was this server's standby, and warns about the other
-/// unused slots.
+/// Drops the leftover replication slot after a role swap, and warns about other unused slots. The leftover slot is the
+/// one that the new upstream used when it was still a standby of this server.
 pub(super) async fn drop_unneeded(
     server: &LocalPgServer,
     conninfo: &UpstreamConninfo<'_>,

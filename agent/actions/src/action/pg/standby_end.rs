@@ -1,9 +1,9 @@
 //! Determines the LSN at which a standby's WAL ends. That LSN is known only once the standby has replayed all its local
 //! WAL.
 //!
-//! Being able to connect does not prove that. Most standbys accept connections only after the replay, but one that
-//! crashed between its promotion and its first checkpoint accepts them much earlier. This module therefore waits for
-//! the replay to finish.
+//! A standby that accepts connections has not necessarily finished that replay. Most have, but a standby that crashed
+//! between its promotion and its first checkpoint accepts connections much earlier. This module therefore waits for the
+//! replay to finish.
 
 use std::time::Duration;
 
@@ -56,8 +56,8 @@ pub(super) async fn read_standby_wal_end(
     }
 }
 
-/// Whether a standby has replayed all local WAL, or `None` if replay may still be in progress. `idle_time` is the time
-/// since its replay LSN last advanced.
+/// Whether a standby has replayed all its local WAL. Returns `Some(false)` if replay is paused or delayed, and `None`
+/// if it may still be in progress. `idle_time` is the time since the replay LSN last advanced.
 fn has_replayed_all(wait_event: &str, is_streaming: bool, idle_time: Duration) -> Option<bool> {
     // A standby starts streaming only at the end of its local WAL.
     if is_streaming {

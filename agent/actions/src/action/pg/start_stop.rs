@@ -23,7 +23,7 @@ use super::{
     wal_end::read_wal_end, wal_end_json,
 };
 use crate::{
-    action::{ActionContext, ActionEffect, ActionFailure, HostAction, PollBackoff},
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff},
     host::{
         ownership,
         postmaster::{
@@ -60,9 +60,9 @@ impl HostAction for PgStopParams {
         let description = format!("{}: {}", server.name, status.describe());
         Ok(match status.mode() {
             PgServerMode::Writable => DryRunObservation::Differs { change: format!("stop {description}") },
-            // In a runbook step, a stopped server must also get `standby.signal`. This is not required when the agent
-            // fences the host on its own (there is no task), because the host may later be allowed to start the server
-            // as primary.
+            // The server is down, but would restart as a primary. A runbook step must still create `standby.signal` to
+            // prevent that. If there is no task, the agent is fencing the host on its own. The file is then not
+            // required, because the host may later be allowed to start the server as primary.
             PgServerMode::Down if context.task().is_some() && would_restart_as_primary(&status) => {
                 DryRunObservation::Differs { change: format!("mark to start as a standby: {description}") }
             }
@@ -70,7 +70,7 @@ impl HostAction for PgStopParams {
         })
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let server = LocalPgServer::find(&self.server, context.lookup_timeout()).await?;
         let mut status = server.inspect(context.lookup_timeout()).await?;
         let was_down = status.mode() == PgServerMode::Down;
@@ -79,7 +79,7 @@ impl HostAction for PgStopParams {
         {
             let data = build_stop_result(&server, &status, self.read_log, context).await;
             let summary = format!("{}: {}", server.name, status.describe());
-            return Ok(ActionEffect { summary, data, changed: Some(false) });
+            return Ok(ActionSuccess { summary, data, changed: Some(false) });
         }
         if self.checkpoint && status.accepts_connections() {
             let time_limit = checkpoint_timeout(context.time_left());
@@ -97,7 +97,8 @@ impl HostAction for PgStopParams {
                          finish in time",
                         server.name
                     );
-                    let remedy = "Retry the step, which will have less data to flush, or increase its timeout.";
+                    let remedy = "Retry the step: the next checkpoint will have less data to flush. Or increase the \
+                     step's timeout.";
                     return Err(Fault::new("BTN-0836", message, remedy).into());
                 }
             }
@@ -108,17 +109,17 @@ impl HostAction for PgStopParams {
             }
         }
         let started = Instant::now();
-        // If the step has `checkpoint: false`, allow the shutdown a third of the remaining time and then kill the
-        // server. The rest of the time is needed to find the end of its WAL. This does not apply when the agent fences
-        // a server; the `stop_within` setting limits the shutdown then.
+        // If the step sets `checkpoint: false`, kill the server once the shutdown has taken a third of the remaining
+        // time. The rest of the time is needed to find the end of the server's WAL. When the agent is fencing the host,
+        // the `stop_within` setting limits the shutdown instead.
         let kill_at = (!self.checkpoint && context.task().is_some()).then(|| started + context.time_left() / 3);
         loop {
             shut_down_cleanly(&server, status, kill_at, context).await?;
             server.set_standby_signal(true)?;
             let marked = processes::now_ticks();
             status = server.inspect(context.lookup_timeout()).await?;
-            // Check that any remaining server process started after `standby.signal` was written. A server that
-            // restarted before then did not see the file, and accepts writes again.
+            // Any server process that is running now must have started after `standby.signal` was written. If one
+            // started earlier, the server has restarted as a primary and must be shut down again.
             if status.processes.iter().all(|process| process.started_ticks > marked) {
                 break;
             }
@@ -128,7 +129,7 @@ impl HostAction for PgStopParams {
             true => format!("{} will now start as a standby: {description}", server.name),
             false => format!("stopped {} in {} ms: {description}", server.name, started.elapsed().as_millis()),
         };
-        Ok(ActionEffect {
+        Ok(ActionSuccess {
             summary,
             data: build_stop_result(&server, &status, self.read_log, context).await,
             changed: Some(true),
@@ -201,8 +202,8 @@ async fn shut_down_cleanly(
     let (mut backoff, mut senders) = (PollBackoff::up_to(POLL_INTERVAL_MAX), WalSenderTracker::default());
     let (mut has_checkpoint, mut is_killed) = (false, false);
     while !status.processes.is_empty() {
-        // Once the shutdown checkpoint is written, delay the kill so that the standbys can receive that checkpoint. Its
-        // LSN is later used to prove that a standby has every commit.
+        // Once the shutdown checkpoint is written, postpone killing the server so that the standbys can receive the
+        // checkpoint record. The record's LSN is later used to prove that a standby has every commit.
         if status.control.state == PgControlState::Stopped && !std::mem::replace(&mut has_checkpoint, true) {
             kill_at = kill_at.map(|at| at.max(Instant::now() + WALSENDER_STALL_TIMEOUT));
         }
@@ -351,11 +352,11 @@ impl HostAction for PgStartParams {
         })
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let server = LocalPgServer::find(&self.server, context.lookup_timeout()).await?;
         let status = start(&server, self.role, context).await?;
         let summary = format!("started {}: {}", server.name, status.describe());
-        Ok(ActionEffect { summary, data: build_start_result(&server, &status, context).await?, changed: None })
+        Ok(ActionSuccess { summary, data: build_start_result(&server, &status, context).await?, changed: None })
     }
 
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
@@ -514,8 +515,8 @@ fn start_blocker(role: PgRole, status: &LocalPgServerStatus) -> Option<&'static 
     }
 }
 
-/// Returns the advice to show when [`start_blocker`] refuses a start. If a server cannot start as primary, the runbook
-/// is not necessarily wrong: a host reboot also turns a primary into a standby.
+/// Returns the advice to show when [`start_blocker`] refuses a start. If the server cannot start as primary, the advice
+/// does not blame the runbook, because a host reboot can also leave a primary marked as a standby.
 fn start_blocker_remedy(role: PgRole) -> &'static str {
     match role {
         PgRole::Primary => {
@@ -540,7 +541,7 @@ mod tests {
     use crate::host::postmaster::tests::server_status;
 
     #[test]
-    fn start_refuses_to_change_role_of_standby_or_running_primary() {
+    fn pg_start_refuses_to_promote_standby_or_demote_running_primary() {
         type StartBlockerCase<'a> = (PgControlState, &'a [i32], &'a str, Option<&'a str>, Option<&'a str>);
         let cases: [StartBlockerCase<'_>; 7] = [
             (PgControlState::Stopped, &[], "", None, None),
@@ -625,8 +626,8 @@ mod tests {
         }
     }
 
-    /// Returns the pids of stalled walsenders, given a `pg_control` state, two walsender LSNs and the elapsed
-    /// milliseconds.
+    /// Returns the pids of the stalled walsenders. `sent` holds the LSN that each of two walsenders has sent, and `ms`
+    /// is the time since `started` in milliseconds.
     fn stalled_pids(
         senders: &mut WalSenderTracker,
         started: Instant,

@@ -14,7 +14,7 @@ use super::{
     POLL_INTERVAL_MAX, conflict::lasting_conflict, conninfo::standby_name, open_session, slots, statement_error,
 };
 use crate::{
-    action::{ActionContext, ActionEffect, ActionFailure, HostAction, PollBackoff, sql::evaluate_expect},
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff, sql::evaluate_expect},
     host::{
         postgres::PgSession,
         postmaster::{LocalPgServer, LocalPgServerStatus, Lsn, PgServerMode},
@@ -31,8 +31,8 @@ pub(super) struct StandbyReplicationState {
     /// The pid of the WAL receiver. If it changes between two reads, the receiver failed and was restarted, even if
     /// both reads show "streaming".
     pub receiver_pid: Option<i32>,
-    /// The timeline of the WAL being received. A diverged standby stays on its old timeline, and keeps receiving the
-    /// WAL up to the fork point again.
+    /// The timeline of the WAL being received. A diverged standby stays on its old timeline, and repeatedly receives
+    /// the same WAL up to the fork point.
     pub timeline: Option<i32>,
     /// The upstream's end-of-WAL LSN as last reported to the current walreceiver. `None` until its first message.
     pub upstream_wal_end: Option<Lsn>,
@@ -41,15 +41,16 @@ pub(super) struct StandbyReplicationState {
     pub delay_ms: i64,
 }
 
-/// How long after a standby logs in its upstream server may still reject the replication request. The value allows
-/// three round trips on a slow link.
+/// The time after a standby's login during which the upstream may still reject its replication request. The value
+/// allows for three round trips on a slow link.
 const UPSTREAM_REJECTION_WINDOW: Duration = Duration::from_millis(500);
 
 /// Queries a standby's replication state. It reads `pg_stat_wal_receiver` only once, because the walreceiver may exit
 /// between two reads.
 ///
-/// A new walreceiver inherits `latest_end_lsn` from the previous one, and its two `last_msg_*` times are equal until it
-/// gets a message. The query therefore ignores `latest_end_lsn` while those times are equal.
+/// Until a new walreceiver gets its first message, `latest_end_lsn` still holds the previous walreceiver's value.
+/// During that time `last_msg_send_time` equals `last_msg_receipt_time`, so the query ignores `latest_end_lsn` while
+/// they are equal.
 const STANDBY_STATE_QUERY: &str =
     "SELECT coalesce(pg_last_wal_receive_lsn(), '0/0')::text, replayed::text, pg_is_wal_replay_paused(),
     (SELECT setting::int8 FROM pg_settings WHERE name = 'recovery_min_apply_delay'),
@@ -254,10 +255,10 @@ impl HostAction for PgStateParams {
         })
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let (data, summary, holds) = check_state(self, context).await?;
         if holds {
-            return Ok(ActionEffect { summary, data, changed: Some(false) });
+            return Ok(ActionSuccess { summary, data, changed: Some(false) });
         }
         let remedy = "Bring the server into the expected state or correct the step's \"expect\" expression, then retry the step.";
         Err(Fault::new("BTN-0834", summary, remedy).into())

@@ -17,7 +17,7 @@ use super::{
     statement_error,
 };
 use crate::{
-    action::{ActionContext, ActionEffect, ActionFailure, HostAction, PollBackoff},
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction, PollBackoff},
     host::{
         postgres::PgSession,
         postmaster::{LocalPgServer, LocalPgServerStatus, PgServerMode},
@@ -127,11 +127,11 @@ async fn wait_until_synchronous(names: &[String], session: &PgSession, context: 
     }
 }
 
-/// Builds the task result that serves as proof that this primary replicates synchronously. The proof names the host,
-/// because it no longer applies once another host is primary.
+/// Builds the task result that proves that this primary replicates synchronously. Call this function only after the
+/// setting has taken effect.
 ///
-/// Call this function only after the setting is in effect. The proof stores the current time in `taken_ms`. Only a
-/// replication status read after that time can invalidate the proof.
+/// The proof names the host, because it no longer applies once another host is primary. It also stores the current time
+/// in `taken_ms`, so that a replication status read before that time cannot invalidate it.
 fn build_proof(
     server: &LocalPgServer,
     status: &LocalPgServerStatus,
@@ -149,8 +149,8 @@ fn build_proof(
 #[async_trait]
 impl HostAction for PgSynchronousParams {
     async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
-        // There is no task in a dry run. During the dry run of a switchover, this step runs on the future primary while
-        // that server is still a standby.
+        // In a dry run (which has no task), accept a server that is still a standby. The dry run of a switchover checks
+        // this step on the future primary, which has not been promoted yet.
         if context.task().is_none() {
             let server = LocalPgServer::find(&self.server, context.lookup_timeout()).await?;
             if server.inspect(context.lookup_timeout()).await?.mode() == PgServerMode::ReadOnly {
@@ -184,7 +184,7 @@ impl HostAction for PgSynchronousParams {
         })
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let (server, status, session) = connect_to_primary(self, context).await?;
         if !self.standbys.is_empty() {
             let row = session.row("SELECT current_setting('synchronous_commit')", &[]).await;
@@ -218,7 +218,7 @@ impl HostAction for PgSynchronousParams {
                 format!("{} is not streaming to {}; connected standbys: {connected}", server.name, absent.join(", "));
             let remedy = format!(
                 "Commits would hang without these standbys. If a standby is stopped, start it and retry the \
-                 step. If it is connected under another name, abort this run and rename it: \
+                 step. If it is connected under another name, abort this run and rename the standby: \
                  {RENAME_STANDBY}"
             );
             return Err(Fault::new("BTN-0841", message, remedy).into());
@@ -227,7 +227,7 @@ impl HostAction for PgSynchronousParams {
         wait_until_synchronous(&self.standbys, &session, context).await?;
         let standby_list = if self.standbys.is_empty() { "none".to_owned() } else { self.standbys.join(", ") };
         let summary = format!("synchronous standbys of {}: {standby_list}", server.name);
-        Ok(ActionEffect { summary, data: build_proof(&server, &status, &self.standbys, context), changed: Some(true) })
+        Ok(ActionSuccess { summary, data: build_proof(&server, &status, &self.standbys, context), changed: Some(true) })
     }
 
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {

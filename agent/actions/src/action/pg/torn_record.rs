@@ -2,9 +2,9 @@
 //! the next timeline.
 //!
 //! A primary with a full disk crashes when it needs a new WAL segment, so its last record is usually incomplete. The
-//! promoted server overwrites that record. Other servers that have the start of the record request the *next* segment
-//! from the new primary. They report streaming, and PANIC when that segment arrives. `pg_rewind` does not help, because
-//! it finds nothing to rewind.
+//! promoted standby overwrites that record. Other servers still have the start of the record, so they ask the new
+//! primary for the *next* segment to get the rest. They appear to be streaming, but PANIC when that segment arrives.
+//! `pg_rewind` does not help, because it finds nothing to rewind.
 //!
 //! The fix is to set the record's length to zero, so that the WAL ends before it.
 
@@ -30,8 +30,8 @@ pub(super) struct WalRecordLocation {
 }
 
 impl WalRecordLocation {
-    /// Returns the WAL record that starts at this LSN if it continues in the next segment. The record is not
-    /// necessarily torn.
+    /// Returns the location of the WAL record that starts at the LSN `at`, but only if the record continues in the next
+    /// segment. This does not mean that the record is incomplete.
     pub(super) fn crossing_segment_boundary(
         server: &LocalPgServer,
         timeline: u32,
@@ -59,8 +59,8 @@ impl WalRecordLocation {
             .then_some(Self { file, offset }))
     }
 
-    /// Zeroes the record's length, so that the WAL ends before it. The server must be down and must have failed to
-    /// replay it.
+    /// Sets the record's length to zero, so that the WAL ends before the record. Call this only while the server is
+    /// down, and only after it has failed to replay the record.
     pub(super) fn zero_length(&self) -> io::Result<()> {
         let mut segment = File::options().write(true).open(&self.file)?;
         segment.seek(SeekFrom::Start(self.offset))?;
@@ -76,7 +76,8 @@ fn read<const N: usize>(segment: &mut File, offset: u64) -> io::Result<[u8; N]> 
     Ok(bytes)
 }
 
-/// Returns the offset of the next WAL data in a segment, skipping a page header.
+/// If `offset` is at the start of a WAL page, returns the offset just after the page header. Otherwise returns `offset`
+/// unchanged.
 fn skip_page_header(offset: u64) -> u64 {
     match offset {
         0 => FIRST_PAGE_HEADER,

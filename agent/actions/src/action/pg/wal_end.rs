@@ -35,8 +35,8 @@ pub(super) async fn read_wal_end(server: &LocalPgServer, context: &ActionContext
 
 async fn try_read_wal_end(server: &LocalPgServer, context: &ActionContext) -> Result<Lsn, String> {
     let status = server.inspect(context.lookup_timeout()).await.map_err(|fault| fault.message)?;
-    // After a promotion, `pg_control` shows the old timeline until the next checkpoint, and that timeline's WAL ends
-    // earlier.
+    // After a promotion, `pg_control` shows the old timeline until the next checkpoint. Scanning that timeline would
+    // miss the WAL written since the promotion.
     if server.timeline(&status.control) != status.control.timeline {
         return Err("the server has not written a checkpoint since its promotion".to_owned());
     }

@@ -106,7 +106,7 @@ fn process_error_hides_command_line_password() {
 }
 
 #[tokio::test]
-async fn process_stop_refuses_spoofed_process_name() {
+async fn process_stop_refuses_process_that_only_imitates_an_allowed_program() {
     let mut fixture = ProcessFixture::new();
     let path = fixture.script("guise", "mkfifo $0.fifo; exec 3<> $0.fifo; : > $0.up; read -r _ <&3");
     let real = path.canonicalize().unwrap();

@@ -95,7 +95,7 @@ async fn service_start_and_stop_are_verified_by_status() {
 /// Scenario: the run is aborted just after the stop began. The init script still reports the service as running, but it
 /// is about to exit.
 #[tokio::test]
-async fn undo_completes_interrupted_stop_then_starts_service() {
+async fn undoing_interrupted_stop_waits_for_exit_then_starts_service() {
     let service = SysvServiceFixture::new("setsid $d/daemon >/dev/null 2>&1 & echo $! > $p");
     let slow_exit_script = "trap 'trap \"\" TERM; : > $0.told; until [ -e $0.may_end ]; do sleep 0.05; done; exit' TERM
 while :; do sleep 0.05; done";
@@ -196,7 +196,8 @@ async fn missing_service_is_not_treated_as_stopped() {
 #[tokio::test]
 async fn service_start_fails_if_service_exits_immediately() {
     let service = SysvServiceFixture::long_running();
-    // The service is running for exactly one poll.
+    // This init script reports the service as running on the first status check after a start, and as stopped
+    // afterwards.
     service
         .0
         .script("pom", "d=${0%/*}; case $1 in start) : > $d/once ;; status) rm $d/once 2>/dev/null || exit 3 ;; esac");

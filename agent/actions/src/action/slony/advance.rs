@@ -1,11 +1,11 @@
 //! Advances sequences past the values that the old Slony origin issued but never replicated. Those values are then not
 //! reused, and rows recovered from the old origin keep their keys.
 //!
-//! The action first commits each sequence's target value to the table `baton.sequence_advance`. It then raises each
-//! sequence to its target, so a retry does not advance it further.
+//! The action first stores a target value for each sequence in the table `baton.sequence_advance`, and commits. It then
+//! raises each sequence to its target. A retry finds the same targets, so it does not advance the sequences further.
 //!
-//! The targets are valid only for the current Slony schema. They are deleted by `slony.init`, by `slony.join`, and when
-//! a later Slony schema is dropped.
+//! The targets apply only to the current Slony installation. `slony.init` and `slony.join` delete them, and so does
+//! dropping the schema of a later Slony installation.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use baton_model::{
 use serde_json::json;
 
 use crate::{
-    action::{ActionContext, ActionEffect, ActionFailure, HostAction, sql::fault},
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction, sql::fault},
     host::postgres::PgSession,
 };
 
@@ -52,10 +52,11 @@ async fn read_recorded_targets(
     Ok(if targets.is_empty() { None } else { Some(targets) })
 }
 
-/// Deletes the recorded sequence targets. `keep_of` is the OID of a Slony schema whose targets are kept.
+/// Deletes the recorded target values of the sequences. If `keep_of` holds the OID of a Slony schema, the targets for
+/// that schema are kept.
 ///
-/// If no targets remain, also drops their table, so that the database has no unreplicated table. The `baton` schema is
-/// then dropped too if it is empty.
+/// If no targets remain, the table `baton.sequence_advance` is dropped, because it would count as an unreplicated
+/// table. The `baton` schema is then dropped too if it is empty.
 pub(super) async fn delete_recorded_targets(session: &PgSession, keep_of: Option<i64>) -> Result<(), Fault> {
     if !has_relation(session, "baton", "sequence_advance").await? {
         return Ok(());
@@ -105,7 +106,7 @@ impl HostAction for SlonyAdvanceSequencesParams {
         Ok(combine_observations(parts))
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let mut parts = Vec::new();
         let mut data = serde_json::Map::new();
         let mut changed = false;
@@ -133,7 +134,7 @@ impl HostAction for SlonyAdvanceSequencesParams {
                 format!("advanced {} of {} sequences by {}", pending.len(), targets.len(), self.by),
             ));
         }
-        Ok(ActionEffect { summary: join_summaries(&parts), data: data.into(), changed: Some(changed) })
+        Ok(ActionSuccess { summary: join_summaries(&parts), data: data.into(), changed: Some(changed) })
     }
 
     fn repeatable(&self) -> bool {

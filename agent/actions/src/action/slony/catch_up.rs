@@ -100,7 +100,8 @@ impl<'a> SlonyNodePair<'a> {
         Ok(age_s <= HEALTHY_SYNC_AGE_MAX_S)
     }
 
-    /// Fails if some data is not replicated: a SYNC never transfers tables outside the replication set.
+    /// Fails if Slony does not replicate all of the database's data. Waiting for a SYNC is not enough, because it
+    /// covers only the tables in the replication set.
     pub async fn check_coverage(&self) -> Result<(), Fault> {
         for (node, session, view) in [&self.origin, &self.subscriber] {
             let coverage = ReplicationSetCoverage::read(session, node, view).await?;

@@ -21,7 +21,7 @@ use serde_json::json;
 use sha2::{Digest, Sha256};
 
 use crate::{
-    action::{ActionContext, ActionEffect, ActionFailure, HostAction, sql::fault},
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction, sql::fault},
     host::{
         blocking::run_blocking_call,
         postgres::{PgSession, version_number},
@@ -56,13 +56,14 @@ const CANONICAL_OUTPUT_SETTINGS: &str =
 enum RelationFingerprint {
     /// The number of rows and their checksum.
     Rows(i64, String),
-    /// A sequence, identified by the last value that it issued and its direction.
+    /// The last value that a sequence issued, and whether the sequence is ascending.
     Sequence { last: i64, is_rising: bool },
 }
 
 impl RelationFingerprint {
-    /// Whether `other`, the fingerprint in the target database, shows that this relation needs no copying. Tables must
-    /// match exactly. A sequence may be further ahead in the target, because that cannot cause duplicate values.
+    /// Whether the target database already has this relation's data. `other` is the relation's fingerprint in the
+    /// target. Tables must match exactly. A sequence may be further ahead in the target, because that cannot cause
+    /// duplicate values.
     fn is_covered_by(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Sequence { last, is_rising: true }, Self::Sequence { last: other, .. }) => other >= last,
@@ -159,7 +160,7 @@ impl HostAction for SlonyCopyParams {
         Ok(if differ { DryRunObservation::Differs { change: text } } else { DryRunObservation::InPlace { note: text } })
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let pairs = node_pairs(&self.from, &self.to, &self.databases, &self.cluster, context).await?;
         // Run all checks before the first change.
         for (from, to) in &pairs {
@@ -208,7 +209,7 @@ impl HostAction for SlonyCopyParams {
             context.progress(format!("{to}: {text}"), None);
             parts.push((to.label(), text));
         }
-        Ok(ActionEffect { summary: join_summaries(&parts), data: data.into(), changed: Some(changed) })
+        Ok(ActionSuccess { summary: join_summaries(&parts), data: data.into(), changed: Some(changed) })
     }
 
     /// The action is safe to retry, because each restore is one transaction and identical databases are skipped.
@@ -340,7 +341,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn restore_list_excludes_only_slony_triggers() {
+    fn pg_restore_list_omits_only_slony_triggers() {
         let list = "3; 1 2 TABLE public _slony_notes slony\n4; 1 3 TRIGGER public session _slony_logtrigger slony\n\
                     5; 1 4 TRIGGER public session audit slony\n";
         let remaining = strip_slony_triggers(list, "_slony");

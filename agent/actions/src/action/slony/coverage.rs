@@ -19,8 +19,8 @@ use super::{
 /// The differences between the catalog and the replication set on one node. All names are schema-qualified and quoted.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct ReplicationSetCoverage {
-    /// Tables and sequences whose changes are not replicated: they are outside the set or, on the origin, have no
-    /// enabled log trigger.
+    /// Tables and sequences whose changes are not replicated. Either they are not in the replication set, or their
+    /// Slony log trigger is missing or disabled on the origin.
     pub not_replicated: Vec<ReplicableRelation>,
     /// Empty tables without a primary key. Slony cannot replicate them, but a switchover loses nothing because they
     /// have no rows.

@@ -49,8 +49,8 @@ impl ProcessSnapshot {
         }
     }
 
-    /// Whether the process runs this program, judged by its executable's file name or, for a script, the interpreter's
-    /// arguments.
+    /// Whether the process runs `program`. This checks the process's executable and its first arguments, because a
+    /// script's name appears as an argument of its interpreter.
     pub fn is_program(&self, program: &str) -> bool {
         let named =
             |text: &str| text == program || (!program.contains('/') && text.rsplit('/').next() == Some(program));
@@ -161,11 +161,11 @@ impl ProcessSnapshot {
     }
 }
 
-/// Terminates the matching processes, and any new ones that appear. Finishes once no matching process has existed for
-/// the `settle` time. Returns all terminated processes.
+/// Terminates the matching processes, including any that start meanwhile, and returns them. Finishes once no process
+/// has matched for the duration `settle`.
 ///
-/// Children of a matching process get no SIGTERM, because slon workers ignore it. Processes still running after `grace`
-/// get SIGKILL.
+/// Children of a matching process get no SIGTERM, because slon workers ignore it. Processes that still run after the
+/// duration `grace` get SIGKILL.
 pub(super) async fn terminate_matching(
     filter: &ProcessFilter<'_>,
     grace: Duration,
@@ -209,7 +209,8 @@ pub(super) async fn terminate_matching(
             return Err(Fault::new(
                 "BTN-0751",
                 format!("processes did not exit in time: {}", remaining.join(", ")),
-                "If another program restarts them, add it to the step's \"watchdogs\" list.",
+                "If another program restarts them, add that program to the step's \"watchdogs\" list, so \
+                 that the step stops it too.",
             ));
         }
     }

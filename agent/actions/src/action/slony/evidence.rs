@@ -12,7 +12,7 @@ use baton_model::{
 use serde_json::{Map, Value, json};
 
 use crate::{
-    action::{ActionContext, ActionEffect, ActionFailure, HostAction},
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction},
     host::postgres::PgSession,
 };
 
@@ -32,7 +32,7 @@ impl HostAction for SlonyEvidenceParams {
         Ok(DryRunObservation::InPlace { note: collect_evidence(self, context).await?.summary })
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let mut effect = collect_evidence(self, context).await?;
         let full_json = serde_json::to_vec_pretty(&effect.data).unwrap_or_default();
         let mut file = context.attachment("slony-evidence.json")?;
@@ -70,7 +70,7 @@ fn shorten(data: &mut Value) {
     }
 }
 
-async fn collect_evidence(evidence: &SlonyEvidenceParams, context: &ActionContext) -> Result<ActionEffect, Fault> {
+async fn collect_evidence(evidence: &SlonyEvidenceParams, context: &ActionContext) -> Result<ActionSuccess, Fault> {
     let mut parts = Vec::new();
     let mut data = Map::new();
     for node in SlonyNode::all(&evidence.server, &evidence.databases, &evidence.cluster, context).await? {
@@ -87,8 +87,8 @@ async fn collect_evidence(evidence: &SlonyEvidenceParams, context: &ActionContex
                 entry["schema_oid"] = json!(view.schema_oid);
                 entry["local_id"] = json!(view.local_id);
                 entry["nodes"] = json!(view.nodes);
-                // Accept a SYNC position from `sl_event` even if the node is no longer a subscriber. After a Slony
-                // FAILOVER, the new origin still has the old origin's last SYNC in that table.
+                // A node that is no longer a subscriber may still know its last applied SYNC. After a Slony FAILOVER,
+                // the new origin keeps the old origin's last SYNC in `sl_event`, so accept it from that table.
                 let applied = view
                     .applied
                     .as_ref()
@@ -116,7 +116,7 @@ async fn collect_evidence(evidence: &SlonyEvidenceParams, context: &ActionContex
         data.insert(node.database.clone(), entry);
         parts.push((node.label(), text));
     }
-    Ok(ActionEffect { summary: join_summaries(&parts), data: Value::Object(data), changed: Some(false) })
+    Ok(ActionSuccess { summary: join_summaries(&parts), data: Value::Object(data), changed: Some(false) })
 }
 
 async fn sequences(session: &PgSession, node: &SlonyNode) -> Result<Value, Fault> {
@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn evidence_lookup_returns_none_when_several_hosts_report_same_database() {
+    fn slony_evidence_is_ignored_if_several_hosts_report_same_database() {
         let data = json!({ "fdb": { "schema": true } });
         assert!(find_database_entry(&data, "fdb").is_some());
         assert!(find_database_entry(&data, "edb").is_none());

@@ -12,7 +12,7 @@ use baton_model::{
 use serde_json::json;
 
 use crate::{
-    action::{ActionContext, ActionEffect, ActionFailure, HostAction, sql::limits},
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction, sql::limits},
     host::postgres::PgSession,
 };
 
@@ -78,7 +78,7 @@ impl HostAction for SlonyFailoverParams {
         Ok(combine_observations(parts))
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let mut parts = Vec::new();
         let mut data = serde_json::Map::new();
         let mut changed = false;
@@ -101,7 +101,7 @@ impl HostAction for SlonyFailoverParams {
             data.insert(backup.database.clone(), json!({ "applied": applied, "failed_node": from }));
             parts.push((backup.label(), format!("is now the origin; node {from} was abandoned")));
         }
-        Ok(ActionEffect { summary: join_summaries(&parts), data: data.into(), changed: Some(changed) })
+        Ok(ActionSuccess { summary: join_summaries(&parts), data: data.into(), changed: Some(changed) })
     }
 
     fn repeatable(&self) -> bool {

@@ -18,7 +18,7 @@ use baton_model::{
 use serde_json::json;
 
 use crate::{
-    action::{ActionContext, ActionEffect, ActionFailure, HostAction, sql::fault},
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction, sql::fault},
     host::postgres::PgSession,
 };
 
@@ -38,14 +38,14 @@ const INIT_TIMEOUT: Duration = Duration::from_secs(120);
 pub(super) const ORIGIN_NODE_ID: i64 = 1;
 
 /// The tables and sequences to add to a replication set, and the tables that must be skipped.
-pub(super) struct ReplicationSetCandidates {
+pub(super) struct TablesAndSequencesToReplicate {
     pub tables: Vec<String>,
     pub sequences: Vec<String>,
     /// Tables without a primary key, which Slony cannot replicate.
     pub keyless: Vec<String>,
 }
 
-impl ReplicationSetCandidates {
+impl TablesAndSequencesToReplicate {
     pub async fn read(session: &PgSession, node: &SlonyNode) -> Result<Self, Fault> {
         let mut candidates = Self { tables: Vec::new(), sequences: Vec::new(), keyless: Vec::new() };
         for ReplicableRelation { name, is_table, has_key } in read_relations(session, node).await? {
@@ -79,7 +79,7 @@ impl SlonyInitProgress {
         let ours = view.local_id == ORIGIN_NODE_ID
             && view.nodes.get(&ORIGIN_NODE_ID).is_none_or(|comment| *comment == node.name);
         if ours && view.role() != SlonyNodeRole::Subscriber {
-            let candidates = ReplicationSetCandidates::read(session, node).await?;
+            let candidates = TablesAndSequencesToReplicate::read(session, node).await?;
             let complete = view.set().is_some_and(|set| set.comment == params.set_comment)
                 && read_set_members(session, node, true).await? == candidates.tables
                 && read_set_members(session, node, false).await? == candidates.sequences;
@@ -102,7 +102,8 @@ impl SlonyInitProgress {
         Err(Fault::new(
             "BTN-0761",
             message,
-            "Save its state with slony.evidence or slony.lost_rows, run slony.drop, then retry.",
+            "Save the node's state with slony.evidence or slony.lost_rows. Then remove the schema with \
+             slony.drop and retry.",
         ))
     }
 }
@@ -136,7 +137,7 @@ impl HostAction for SlonyInitParams {
         Ok(combine_observations(parts))
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         check_origin_is_primary(&self.origin.name, &self.primary)?;
         let nodes = SlonyNode::all(&self.origin, &self.databases, &self.cluster, context).await?;
         // Run all checks on both nodes before the first change.
@@ -161,7 +162,7 @@ impl HostAction for SlonyInitParams {
                     }
                     advance::delete_recorded_targets(&session, None).await?;
                     canary::create(&session).await?;
-                    let candidates = ReplicationSetCandidates::read(&session, node).await?;
+                    let candidates = TablesAndSequencesToReplicate::read(&session, node).await?;
                     build_init_script(node, &candidates, &self.set_comment)?
                         .run(&format!("{node}: init"), INIT_TIMEOUT, context)
                         .await?;
@@ -177,7 +178,7 @@ impl HostAction for SlonyInitParams {
                 let message = format!("{node}: the replication set is incomplete, although slonik reported success");
                 return Err(Fault::new("BTN-0762", message, "Check slony.state and the task output.").into());
             };
-            let candidates = ReplicationSetCandidates::read(&session, node).await?;
+            let candidates = TablesAndSequencesToReplicate::read(&session, node).await?;
             for table in &candidates.keyless {
                 context.output().line(format!("{node}: {table} has no primary key and is NOT replicated"));
             }
@@ -197,7 +198,7 @@ impl HostAction for SlonyInitParams {
             context.progress(format!("{node}: {text}"), None);
             parts.push((node.label(), text));
         }
-        Ok(ActionEffect { summary: join_summaries(&parts), data: data.into(), changed: Some(changed) })
+        Ok(ActionSuccess { summary: join_summaries(&parts), data: data.into(), changed: Some(changed) })
     }
 
     fn repeatable(&self) -> bool {
@@ -212,7 +213,7 @@ pub(super) async fn drop_leftover(session: &PgSession, node: &SlonyNode, context
 
 pub(super) fn build_init_script(
     node: &SlonyNode,
-    candidates: &ReplicationSetCandidates,
+    candidates: &TablesAndSequencesToReplicate,
     set_comment: &str,
 ) -> Result<SlonikScript, Fault> {
     let mut script = SlonikScript::new(&[(ORIGIN_NODE_ID, node)]);
@@ -223,7 +224,11 @@ pub(super) fn build_init_script(
         if is_safe {
             Ok(format!("'{text}'"))
         } else {
-            Err(Fault::new("BTN-0763", message, "Rename it, or initialize Slony manually."))
+            Err(Fault::new(
+                "BTN-0763",
+                message,
+                "Choose a name without single quotes, backslashes or line breaks, or initialize Slony manually.",
+            ))
         }
     };
     script.add_statement(format!("init cluster (id = {ORIGIN_NODE_ID}, comment = {});", quoted(&node.name)?));

@@ -12,7 +12,7 @@ use baton_model::{
 };
 use serde_json::json;
 
-use crate::action::{ActionContext, ActionEffect, ActionFailure, HostAction};
+use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction};
 
 use super::{
     advance, canary, check_origin_is_primary, combine_observations,
@@ -31,15 +31,16 @@ pub(super) enum SlonyJoinPlan {
     /// The node has already joined the Slony cluster with this node id, and the connection paths in both directions are
     /// correct.
     Done(i64),
-    /// The node is registered on both servers with this node id, but a Slony connection path is missing or wrong.
+    /// Both nodes already list the joining node under this node id, but a connection path in `sl_path` is missing or
+    /// wrong.
     Paths(i64),
     /// The node must be added to the Slony cluster with this `id`. `forgotten` is its previous node id, if the origin
     /// still lists one. `leftover` is true if an interrupted join left a Slony schema that must be dropped first.
     Store { id: i64, forgotten: Option<i64>, leftover: bool },
 }
 
-/// Whether both nodes have the correct connection string for each other in `sl_path`. Each path is checked on the node
-/// that uses it, because the other node learns of it only once the slon daemons run.
+/// Whether each node has the correct connection string for the other in `sl_path`. Each entry is checked only on the
+/// node that connects with it. The other node gets its copy of the entry only after the slon daemons have started.
 fn has_correct_paths(origin: (&SlonyNode, &SlonyNodeStatus), other: (&SlonyNode, &SlonyNodeStatus)) -> bool {
     let has_path = |server: (&SlonyNode, &SlonyNodeStatus), client: &SlonyNodeStatus| {
         let ids = (server.1.local_id, client.local_id);
@@ -138,8 +139,9 @@ pub(super) async fn join(origin: &SlonyNode, other: &SlonyNode, context: &Action
                 drop_leftover(&session, other, context).await?;
             }
             advance::delete_recorded_targets(&session, None).await?;
-            // Create Baton's table for test rows only if the replication set includes it. A set that Baton did not
-            // create does not, and the table would then be reported as unreplicated.
+            // Create the table for Baton's test rows on the joining node only if the replication set includes that
+            // table. A set that was created outside Baton does not include it, so the table would be reported as
+            // unreplicated.
             if read_set_members(&origin_session, origin, true).await?.iter().any(|table| table == canary::TABLE) {
                 canary::create(&session).await?;
             }
@@ -186,7 +188,7 @@ impl HostAction for SlonyJoinParams {
         Ok(combine_observations(parts))
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         check_origin_is_primary(&self.origin.name, &self.primary)?;
         let pairs = node_pairs(&self.origin, &self.subscriber, &self.databases, &self.cluster, context).await?;
         for (origin, other) in &pairs {
@@ -201,7 +203,7 @@ impl HostAction for SlonyJoinParams {
             data.insert(origin.database.clone(), json!({ "node": id }));
             parts.push((other.label(), format!("node {id} of {}'s cluster", origin.name)));
         }
-        Ok(ActionEffect { summary: join_summaries(&parts), data: data.into(), changed: Some(changed) })
+        Ok(ActionSuccess { summary: join_summaries(&parts), data: data.into(), changed: Some(changed) })
     }
 
     fn repeatable(&self) -> bool {

@@ -1,11 +1,11 @@
 //! `slony.lost_rows`: lists all changes on the old Slony origin that the new origin never received, whether they were
 //! made before or after the crash.
 //!
-//! It reads the old origin's Slony log, starting after the last SYNC that the new origin applied. `slony.evidence`
-//! recorded that SYNC earlier. Rows that the Slony log does not cover are read from their tables.
+//! The action reads the old origin's Slony log, starting after the last SYNC that the new origin applied. An earlier
+//! `slony.evidence` step recorded that SYNC. Rows that the Slony log does not cover are read from their tables.
 //!
-//! This read-only action must run before anything is dropped on the old origin. That node's slon daemons must be
-//! stopped, because a slon may trim the log, or delete it by applying a DROP NODE.
+//! The action is read-only, and must run before anything is dropped on the old origin. The old origin's slon daemons
+//! must be stopped, because a running slon may trim the log, or delete it by applying a DROP NODE event.
 
 use async_trait::async_trait;
 use baton_model::{
@@ -15,7 +15,7 @@ use baton_model::{
 use serde_json::{Value, json};
 
 use crate::{
-    action::{ActionContext, ActionEffect, ActionFailure, HostAction, sql::fault},
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction, sql::fault},
     host::postgres::PgSession,
 };
 
@@ -55,7 +55,9 @@ fn parse_last_applied_sync(evidence: &Value, node: &SlonyNode) -> Result<LastApp
         Fault::new(
             "BTN-0780",
             message,
-            format!("Pass the result of the failover's slony.evidence step. {NO_LOG_REMEDY}"),
+            format!(
+                "Pass this step the result of the slony.evidence step that ran during the failover. {NO_LOG_REMEDY}"
+            ),
         )
     };
     let entry = find_database_entry(evidence, &node.database)
@@ -124,8 +126,8 @@ async fn check_slon_stopped(node: &SlonyNode, view: &SlonyNodeStatus, context: &
 /// Where a database's list of lost rows comes from.
 enum LostRowsSource {
     Log(Box<(PgSession, SlonyNodeStatus)>),
-    /// The Slony log has been dropped, so the list that an earlier attempt saved is used. Any newer Slony schema in the
-    /// database holds no lost rows.
+    /// The list of lost rows that an earlier attempt saved. It is used when the Slony log has since been dropped. If
+    /// the database has a new Slony schema by now, that schema holds no lost rows.
     Archived(Box<(LostRowsArchive, ArchivedLostRows, PgSession, Option<SlonyNodeStatus>)>),
 }
 
@@ -188,7 +190,7 @@ impl HostAction for SlonyLostRowsParams {
         Ok(DryRunObservation::Differs { change: format!("save the lost rows: {}", join_summaries(&parts)) })
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let mut parts = Vec::new();
         let mut data = serde_json::Map::new();
         let mut rows = 0;
@@ -206,7 +208,7 @@ impl HostAction for SlonyLostRowsParams {
             parts.push((node.label(), text));
         }
         data.insert("rows".to_owned(), json!(rows));
-        Ok(ActionEffect { summary: join_summaries(&parts), data: data.into(), changed: Some(false) })
+        Ok(ActionSuccess { summary: join_summaries(&parts), data: data.into(), changed: Some(false) })
     }
 
     fn repeatable(&self) -> bool {
@@ -256,8 +258,9 @@ async fn list_from_log(
     Ok((entry, text))
 }
 
-/// Returns the archived list of lost rows, plus any rows written since the list was made. Those rows are read from the
-/// tables, because a database without a Slony schema still accepts writes but does not log them.
+/// Returns the archived list of lost rows, plus any rows written since the list was made. The database still accepts
+/// writes after its Slony schema is dropped, but no longer logs them. The newer rows are therefore read directly from
+/// the tables.
 async fn list_from_archive(
     node: &SlonyNode,
     session: &PgSession,

@@ -18,10 +18,10 @@ use tokio::time::Instant;
 
 use crate::{
     action::{
-        ActionContext, ActionEffect, ActionFailure, HostAction,
+        ActionContext, ActionFailure, ActionSuccess, HostAction,
         sql::{limits, lock_timeout},
     },
-    host::{deadline::DatabaseOperationLimits, postgres::PgSession},
+    host::{deadline::DeadlineAndCancellation, postgres::PgSession},
 };
 
 use super::{
@@ -61,8 +61,8 @@ enum SlonyMoveSetStage {
     NoOrigin,
     /// The replication set is on the new origin, but the old origin's subscription to it is not active yet.
     AwaitingSubscription,
-    /// The replication set is on the new origin. `locked` is true if an interrupted move away from that node left the
-    /// set locked.
+    /// The replication set is on the new origin. `locked` is true if an earlier attempt to move the set off that node
+    /// was interrupted after LOCK SET.
     OnNewOrigin { locked: bool },
     /// The replication set is on the new origin, and the old origin cannot be reached.
     OldOriginUnreachable { locked: bool },
@@ -139,7 +139,8 @@ impl ReplicationSetMove {
     }
 
     /// Reads how far the move has progressed. If the new node reports being the origin, the move counts as complete
-    /// even if the old origin is unreachable. This is safe because Slony takes the origin role from the old node first.
+    /// even if the old origin is unreachable. This is safe because the old node gives up the origin role before the new
+    /// node takes it.
     async fn stage(&self, context: &ActionContext) -> Result<SlonyMoveSetStage, Fault> {
         let fault = match self.read_both_nodes(context).await {
             Err(fault) if fault.code == UNREACHABLE => fault,
@@ -171,7 +172,7 @@ impl ReplicationSetMove {
             if view.slons == 0 {
                 let message = format!(
                     "cannot move the replication set: no slon is connected to {node}, so the move would \
-                     leave no origin"
+                     leave no origin to accept writes"
                 );
                 return Err(Fault::new("BTN-0771", message, "Start slon (slony.start), check its log, then retry."));
             }
@@ -382,12 +383,12 @@ impl HostAction for SlonyMoveSetParams {
         Ok(combine_observations(parts))
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let moves = build_moves(self, context).await?;
         // Run every possible check before taking the first lock.
         let stages = read_stages(&moves, context).await?;
-        // Unlock replication sets that are already on the target node but still locked. This happens when a move was
-        // interrupted after LOCK SET, and this task undoes it by moving the set back.
+        // Unlock any replication set that is already on the target node but is locked. This happens when this task
+        // undoes a move that was interrupted after LOCK SET: the set was locked, but never left its node.
         let still_locked = moves.iter().zip(&stages).filter(|(_, stage)| stage.is_left_locked());
         first_error(join_all(still_locked.map(|(set_move, _)| unlock(&set_move.new, context))).await)?;
         if stages.iter().all(|stage| stage.is_moved()) {
@@ -397,7 +398,7 @@ impl HostAction for SlonyMoveSetParams {
                 .map(|(set_move, stage)| (set_move.old.database.clone(), set_move.describe_result(*stage)))
                 .collect();
             let changed = stages.iter().any(|stage| stage.is_left_locked());
-            return Ok(ActionEffect {
+            return Ok(ActionSuccess {
                 summary: join_summaries(&parts),
                 data: json!({ "outage_ms": 0 }),
                 changed: Some(changed),
@@ -443,7 +444,7 @@ impl HostAction for SlonyMoveSetParams {
                 )
             })
             .collect();
-        Ok(ActionEffect {
+        Ok(ActionSuccess {
             summary: format!("{}; writes were blocked for {:.1} s", join_summaries(&parts), outage.as_secs_f64()),
             data: json!({ "outage_ms": outage.as_millis() as u64 }),
             changed: Some(true),
@@ -457,7 +458,7 @@ impl HostAction for SlonyMoveSetParams {
 
 /// Unlocks the set on the origin. Uses a separate session, which works even after the task is cancelled or times out.
 async fn unlock(origin: &SlonyNode, context: &ActionContext) -> Result<(), Fault> {
-    let own_limits = DatabaseOperationLimits::detached(UNLOCK_SET_TIMEOUT);
+    let own_limits = DeadlineAndCancellation::detached(UNLOCK_SET_TIMEOUT);
     let failed = |error: crate::host::postgres::PgError| crate::action::sql::fault(&error);
     let session: PgSession = PgSession::open(&origin.target, &own_limits).await.map_err(failed)?;
     let view = super::state::read_node_status(&session, origin).await?;

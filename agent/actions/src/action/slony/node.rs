@@ -66,7 +66,7 @@ impl SlonyNode {
         let validate = |field: &str, value: &str| {
             let is_valid = !value.is_empty()
                 && !value.contains(|c: char| c.is_whitespace() || c.is_control() || "'\"\\;=".contains(c));
-            let message = format!("the {field} {value:?} is not valid in a connection string");
+            let message = format!("{field} {value:?} is not valid in a connection string");
             if is_valid { Ok(()) } else { Err(Fault::new("BTN-0730", message, "Correct the group file.")) }
         };
         validate("address", &server.address)?;

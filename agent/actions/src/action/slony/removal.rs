@@ -19,7 +19,7 @@ use tokio_postgres::error::SqlState;
 
 use crate::{
     action::{
-        ActionContext, ActionEffect, ActionFailure, HostAction,
+        ActionContext, ActionFailure, ActionSuccess, HostAction,
         sql::{fault, lock_timeout},
     },
     host::postgres::PgSession,
@@ -44,8 +44,8 @@ const ATTEMPTS_MAX: u32 = 4;
 fn drop_blocker(node: &SlonyNode, view: &SlonyNodeStatus, evidence: &NullableActionParam) -> Option<Fault> {
     if view.version.starts_with("1.") {
         let message = format!(
-            "cannot drop the schema on {node}: Slony {} hides application triggers in the catalog, and they \
-             would be lost",
+            "cannot drop the schema on {node}: Slony {} hides application triggers in the catalog, so \
+             dropping the schema would lose them",
             view.version
         );
         return Some(Fault::new("BTN-0747", message, "Remove this node with Slony's own UNINSTALL NODE."));
@@ -100,7 +100,7 @@ impl HostAction for SlonyDropParams {
         Ok(combine_observations(parts))
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let nodes = SlonyNode::all(&self.server, &self.databases, &self.cluster, context).await?;
         // Run all checks before the first drop, to avoid dropping the schema in only some databases.
         for node in &nodes {
@@ -130,7 +130,7 @@ impl HostAction for SlonyDropParams {
             context.progress(format!("{node}: {text}"), None);
             parts.push((node.label(), text));
         }
-        Ok(ActionEffect { summary: join_summaries(&parts), data: data.into(), changed: Some(changed) })
+        Ok(ActionSuccess { summary: join_summaries(&parts), data: data.into(), changed: Some(changed) })
     }
 
     fn repeatable(&self) -> bool {
@@ -229,8 +229,8 @@ pub(super) async fn drop_schema(
         // drop takes less than a second.
         session.batch(&format!("SET statement_timeout = '{}ms'", lock_within.as_millis())).await?;
     }
-    // The slon daemons of both nodes hold locks in this database. Terminate their sessions in the same transaction as
-    // the DROP.
+    // Terminate the sessions of both nodes' slon daemons, because they hold locks in this database. Do this in the same
+    // transaction as the DROP.
     let drop = format!(
         "BEGIN; {set_lock_timeout}; SET LOCAL client_min_messages = warning;
          SELECT count(pg_terminate_backend(pid)) FROM {activity}

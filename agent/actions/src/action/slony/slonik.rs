@@ -19,7 +19,7 @@ use crate::{
     action::ActionContext,
     host::{
         postgres::version_number,
-        program::{self, ProgramSession},
+        program::{self, ProgramProcessSession},
     },
     secrets::Secret,
 };
@@ -138,7 +138,8 @@ impl SlonikScript {
         let mut child = command.spawn().map_err(|error| failed(format!("cannot start slonik: {error}")))?;
         // Record the slonik process, so that it can be found after an agent crash. A surviving slonik would otherwise
         // run concurrently with the next one.
-        let mut session = ProgramSession::recorded(&child, context).map_err(|error| failed(error.to_string()))?;
+        let mut session =
+            ProgramProcessSession::recorded(&child, context).map_err(|error| failed(error.to_string()))?;
         let mut input = child.stdin.take().expect("piped above");
         // Ignore errors when writing the script to slonik. If slonik stops reading early, its exit code and output show
         // why.
@@ -186,8 +187,8 @@ impl SlonikScript {
         let mut builder = tempfile::Builder::new();
         // Start the file name with a dot, because operators cannot download task files with such names.
         builder.prefix(".baton-pgpass-");
-        // Create the password file in the task's directory, which only the agent can read, because a killed agent would
-        // leave the file behind.
+        // Create the password file in the task's directory, which only the agent can read. The file then stays private
+        // even if the agent is killed and leaves it behind.
         let created =
             context.directory().map_or_else(|| builder.tempfile(), |directory| builder.tempfile_in(directory));
         let mut file = created.map_err(failed)?;

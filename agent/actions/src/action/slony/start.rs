@@ -13,7 +13,7 @@ use serde_json::json;
 use tokio::process::Command;
 
 use crate::{
-    action::{ActionContext, ActionEffect, ActionFailure, HostAction},
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction},
     host::{
         ownership,
         program::detach,
@@ -95,7 +95,7 @@ impl HostAction for SlonyStartParams {
         Ok(combine_observations(parts))
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let mut parts = Vec::new();
         let mut changed = false;
         for node in SlonyNode::all(&self.server, &self.databases, &self.cluster, context).await? {
@@ -114,7 +114,7 @@ impl HostAction for SlonyStartParams {
             changed |= was_started;
             parts.push((name, if was_started { "started" } else { "already running" }.to_owned()));
         }
-        Ok(ActionEffect { summary: join_summaries(&parts), data: json!(null), changed: Some(changed) })
+        Ok(ActionSuccess { summary: join_summaries(&parts), data: json!(null), changed: Some(changed) })
     }
 
     fn repeatable(&self) -> bool {

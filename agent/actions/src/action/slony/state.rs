@@ -128,7 +128,7 @@ impl SlonyNodeStatus {
     pub fn is_origin(&self) -> bool {
         self.set().is_some_and(|set| set.origin == self.local_id)
     }
-    /// Whether this node itself reports an active subscription from the provider.
+    /// Whether this node reports an active subscription to the Slony node with the id `provider`.
     pub fn receives_from(&self, provider: i64) -> bool {
         self.subscriptions.iter().any(|subscription| {
             subscription.receiver == self.local_id && subscription.provider == provider && subscription.active
@@ -190,12 +190,12 @@ pub(super) async fn read_node_status(session: &PgSession, node: &SlonyNode) -> R
     }
 }
 
-/// Reads a Slony node's status. Each result row describes one item, such as a set, a subscription or a path. Its
-/// columns are the item's kind, four numbers, a boolean, two texts and an age. Only plain column types are used, so
-/// that old servers can run the query.
+/// Reads a Slony node's status. Each result row describes one item, such as a set, a subscription or a path. All rows
+/// have the same columns: the item's kind, four numbers, a boolean, two texts and an age. Only plain column types are
+/// used, so that old servers can run the query.
 ///
-/// `@` is a placeholder for the Slony schema, and `#` for `pg_stat_activity`. Slony 2.0 sets no `application_name`, so
-/// its slon daemon is identified through `sl_nodelock`.
+/// Before the query runs, `@` is replaced with the Slony schema and `#` with `pg_stat_activity`. On Slony 2.0, the slon
+/// daemon's session is found through `sl_nodelock`, because that version sets no `application_name`.
 const NODE_STATUS_QUERY: &str = r#"
 SELECT 'local'::text, (SELECT oid::int8 FROM pg_namespace WHERE nspname::text = $1::text),
        (SELECT last_value FROM @.sl_local_node_id),

@@ -13,7 +13,7 @@ use baton_model::{
 };
 use serde_json::json;
 
-use crate::action::{ActionContext, ActionEffect, ActionFailure, HostAction};
+use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction};
 
 use super::daemon::{ProcessFilter, ProcessSnapshot, terminate_matching};
 
@@ -39,7 +39,7 @@ impl HostAction for SlonyStopParams {
         })
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let grace = self.grace.to_std();
         let (watchdog_filter, slon_filter) = process_filters(self);
         let watchdogs = terminate_matching(&watchdog_filter, grace, Duration::ZERO, context).await?;
@@ -62,7 +62,7 @@ impl HostAction for SlonyStopParams {
             (slons, watchdogs) => format!("terminated {watchdogs} watchdogs and {slons} slon processes"),
         };
         let changed = !slons.is_empty() || !watchdogs.is_empty();
-        Ok(ActionEffect {
+        Ok(ActionSuccess {
             summary,
             data: json!({ "slons": slons.len(), "watchdogs": watchdogs.len() }),
             changed: Some(changed),

@@ -14,7 +14,7 @@ use baton_model::{
 use serde_json::json;
 
 use crate::{
-    action::{ActionContext, ActionEffect, ActionFailure, HostAction, sql::fault},
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction, sql::fault},
     host::postgres::PgSession,
 };
 
@@ -101,7 +101,7 @@ impl HostAction for SlonySubscribeParams {
         Ok(combine_observations(parts))
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         check_origin_is_primary(&self.origin.name, &self.primary)?;
         let pairs = node_pairs(&self.origin, &self.subscriber, &self.databases, &self.cluster, context).await?;
         // Run all checks before the first copy.
@@ -133,9 +133,9 @@ impl HostAction for SlonySubscribeParams {
             }
             let (rows, tables) = count_overwritten(origin, &session, other, &other_session).await?;
             context.output().line(format!("{other}: {rows} rows in {tables} tables will be replaced"));
-            // Back up the subscriber's database before it is overwritten. Skip this if an interrupted attempt has
-            // already created the subscription. The backup then already exists, and Slony's initial copy may hold locks
-            // that would block another one.
+            // Back up the subscriber's database before it is overwritten, unless an interrupted attempt has already
+            // created the subscription. That attempt has already taken the backup, and a second one could block on
+            // locks held by Slony's initial copy.
             let saved = match view.subscriptions.iter().any(|subscription| subscription.receiver == to) {
                 true => None,
                 false => {
@@ -165,7 +165,7 @@ impl HostAction for SlonySubscribeParams {
             text.extend(saved.iter().map(|path| format!(" and backed up to {path}")));
             parts.push((other.label(), text));
         }
-        Ok(ActionEffect { summary: join_summaries(&parts), data: data.into(), changed: Some(changed) })
+        Ok(ActionSuccess { summary: join_summaries(&parts), data: data.into(), changed: Some(changed) })
     }
 
     fn repeatable(&self) -> bool {

@@ -9,7 +9,7 @@ use std::{
 use serde_json::{Value, json};
 
 use super::{
-    init::{self, ReplicationSetCandidates},
+    init::{self, TablesAndSequencesToReplicate},
     node::SlonyNode,
 };
 use crate::action::{
@@ -23,7 +23,8 @@ fn server(name: &str, port: usize) -> Value {
     json!({ "name": name, "address": "127.0.0.1", "port": port, "user": "slony" })
 }
 
-/// Lists each Slony action as its name, its server parameters in validation order, and its other parameters.
+/// Returns a tuple for each Slony action: its name, the names of its parameters that identify a server, and its other
+/// parameters. The server parameters are in the order in which the action validates them.
 fn actions() -> Vec<(&'static str, Vec<&'static str>, Value)> {
     let with_primary = || json!({ "primary": "A0" });
     vec![
@@ -95,16 +96,16 @@ async fn slony_init_script_uses_configured_cluster_name_and_comment() {
     let node = SlonyNode::of(&server, "fdb", "shop", &fixture.context("1", LONG)).await.expect("a node");
     let conninfo = "host=127.0.0.1 port=5433 dbname=fdb user=slony connect_timeout=5";
     assert_eq!((node.schema().as_str(), node.conninfo().as_str()), ("_shop", conninfo));
-    let empty = ReplicationSetCandidates { tables: Vec::new(), sequences: Vec::new(), keyless: Vec::new() };
+    let empty = TablesAndSequencesToReplicate { tables: Vec::new(), sequences: Vec::new(), keyless: Vec::new() };
     let script = init::build_init_script(&node, &empty, "Everything").expect("a script");
     let text = script.text();
     assert!(text.starts_with("cluster name = shop;\n") && text.contains("comment = 'Everything');"), "{text}");
 }
 
 /// A child process that is killed when the test ends.
-struct ChildGuard(Child);
+struct KillOnDropChild(Child);
 
-impl Drop for ChildGuard {
+impl Drop for KillOnDropChild {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -112,10 +113,10 @@ impl Drop for ChildGuard {
 }
 
 /// Starts a process with this name that ignores SIGTERM.
-async fn spawn_ignoring_sigterm(fixture: &ActionTestFixture, name: &str, script: &str) -> ChildGuard {
+async fn spawn_ignoring_sigterm(fixture: &ActionTestFixture, name: &str, script: &str) -> KillOnDropChild {
     let body = "trap '' TERM; mkfifo $0.fifo; exec 3<> $0.fifo; : > $0.up; read -r _ <&3";
     let path = fixture.script(script, body);
-    let started = ChildGuard(Command::new("/bin/bash").arg0(name).arg(path).spawn().expect("started"));
+    let started = KillOnDropChild(Command::new("/bin/bash").arg0(name).arg(path).spawn().expect("started"));
     let up = fixture.path(&format!("{script}.up"));
     wait_for(|| up.exists()).await;
     started

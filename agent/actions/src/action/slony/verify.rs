@@ -1,9 +1,11 @@
 //! `slony.verify`: verifies that Slony replication works.
 //!
-//! The verification query in the Horizon DaaS manual proves very little. It also succeeds for an empty replication set,
-//! for a copy that keeps failing, and on both sides of a split brain. This action therefore runs further checks on each
-//! node, and checks that a row written to Baton's own test table is replicated. If that table is not in the replication
-//! set, the action waits for a SYNC event instead and says so in its summary.
+//! The verification query in the VMware Horizon DaaS manual is not enough. It succeeds even if the replication set is
+//! empty, if the initial copy keeps failing, or on both sides of a split brain.
+//!
+//! This action therefore runs further checks on each node. It also writes a row to Baton's own test table and checks
+//! that the row is replicated. If that table is not in the replication set, the action waits for a SYNC event instead
+//! and says so in its summary.
 
 use std::time::Duration;
 
@@ -15,14 +17,14 @@ use baton_model::{
 use serde_json::json;
 
 use crate::{
-    action::{ActionContext, ActionEffect, ActionFailure, HostAction, sql::fault},
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction, sql::fault},
     host::postgres::PgSession,
 };
 
 use super::{
     canary,
     catch_up::SlonyNodePair,
-    init::ReplicationSetCandidates,
+    init::TablesAndSequencesToReplicate,
     join_summaries,
     node::SlonyNode,
     state::{SlonyNodeRole, SlonyNodeStatus, connect_and_read_status, read_set_members},
@@ -94,7 +96,7 @@ impl SlonyVerificationResults<'_> {
             format!("{node}: the set is not locked"),
             format!("{node}: the replication set is locked, so writes are blocked"),
         );
-        let wanted = ReplicationSetCandidates::read(session, node).await?;
+        let wanted = TablesAndSequencesToReplicate::read(session, node).await?;
         for (label, in_set, in_catalogue) in [
             ("tables", read_set_members(session, node, true).await?, &wanted.tables),
             ("sequences", read_set_members(session, node, false).await?, &wanted.sequences),
@@ -182,7 +184,7 @@ impl HostAction for SlonyVerifyParams {
         })
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let mut verification =
             SlonyVerificationResults { context, failures: Vec::new(), results: Vec::new(), unverified: Vec::new() };
         let mut parts = Vec::new();
@@ -225,7 +227,7 @@ impl HostAction for SlonyVerifyParams {
         if !verification.unverified.is_empty() {
             summary.push_str(&format!(" (not verified: {})", verification.unverified.join("; ")));
         }
-        Ok(ActionEffect {
+        Ok(ActionSuccess {
             summary,
             data: json!({ "checks": verification.results.len(), "not_proven": verification.unverified }),
             changed: Some(false),

@@ -15,8 +15,8 @@ use crate::{
     host::postgres::{PgConnectParams, PgError, PgSession, PgTlsMode},
 };
 
-/// The errors for a statement that cannot run in a read-only transaction: it writes, cannot run in any transaction
-/// (VACUUM), or would end the transaction (a procedure with a COMMIT).
+/// The SQLSTATE codes for a statement that cannot run in a read-only transaction. Such a statement writes, cannot run
+/// in any transaction (like VACUUM), or ends the transaction (like a procedure with a COMMIT).
 const REFUSES_TRANSACTION: [SqlState; 3] =
     [SqlState::READ_ONLY_SQL_TRANSACTION, SqlState::ACTIVE_SQL_TRANSACTION, SqlState::INVALID_TRANSACTION_TERMINATION];
 
@@ -114,11 +114,11 @@ pub(super) async fn rows(session: &PgSession, sql: &str, params: &[Value]) -> Re
     query_json_rows(session, sql, params, fault).await
 }
 
-/// Runs a query in a read-only transaction. The transaction is started with BEGIN instead of a session option, because
-/// a connection pooler may drop or reject session options.
+/// Runs a query in a read-only transaction. It uses `BEGIN READ ONLY` instead of a session option, because a connection
+/// pooler may drop or reject session options.
 ///
-/// A pooler in statement mode rejects all transactions. To tell that apart from a server failure, `SELECT 1` runs
-/// first. If it succeeds and BEGIN then fails, the pooler is at fault.
+/// A pooler in statement mode rejects every BEGIN, which looks like a server failure. To tell the two apart, `SELECT 1`
+/// runs first. If that succeeds and BEGIN then fails, the error is attributed to the pooler.
 pub(super) async fn query_read_only(session: &PgSession, sql: &str, params: &[Value]) -> Result<Vec<Value>, Fault> {
     let transaction_fault = |error: PgError| match error {
         PgError::Statement { .. } | PgError::Broken { .. } => read_only::statement_pooler_fault(&error.to_string()),
@@ -193,7 +193,7 @@ mod tests {
     };
 
     use super::*;
-    use crate::host::deadline::DatabaseOperationLimits;
+    use crate::host::deadline::DeadlineAndCancellation;
 
     /// Starts a fake server that accepts one client, and disconnects at the first statement for which `accepts` returns
     /// false. `parameters` are the parameter status messages that it sends at startup.
@@ -231,7 +231,7 @@ mod tests {
 
     #[tokio::test]
     async fn pooler_that_rejects_transactions_is_not_reported_as_server_failure() {
-        let limits = DatabaseOperationLimits::detached(Duration::from_secs(20));
+        let limits = DeadlineAndCancellation::detached(Duration::from_secs(20));
         // Simulate a connection pooler in statement mode, first with a working server behind it and then without one.
         for (serves, code) in [(true, "BTN-0478"), (false, "BTN-0714")] {
             let pooler = server(b"", move |sql| serves && !sql.starts_with(b"BEGIN")).await;
@@ -243,7 +243,7 @@ mod tests {
 
     #[tokio::test]
     async fn lock_timeout_is_not_set_before_postgres_9_3() {
-        let limits = DatabaseOperationLimits::detached(Duration::from_secs(20));
+        let limits = DeadlineAndCancellation::detached(Duration::from_secs(20));
         let accepts = |sql: &[u8]| !String::from_utf8_lossy(sql).contains("lock_timeout");
         let old: &[u8] = b"S\0\0\0\x1aserver_version\x009.2.24\0";
         for (parameters, is_accepted) in [(old, true), (b"".as_slice(), false)] {

@@ -43,8 +43,8 @@ pub(super) fn write_attempt_fault(server_message: &str) -> Fault {
 /// Builds the error for a query that cannot reach a linked server from inside a transaction.
 pub(super) fn distributed_transaction_fault(server_message: &str) -> Fault {
     let message = format!(
-        "result unknown: Baton runs read-only queries in a transaction, and that transaction could not be \
-         extended to the linked server: {server_message}"
+        "query result unknown: Baton runs read-only queries in a transaction, and that transaction could \
+         not be extended to the linked server: {server_message}"
     );
     let remedy = "Query that server with a plain SELECT: SELECT … FROM OPENQUERY(SERVER, 'SELECT …'). Or start the \
      Distributed Transaction Coordinator (MSDTC) on both servers.";
@@ -55,7 +55,8 @@ pub(super) fn distributed_transaction_fault(server_message: &str) -> Fault {
 /// count as a server failure.
 pub(super) fn statement_pooler_fault(server_message: &str) -> Fault {
     let message = format!(
-        "result unknown: the server responds, but the connection does not accept transactions: {server_message}"
+        "query result unknown: the server responds, but the connection does not accept transactions: \
+         {server_message}"
     );
     let remedy = "A connection pooler is in statement mode. Set its pool_mode to transaction or session, or connect to \
      the server directly.";

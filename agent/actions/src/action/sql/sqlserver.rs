@@ -18,8 +18,8 @@ use crate::{
 };
 
 const NO_SUCH_PROCEDURE: u32 = 2812;
-/// SQL Server error numbers for statements and procedures that cannot run in a transaction, or that end it (266, 3902,
-/// 3903).
+/// SQL Server error numbers for statements and procedures that cannot run inside a transaction. Errors 266, 3902 and
+/// 3903 mean that the statement ended the transaction.
 const REFUSES_TRANSACTIONS: [u32; 8] = [226, 266, 574, 3021, 3902, 3903, 6115, 15002];
 /// Errors of a linked-server query when the Distributed Transaction Coordinator is unavailable or rejects the
 /// transaction.
@@ -49,9 +49,9 @@ pub(in crate::action) fn fault(error: &SqlServerError) -> Fault {
         ),
         SqlServerError::Handshake { .. } => (
             "BTN-0616",
-            "Baton's TLS ciphers require Windows Server 2016 or later. For older versions, omit the \
-             connection's \"tls\" setting; the password is then sent in clear text. If the error is \
-             intermittent, the instance was starting or stopping, so retry.",
+            "The TLS ciphers that Baton supports require Windows Server 2016 or later. On older versions, \
+             omit the connection's \"tls\" setting; the password is then sent in clear text. If the error \
+             is intermittent, retry: the instance was starting or stopping.",
         ),
         SqlServerError::Login { server_error, .. } if number::is_login_error(server_error.number) => (
             "BTN-0603",
@@ -100,7 +100,7 @@ fn code_and_remedy(number: u32) -> (&'static str, &'static str) {
         ),
         6102 => ("BTN-0606", "GRANT ALTER ANY CONNECTION to the login."),
         14260 | 21089 => {
-            ("BTN-0606", "Add the login to the sysadmin role on that instance, which this procedure requires.")
+            ("BTN-0606", "This procedure requires the sysadmin role. Add the login to that role on the instance.")
         }
         _ if number::is_permission_error(number) => ("BTN-0606", "Grant the login the permission named in the error."),
         911 | 4060 => ("BTN-0607", "Check the connection's database. Use master for instance-level statements."),
@@ -131,8 +131,9 @@ fn code_and_remedy(number: u32) -> (&'static str, &'static str) {
         ),
         1408 | 1412 | 1478 => (
             "BTN-0610",
-            "The secondary database needs transaction log that the primary no longer has. Restore a newer \
-             full backup and all later log backups, then join it again.",
+            "The secondary database needs transaction log records that the primary no longer has. Restore a \
+             newer full backup and all later log backups, then join the database to the availability group \
+             again.",
         ),
         _ if number::is_database_unavailable(number) => {
             ("BTN-0607", "Wait until the database is online on that instance, then retry.")

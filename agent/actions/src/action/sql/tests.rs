@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::{postgres, sqlserver};
 use crate::{
     action::{
-        ActionEffect, ActionFailure, HostAction,
+        ActionFailure, ActionSuccess, HostAction,
         mssql::test_support::{PASSWORD, SqlServerFixture, SqlServerFixtureConfig},
         test_support::{ActionTestFixture, action},
     },
@@ -21,7 +21,7 @@ use crate::{
 };
 
 impl SqlServerFixture {
-    async fn sql(&self, name: &str, extra: Value) -> Result<ActionEffect, ActionFailure> {
+    async fn sql(&self, name: &str, extra: Value) -> Result<ActionSuccess, ActionFailure> {
         self.build_action(name, extra).act(&self.fixture.context(name, Duration::from_secs(20))).await
     }
 
@@ -55,7 +55,7 @@ fn insert(number: i64) -> Value {
     json!({ "sql": "INSERT INTO dbo.ledger (number, amount, word) VALUES (@P1, @P2, @P3)", "params": [number, 25, "O'Hara"], "rows": 1 })
 }
 
-fn fault(failure: Result<ActionEffect, ActionFailure>) -> baton_model::outcome::Fault {
+fn fault(failure: Result<ActionSuccess, ActionFailure>) -> baton_model::outcome::Fault {
     match failure {
         Err(ActionFailure::Failed(fault)) => fault,
         other => panic!("{other:?}"),
@@ -85,7 +85,7 @@ async fn sql_exec_statements_commit_atomically() {
 }
 
 #[test]
-fn sql_exec_without_unless_is_retried_only_if_marked_repeatable() {
+fn sql_exec_without_state_check_is_retried_only_if_marked_repeatable() {
     let exec = |repeatable: bool| {
         let connection = json!({ "host": "db1", "database": "shop", "user": "baton" });
         action("sql.exec", json!({ "connection": connection, "statements": [insert(1)], "repeatable": repeatable }))
@@ -122,7 +122,7 @@ async fn connection_settings_are_converted_for_postgres_and_sql_server() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn unless_query_reveals_whether_interrupted_commit_succeeded() {
+async fn skip_check_query_reveals_whether_interrupted_commit_succeeded() {
     let servers = SqlServerFixture::with_ledger_table().await;
     let unless =
         json!({ "sql": "SELECT CAST(COUNT(*) AS bit) AS done FROM dbo.ledger WHERE number = @P1", "params": [7] });
@@ -171,7 +171,7 @@ async fn sql_query_returns_json_rows_without_losing_precision() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn waiting_sql_query_survives_server_restart() {
+async fn sql_query_keeps_polling_across_server_restart() {
     let servers = SqlServerFixture::with_ledger_table().await;
     // The table is still empty, so `rows[0]` cannot be evaluated yet and the query must keep waiting.
     let query = json!({ "sql": "SELECT number FROM dbo.ledger", "expect": "rows[0].number == 1", "wait": true });

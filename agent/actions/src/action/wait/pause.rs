@@ -8,7 +8,7 @@ use baton_model::{
     time::TimeSpan,
 };
 
-use crate::action::{ActionContext, ActionEffect, ActionFailure, HostAction};
+use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction};
 
 #[async_trait]
 impl HostAction for WaitPauseParams {
@@ -16,7 +16,7 @@ impl HostAction for WaitPauseParams {
         Ok(DryRunObservation::InPlace { note: format!("pause for {}", self.lasts) })
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let left = context.time_left();
         if self.lasts.to_std() > left {
             let left = TimeSpan(left.as_millis() as u64);
@@ -27,7 +27,7 @@ impl HostAction for WaitPauseParams {
             let message = format!("a pause of {} was interrupted", self.lasts);
             return Err(Fault::new("BTN-0557", message, "Retry the step, or skip it.").into());
         }
-        Ok(ActionEffect { changed: Some(false), ..ActionEffect::new(format!("paused for {}", self.lasts)) })
+        Ok(ActionSuccess { changed: Some(false), ..ActionSuccess::new(format!("paused for {}", self.lasts)) })
     }
 
     fn repeatable(&self) -> bool {

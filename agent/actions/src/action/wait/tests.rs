@@ -40,7 +40,7 @@ async fn wait_tcp_reports_progress_until_port_opens() {
 }
 
 #[tokio::test]
-async fn waiting_for_closed_port_succeeds_when_connection_is_refused() {
+async fn waiting_for_port_to_close_succeeds_when_connection_is_refused() {
     let fixture = ActionTestFixture::new();
     let (listener, port) = free_port().await;
     let wait = action("wait.tcp", json!({ "host": "127.0.0.1", "port": port, "closed": true, "every": "20ms" }));
@@ -164,8 +164,8 @@ async fn waits_respect_configured_poll_interval() {
         ("wait.http", json!({ "url": format!("http://127.0.0.1:{port}/"), "every": "1h" })),
         ("wait.until", json!({ "argv": [script], "every": "1h" })),
     ];
-    // If the actions ignored `every: 1h` and used the default interval, each would poll three times within this
-    // timeout.
+    // Each action should poll at most once, because of `every: 1h`. With the default interval, it would poll three
+    // times within this timeout.
     let context = fixture.context("1", Duration::from_millis(1200));
     let all = waits.map(|(name, params)| action(name, params));
     futures::future::join_all(all.iter().map(|wait| wait.act(&context))).await;

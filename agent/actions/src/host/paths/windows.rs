@@ -45,8 +45,8 @@ pub fn is_absolute(text: &str) -> bool {
         _ => false,
     };
     let share = text.strip_prefix(r"\\").or_else(|| text.strip_prefix("//"));
-    // A network path has a letter or digit after `\\`. Other paths with that prefix are devices (`\\.\`) or are not
-    // normalized by Windows (`\\?\`).
+    // Accept `\\` only if a letter or digit follows, as in a network path. This excludes device paths (`\\.\`), and
+    // paths that Windows does not normalize (`\\?\`).
     is_on_a_drive || share.is_some_and(|share| share.starts_with(|first: char| first.is_alphanumeric()))
 }
 

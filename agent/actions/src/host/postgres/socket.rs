@@ -14,7 +14,7 @@ use futures::future::BoxFuture;
 use tokio::time::{Instant, timeout_at};
 use tokio_postgres::{CancelToken, Config, NoTls};
 
-use super::{DatabaseOperationLimits, PgError, PgSession, SERVER_GRACE, reason, spawn_connection};
+use super::{DeadlineAndCancellation, PgError, PgSession, SERVER_GRACE, reason, spawn_connection};
 use crate::host::blocking::{self, BlockingCallHandle};
 
 /// Timeout for connecting to the Unix socket. It is short, because a local server either responds immediately or is
@@ -33,12 +33,12 @@ pub struct PgSocketLogin {
 }
 
 impl PgSession {
-    pub async fn open_local(login: &PgSocketLogin, limits: &DatabaseOperationLimits) -> Result<Self, PgError> {
+    pub async fn open_local(login: &PgSocketLogin, limits: &DeadlineAndCancellation) -> Result<Self, PgError> {
         let connecting: BoxFuture<'_, _> = Box::pin(Self::connect_socket(login, limits));
         connecting.await
     }
 
-    async fn connect_socket(login: &PgSocketLogin, limits: &DatabaseOperationLimits) -> Result<Self, PgError> {
+    async fn connect_socket(login: &PgSocketLogin, limits: &DeadlineAndCancellation) -> Result<Self, PgError> {
         let label = format!("{DATABASE} at {} as {}", login.socket.display(), login.user);
         let failed =
             |reason: String| PgError::Connect { target: label.clone(), reason, insecure: false, refused: false };

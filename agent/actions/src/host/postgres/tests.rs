@@ -51,7 +51,7 @@ async fn connection_falls_back_to_plaintext_unless_verification_is_required() {
         encryption,
         connect_timeout: Duration::from_secs(10),
     };
-    let limits = DatabaseOperationLimits::detached(Duration::from_secs(20));
+    let limits = DeadlineAndCancellation::detached(Duration::from_secs(20));
     let port = start_plaintext_server().await;
     for ca_file in [path.as_str(), "/nowhere/ca.pem"] {
         let session = PgSession::open(&target(PgTlsMode::Attempt(ca_file.to_owned()), port), &limits).await;
@@ -140,7 +140,7 @@ async fn self_signed_certificate_is_trusted_only_if_in_ca_file() {
             encryption: PgTlsMode::Verify(path.to_owned()),
             connect_timeout: Duration::from_secs(10),
         };
-        let limits = DatabaseOperationLimits::detached(Duration::from_secs(20));
+        let limits = DeadlineAndCancellation::detached(Duration::from_secs(20));
         let port = start_tls_server(&certificate, &key).await;
         PgSession::open(&target(&own, port), &limits).await.expect("the certificate in the CA file is trusted");
         let unverified = PgConnectParams { encryption: PgTlsMode::Prefer, ..target(&own, port) };

@@ -23,7 +23,7 @@ pub enum PgControlState {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PgControlData {
-    /// The system identifier, the same in all copies of one server.
+    /// The system identifier, which a primary shares with all its standbys and base backups.
     pub system: u64,
     pub state: PgControlState,
     /// The start LSN of the last checkpoint record.

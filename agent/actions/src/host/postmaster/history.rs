@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn timeline_detection_requires_history_file_and_wal_segment() {
+    fn timeline_counts_only_if_history_file_and_wal_segment_exist() {
         let files = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<String>>();
         let diverged = files(&["000000010000000000000003", "00000002.history", "archive_status"]);
         assert_eq!((newest(&diverged), timelines_with_history(&diverged).max()), (None, Some(2)));

@@ -56,7 +56,7 @@ fn server_counts_as_writable_unless_files_show_standby() {
 }
 
 #[test]
-fn promotion_request_makes_standby_count_as_writable_until_restart() {
+fn standby_counts_as_writable_from_promotion_request_until_it_restarts() {
     let mode_of = |state: PgControlState, pids: &[i32], postmaster: &str| {
         let snapshot =
             LocalPgServerStatus { promoted: Some(postmaster.to_owned()), ..server_status(state, pids, "ready", true) };
@@ -128,7 +128,7 @@ fn port_and_socket_are_parsed_from_postmaster_pid_file() {
 
 /// Regression: a re-cloned server presented the other host's certificate to its clients.
 #[test]
-fn recloned_server_keeps_own_certificate() {
+fn server_keeps_its_own_certificate_after_new_base_backup() {
     let home = tempfile::tempdir().expect("a directory");
     let (uid, gid) = ownership::of(&home.path().metadata().expect("the directory exists"));
     let (data, copy) = (home.path().join("data"), home.path().join("copy"));

@@ -133,7 +133,8 @@ impl ProcessExitWaiter {
         match self {
             Self::Pidfd(descriptor) => {
                 if descriptor.readable().await.is_err() {
-                    // An error here means that the runtime is shutting down, not that the process has ended.
+                    // Never return after an error, because returning would signal that the process has exited. An error
+                    // only means that the runtime is shutting down.
                     std::future::pending::<()>().await;
                 }
             }

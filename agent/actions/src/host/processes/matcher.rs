@@ -98,9 +98,11 @@ impl ResolvedProcessMatcher<'_> {
             && self.uid.is_none_or(|uid| process.uid == uid)
     }
 
-    /// Whether a process might match the selector, although it is hung and its command line cannot be read. Returns
-    /// false if its user differs, or if its executable is another program that is not an interpreter. A process that
-    /// merely renamed itself to the selector's program is therefore not considered.
+    /// Whether a hung process might match the selector. Its command line cannot be read, so only its user and
+    /// executable are compared.
+    ///
+    /// Returns false if the user differs, or if the executable is neither the selector's program nor an interpreter.
+    /// This also excludes a process that has only renamed itself to the program's name.
     pub fn may_match(&self, process: &ProcessInfo) -> bool {
         let may_run = |program: &str| {
             process.executable.is_none()

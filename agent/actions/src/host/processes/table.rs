@@ -93,8 +93,8 @@ pub fn all() -> io::Result<Vec<(i32, ProcessStat)>> {
     Ok(all)
 }
 
-/// Returns the live processes of a session. The session id is not reused while the leader is unreaped or any member is
-/// alive.
+/// Returns the pids of the live processes in a Unix session. The kernel does not reuse a session id until the session
+/// leader has been reaped and all other members have exited.
 pub fn session_pids(session: i32) -> io::Result<Vec<i32>> {
     let alive = all()?.into_iter().filter(|(_, stat)| stat.session == session && !stat.has_exited());
     Ok(alive.map(|(pid, _)| pid).collect())
@@ -148,11 +148,11 @@ fn parse_effective_uid(status: &str) -> Option<u32> {
 /// Whether a process runs on the host itself instead of in a container. /proc lists both kinds.
 ///
 /// This compares the pid namespace of the process with that of the agent. If the namespace link in /proc is unreadable,
-/// it compares how deeply the two namespaces are nested. Kernels before 4.1 do not report the depth, so the process
-/// then counts as a host process.
+/// it compares how deeply the two namespaces are nested.
 ///
-/// That default is safe. It cannot make a running service look stopped. It also cannot get a container's process
-/// killed: if the agent may not read the namespace link, it may not read the executable's path either.
+/// Kernels before 4.1 do not report that depth. The process is then assumed to run on the host, so that a running
+/// service never looks stopped. This assumption cannot get a container's process killed: an agent that may not read the
+/// namespace link may not read the executable's path either.
 pub fn is_host_process(pid: i32) -> bool {
     static OWN: LazyLock<(Option<PathBuf>, usize)> = LazyLock::new(|| {
         let own = Path::new("/proc/self");

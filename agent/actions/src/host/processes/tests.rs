@@ -38,7 +38,7 @@ fn process_is_alive_until_last_thread_exits() {
     let mut child = command.args(["-c", PROGRAM]).stdin(Stdio::piped()).spawn().unwrap();
     let pid = child.id() as i32;
     let process = read_process(pid).unwrap();
-    // The main thread ends when its input closes.
+    // Closing the child's standard input makes its main thread exit.
     drop(child.stdin.take());
     while stat(pid).unwrap().state != 'Z' {
         std::thread::yield_now();

@@ -25,8 +25,8 @@ impl ProcessTree {
         Self { leader, descendants: BTreeMap::new() }
     }
 
-    /// Adds the current descendants to those recorded. Returns the live descendants and session members, or only the
-    /// leader if the process table cannot be read.
+    /// Records any new descendants of the session leader. Returns the pids of all live descendants and session members.
+    /// If the process table cannot be read, returns only the leader's pid.
     pub fn live_pids(&mut self) -> Vec<i32> {
         let Ok(all) = table::all() else { return vec![self.session()] };
         let is_known = |(pid, stat): &&(i32, ProcessStat)| self.descendants.get(pid) == Some(&stat.started_ticks);

@@ -1,10 +1,12 @@
 //! Classifies the error output of database client programs: no server is listening, the login was refused, or the
 //! server is busy.
 //!
-//! Baton uses this only if the group file does not define how to verify that a component is stopped. Exit codes are not
-//! enough: a refused client usually exits with the same code as one whose server is down, and some exit with 0. Clients
-//! print English, because they run with `LANG=C.UTF-8`. Server messages may be in another language, such as
-//! PostgreSQL's `lc_messages`.
+//! Baton uses this to confirm that a database server has stopped, but only if the group file defines no check for that.
+//! Exit codes are not enough. A client usually exits with the same code whether its login was refused or the server is
+//! down, and some clients exit with 0.
+//!
+//! The clients' own messages are in English, because they run with `LANG=C.UTF-8`. Messages from the server may be in
+//! another language, for example because of PostgreSQL's `lc_messages` setting.
 
 use std::fs;
 
@@ -39,8 +41,8 @@ const LOGIN_REJECTED_PATTERNS: &[&str] = &[
     "ssl error",
     "ssl was required",
     "wrongpass ",
-    // Fragments of PostgreSQL's authentication error in German, French and Spanish. They stop before non-ASCII
-    // characters, whose encoding may vary.
+    // Fragments of PostgreSQL's authentication error in German, French and Spanish. Each fragment ends before the first
+    // non-ASCII character, whose encoding may vary.
     "-authentifizierung f",
     "authentification par mot de passe",
     "authentification peer",
@@ -81,8 +83,8 @@ pub async fn found_no_listener(result: &ProgramOutput) -> bool {
         return false;
     }
     match pending_connect_host(&output) {
-        // MariaDB's client reported EINPROGRESS, which can mean either "no route" or "no server". There is always a
-        // route to the local machine, so for a local host it means "no server".
+        // MariaDB's client reported EINPROGRESS, which means either that there is no route to the host or that no
+        // server is listening. If the host is this machine, there is always a route, so no server is listening.
         Some(host) => addresses::resolves_to_this_host(host, 3306).await.unwrap_or(false),
         None => reports_no_listener(&output),
     }
@@ -218,7 +220,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn mariadb_einprogress_proves_server_is_down_only_if_host_is_local() {
+    async fn mariadb_error_115_proves_server_is_down_only_on_local_host() {
         let message = |host: &str| format!("ERROR 2002 (HY000): Can't connect to server on '{host}' (115)\n");
         assert_eq!(pending_connect_host(&message("db2").to_lowercase()), Some("db2"));
         assert!(!reports_no_listener(&message("db2").to_lowercase()));

@@ -1,8 +1,9 @@
 //! Tracks and terminates a program and all its descendants. They must have exited before a task reports its outcome.
-//! Daemons are left running, because they have detached from both the program's Unix session and their parent process.
+//! Daemons are the exception: a process that has detached from both the program's Unix session and its parent is left
+//! running.
 //!
-//! Signalling the process group is not enough. `timeout`, `set -m` and many wrappers start children in a new group, and
-//! `su -c` even starts a new session.
+//! Signalling the process group is not enough. The `timeout` program, shells with `set -m` and many wrappers start
+//! children in a new process group, and `su -c` even starts a new session.
 
 use std::{collections::BTreeSet, io, sync::mpsc, time::Duration};
 
@@ -21,9 +22,9 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval between checks for surviving processes.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A program and its descendant processes. They are all killed on drop, unless [`ProgramSession::mark_reaped`] was
+/// A program and its descendant processes. They are all killed on drop, unless [`ProgramProcessSession::mark_reaped`] was
 /// called.
-pub struct ProgramSession {
+pub struct ProgramProcessSession {
     leader: Pid,
     tree: ProcessTree,
     /// Set once the program has been reaped. Its pid may then belong to another session, so it is no longer signalled.
@@ -32,7 +33,7 @@ pub struct ProgramSession {
     _thread: Option<mpsc::Sender<()>>,
 }
 
-impl ProgramSession {
+impl ProgramProcessSession {
     /// Starts tracking a program that was just spawned in its own session.
     pub fn of(program: &Child, thread: Option<mpsc::Sender<()>>) -> io::Result<Self> {
         let leader = program.id().and_then(|id| Pid::from_raw(id as i32)).expect("the child has not been reaped yet");
@@ -54,12 +55,12 @@ impl ProgramSession {
     /// Sends TERM to all processes, then KILL to those left after [`KILL_GRACE_PERIOD`]. Returns the pids that survive. The program
     /// must not have been reaped.
     pub async fn terminate(&mut self) -> Vec<i32> {
-        // Records the descendants before the first signal: they cannot be traced to the program once their parent has
-        // ended.
+        // Record the descendants before sending the first signal. A process cannot be traced back to the program once
+        // its parent has exited.
         self.tree.live_pids();
         self.tree.signal(Signal::TERM);
         let grace = Instant::now() + KILL_GRACE_PERIOD;
-        // Usually all other processes exit with the leader.
+        // Wait for the session leader first, because the other processes usually exit with it.
         let _ = tokio::time::timeout_at(grace, ProcessExitWaiter::of(self.leader).wait()).await;
         while !self.tree.live_pids().is_empty() && Instant::now() < grace {
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -76,7 +77,7 @@ impl ProgramSession {
     }
 }
 
-impl Drop for ProgramSession {
+impl Drop for ProgramProcessSession {
     fn drop(&mut self) {
         if self.reaped {
             return;

@@ -167,7 +167,7 @@ impl DirEntryHandle {
                 process.parse::<u32>().ok()
             });
             // Remove a temp file only if the process that created it is gone, because a running process may still be
-            // writing it. In rare cases this keeps a stale file whose pid has been reused.
+            // writing it. In rare cases a stale file is kept, because another process now has its creator's pid.
             if number.is_some_and(|process| !Path::new(&format!("/proc/{process}")).exists()) {
                 let _ = fs::unlinkat(&self.directory, &temp_name, AtFlags::empty());
             }

@@ -5,7 +5,7 @@ use std::path::Path;
 use baton_model::{action::service::ServiceManagerSpec, outcome::Fault};
 
 use super::{ServiceManager, scripts::SysvServiceManager, systemd::SystemdManager};
-use crate::{action::ActionContext, host::HostEnvironment};
+use crate::{action::ActionContext, host::HostServiceEnvironment};
 
 pub use super::systemd::ServiceStateChangeStream;
 
@@ -31,12 +31,12 @@ pub async fn manager(manager: &ServiceManagerSpec, context: &ActionContext) -> R
 }
 
 /// Connects to systemd; `None` if the host uses another init system.
-pub async fn systemd_of(host: &HostEnvironment) -> Result<Option<SystemdManager>, Fault> {
+pub async fn systemd_of(host: &HostServiceEnvironment) -> Result<Option<SystemdManager>, Fault> {
     if is_booted(host) { SystemdManager::connect(host.bus.as_deref()).await.map(Some) } else { Ok(None) }
 }
 
 /// Whether the host was booted with systemd, checked as in sd_booted(3). A responding D-Bus is not enough, because a
 /// container may have one without systemd.
-fn is_booted(host: &HostEnvironment) -> bool {
+fn is_booted(host: &HostServiceEnvironment) -> bool {
     host.bus.is_some() || Path::new("/run/systemd/system").is_dir()
 }

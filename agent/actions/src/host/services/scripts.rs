@@ -5,11 +5,11 @@
 //! with 1 or 2, so for a custom command only 3 means stopped. If a script prints its usage message, the state is
 //! unknown.
 //!
-//! The `status` of many init scripts always exits with 0. So if systemd sees no process of the service, exit code 0 is
-//! trusted only if the output also says that the service is running.
+//! Many init scripts exit with 0 from `status` in every state. If systemd sees no process of the service, exit code 0
+//! is therefore trusted only if the output also says that the service is running.
 //!
-//! A daemon may have left its cgroup. So if the script's pid file names a live process, that takes precedence over the
-//! script's result.
+//! A daemon that has left its cgroup is no longer tracked by systemd. If the script's pid file names a live process,
+//! that takes precedence over the script's result.
 
 use std::{
     fs,
@@ -38,7 +38,7 @@ pub struct SysvServiceManager {
     pub systemd_error: Option<Fault>,
     /// Whether starts and stops run the init script directly instead of going through systemd.
     pub(super) bypass_systemd: bool,
-    /// The program that controls upstart's jobs, for a service that has a job but no script.
+    /// The path of Upstart's `initctl` program. It controls services that have an Upstart job but no init script.
     pub(super) initctl: PathBuf,
 }
 
@@ -67,7 +67,8 @@ fn state_from_exit(
     }
 }
 
-/// Whether a line is a usage message. Scripts that do not know `status` print one and end with 1, 2 or 3.
+/// Whether a line is a usage message. An init script that does not support `status` prints its usage and exits with 1,
+/// 2 or 3.
 fn is_usage(line: &str) -> bool {
     let words = line.trim_start_matches(|character: char| !character.is_alphanumeric());
     words.get(..5).is_some_and(|begin| begin.eq_ignore_ascii_case("usage"))
@@ -133,7 +134,8 @@ fn predates_boot(written: SystemTime) -> bool {
     by_now.into_iter().chain(by_then).min().is_some_and(|begun| written + PID_FILE_TOLERANCE < begun)
 }
 
-/// Whether a line says that the service runs: `pomd is running`, or `pomd: pid 123` if that process lives.
+/// Whether an output line says that the service is running, such as `pomd is running`. A line such as `pomd: pid 123`
+/// counts only if that process is alive.
 fn reports_running(line: &str) -> bool {
     let line = line.to_lowercase();
     let denies = |word: &str| {

@@ -49,9 +49,11 @@ pub struct SystemdManager {
 enum SystemdUnitKind {
     /// The unit has its own processes while it runs.
     Plain,
-    /// A wrapper for other units: a systemd target, or a service that stays active after its commands have exited.
-    /// `parts` lists the units that are `PartOf` it. `is_shared` is true if some of its `PartOf` units belong to other
-    /// failover groups. A shared wrapper must not be stopped.
+    /// A unit that groups other units: a systemd target, or a service that stays active after its commands have exited.
+    /// `parts` lists the units that are `PartOf` this wrapper.
+    ///
+    /// `is_shared` is true if some `PartOf` units belong to other failover groups. A shared wrapper must not be
+    /// stopped, because that would stop those units too.
     Wrapper { parts: Vec<SystemdChildUnit>, is_shared: bool },
     /// The unit was generated from this init script. Only the script knows about daemons that were started manually or
     /// have left their cgroup.
@@ -141,8 +143,8 @@ impl SystemdManager {
                 }
                 _ => return Ok((ManagedServiceState::Unknown(text), true)),
             };
-            // An active unit has its own processes, with two exceptions: a service with the sub-state "exited", and a
-            // target, which has the sub-state "active".
+            // An active unit has running processes, unless its sub-state is "exited" (a service whose command has
+            // finished) or "active" (a target).
             if is_up && sub != "exited" && sub != "active" {
                 return Ok((ManagedServiceState::Running(text), true));
             }
@@ -206,8 +208,8 @@ impl SystemdManager {
             }
             let service = self.service(unit, name).await?;
             let kind = call_systemd(&operation, service.kind()).await?;
-            // Treat a unit with an empty type as a wrapper too. The type is empty once the unit is masked or its file
-            // is removed, but its `PartOf` units keep running.
+            // A service unit with an empty `Type` counts as a wrapper too. systemd reports an empty type once a unit is
+            // masked or its file is removed, although its `PartOf` units keep running.
             wraps =
                 kind.is_empty() || kind == "oneshot" || call_systemd(&operation, service.remain_after_exit()).await?;
         }
@@ -328,8 +330,8 @@ impl ServiceManager for SystemdManager {
         if active != "active" {
             self.run_job(name, SystemdJobKind::Start, context).await?;
         } else if !matches!(&kind, SystemdUnitKind::Wrapper { parts, .. } if !parts.is_empty()) {
-            // The unit is still active, although its process may have exited. A start job would have no effect, so
-            // restart the unit instead. Do not restart it if its processes may still be running.
+            // systemd considers the unit active, so a start job would have no effect even if the unit's process has
+            // exited. Restart the unit instead, but only if the service is known to have stopped.
             match (self.evaluate_state(name, context, 0).await?.0, &kind) {
                 (ManagedServiceState::Stopped(_), _) => self.run_job(name, SystemdJobKind::Restart, context).await?,
                 (ManagedServiceState::Untracked(_), SystemdUnitKind::Script(sysv, script)) => {
@@ -364,7 +366,8 @@ impl ServiceManager for SystemdManager {
             }
         }
         match kind {
-            // systemd reports the wrapper as stopped before the servers that are part of it have ended.
+            // Stop each `PartOf` unit explicitly, because systemd reports the wrapper as stopped before those units
+            // have stopped.
             SystemdUnitKind::Wrapper { parts, .. } => {
                 for part in parts.into_iter().filter(|part| !matches!(part.state, ManagedServiceState::Stopped(_))) {
                     self.run_job(&part.unit, SystemdJobKind::Stop, context).await?;

@@ -30,7 +30,7 @@ pub enum SqlServerError {
     Unreachable { who: SqlServerSessionLabel, reason: String },
     #[error("{who}: cannot use CA file {path}: {reason}")]
     CaFile { who: SqlServerSessionLabel, path: String, reason: String },
-    /// The certificate or the encryption does not meet the target's settings.
+    /// The server's certificate or encryption does not satisfy the connection's TLS settings.
     #[error("{who}: cannot establish a secure connection: {reason}")]
     Insecure { who: SqlServerSessionLabel, reason: String },
     /// The agent and the server both support TLS, but share no version or cipher. Most servers then just close the
@@ -39,7 +39,7 @@ pub enum SqlServerError {
     Handshake { who: SqlServerSessionLabel, reason: String },
     #[error("login to {who} was refused: {server_error}")]
     Login { who: SqlServerSessionLabel, server_error: SqlServerErrorMessage },
-    /// A listener or a read-only route redirected the connection to another instance than the one that was named.
+    /// An availability group listener or read-only routing redirected the connection away from the requested instance.
     #[error("{who} redirects the connection to {to} instead of serving it")]
     Routed { who: SqlServerSessionLabel, to: String },
     #[error("{who}: connected to instance {found:?}, expected {expected:?}")]
@@ -72,8 +72,8 @@ impl SqlServerError {
         }
     }
 
-    /// Classifies the error by how to react to it. A lost connection is classified as `Ended`, even if the server sent
-    /// no error number.
+    /// Returns the error's category, which tells the caller how to react. A lost connection is classified as `Ended`,
+    /// even if the server sent no error number.
     pub fn class(&self) -> SqlServerErrorClass {
         match self {
             SqlServerError::Broken { .. } => SqlServerErrorClass::Ended,

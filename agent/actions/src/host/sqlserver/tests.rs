@@ -187,8 +187,8 @@ impl TestSqlServerInstance {
     }
 }
 
-fn limits() -> DatabaseOperationLimits {
-    DatabaseOperationLimits::detached(TEST_TIMEOUT)
+fn limits() -> DeadlineAndCancellation {
+    DeadlineAndCancellation::detached(TEST_TIMEOUT)
 }
 
 async fn open_error(target: &SqlServerConnectionTarget) -> SqlServerError {
@@ -297,7 +297,7 @@ async fn failed_statement_reports_first_error_and_keeps_session() {
 async fn timed_out_statement_is_cancelled_on_server() {
     let instance = TestSqlServerInstance::open().await;
     let mut session = instance.session().await;
-    session.set_limits(DatabaseOperationLimits {
+    session.set_limits(DeadlineAndCancellation {
         cancel: CancellationToken::new(),
         deadline: Instant::now() + Duration::from_millis(100),
     });
@@ -316,7 +316,7 @@ async fn cancelling_statement_on_frozen_server_closes_session() {
     let instance = TestSqlServerInstance::open().await;
     let mut session = instance.session().await;
     let cancel = CancellationToken::new();
-    session.set_limits(DatabaseOperationLimits { cancel: cancel.clone(), deadline: Instant::now() + TEST_TIMEOUT });
+    session.set_limits(DeadlineAndCancellation { cancel: cancel.clone(), deadline: Instant::now() + TEST_TIMEOUT });
     let received = || instance.server.statements.lock().expect("not poisoned").iter().any(|text| text == "FROZEN");
     let cancelling = async {
         crate::action::test_support::wait_for(received).await;
@@ -507,7 +507,8 @@ async fn server_certificate_must_have_trusted_ca_and_matching_name() {
         open_error(&SqlServerConnectionTarget { encryption: SqlServerEncryptionMode::Trust, ..plain.target() }).await;
     assert!(matches!(error, SqlServerError::Insecure { .. }), "a server without TLS: {error}");
 
-    // With `Prefer`, encryption is tried and not required.
+    // With `Prefer`, the session falls back to an unencrypted connection if TLS fails. `open` is true for the cases
+    // that should fall back.
     for (target, open) in [
         (with(SqlServerEncryptionMode::Prefer(ours.verification_for(Some("sql7.example")))), false),
         (with(SqlServerEncryptionMode::Prefer(theirs.verification_for(Some("sql7.example")))), true),

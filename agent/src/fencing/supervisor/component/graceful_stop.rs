@@ -35,8 +35,9 @@ impl ComponentSupervisor {
         let component = self.watched.component.clone();
         let within = stopping.within.map_or(DEFAULT_STOP_TIMEOUT, |within| within.to_std());
         let context = self.performer.context(within);
-        // If the group uses a lease (`within` is set), fencing depends on this stop. So use the stricter
-        // `act_unverified`, which succeeds only if the action's result proves that the component stopped.
+        // If the group uses a lease (`within` is set), fencing depends on this stop. Use `act_unverified`, which does
+        // not rely on a later check by the caller: it succeeds only if the action's own result proves that the
+        // component stopped.
         let acting = if stopping.within.is_some() { perform.act_unverified(&context) } else { perform.act(&context) };
         let stop_result = run_until_abandoned(&context, acting).await;
         let stop_result = match stop_result {
@@ -170,8 +171,9 @@ impl ComponentSupervisor {
         }
     }
 
-    /// Records a stop that had already run when the component was allowed to run again. The stop is recorded even if
-    /// the component was never seen running, because an operator may now have to restart it.
+    /// Records a stop that was overtaken by a state change: the stop action ran, but the component is now allowed to
+    /// run again. The stop is recorded even if the component was never seen running, because an operator may have to
+    /// restart it.
     fn record_superseded_stop(
         &mut self,
         stopping: &RequiredComponentStop,
@@ -186,6 +188,6 @@ impl ComponentSupervisor {
              component may be allowed to run again",
             self.watched.component
         );
-        Fault::new("BTN-0448", message, "No action is needed. The agent checks it again automatically.")
+        Fault::new("BTN-0448", message, "No action is needed. The agent checks the component again automatically.")
     }
 }

@@ -85,7 +85,8 @@ impl ComponentSupervisor {
             }
             _ => (!probes_other_group(&self.watched, &others)).then_some(change),
         };
-        // Ignore the probe if its address now points to another host, or if it matched another group's component.
+        // The probe's result is no evidence about this component if the probed address now points to another host, or
+        // if the probe matched another group's component.
         self.probe_disagrees &= own.is_some();
         own
     }
@@ -118,8 +119,8 @@ impl ComponentSupervisor {
     }
 }
 
-/// Returns whether the probe matches a component that another group may run on this host. Called when this component's
-/// own systemd unit is stopped.
+/// Returns whether this component's health probe also matches a component that another group may run on this host.
+/// Called when this component's own systemd unit is stopped.
 fn probes_other_group(watched: &AssignedComponent, others: &[(ComponentKey, ComponentHostResources)]) -> bool {
     let probed = ComponentHostResources::of(&AssignedComponent { stop: None, ..watched.clone() });
     others.iter().any(|(_, other)| other.overlaps(&probed))

@@ -16,7 +16,7 @@ use baton_model::{
 use super::{ComponentSupervisor, RETRY_MAX};
 use crate::{
     assignments::ComponentHostResources,
-    host_state::{ComponentStopReason, SupervisorAction},
+    host_state::{ComponentStopReason, ComponentSupervisorAction},
 };
 
 impl ComponentSupervisor {
@@ -40,14 +40,14 @@ impl ComponentSupervisor {
                 return None;
             }
             let other = state.supervisor_actions(now_ms).into_iter().find(|((group, _), watched, duty)| {
-                let may_run = group != own && watched.exclusive && matches!(duty, SupervisorAction::Probe(_));
+                let may_run = group != own && watched.exclusive && matches!(duty, ComponentSupervisorAction::Probe(_));
                 may_run && ComponentHostResources::of(watched).units().iter().any(|unit| is_same_unit(unit, &stop.name))
             });
             other.map(|(key, _, _)| key)
         })?;
         let message = format!(
-            "not stopping service {}: it is also component {component} of group {group}, which is allowed to run on \
-             this host",
+            "not stopping service {}: it is also component {component} of group {group}, and that component \
+             is allowed to run on this host",
             stop.name
         );
         Some(Fault::new("BTN-0457", message, "Give each group its own systemd unit, such as postgresql@15-main."))

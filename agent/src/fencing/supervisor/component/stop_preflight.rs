@@ -85,8 +85,8 @@ impl ComponentSupervisor {
         match self.performer.observe(host_action.as_ref(), timeout).await {
             Err(fault) => return Some(fault.to_string()),
             Ok(DryRunObservation::InPlace { note }) => {
-                // If the probe sees the component running but the stop action did not, repeat the stop action's check
-                // before reporting a problem. The component may have only just started.
+                // The stop action's check found nothing running. If the health probe disagrees, repeat that check
+                // before reporting a problem, because the component may have just started.
                 if let Some(change) = self.cross_check_with_probe(&note).await
                     && let Ok(DryRunObservation::InPlace { .. }) =
                         self.performer.observe(host_action.as_ref(), timeout).await
@@ -94,7 +94,8 @@ impl ComponentSupervisor {
                     return Some(format!("{change}. {}", self.stray_process_remedy()));
                 }
             }
-            // The stop action would miss a process that is hung or runs in a container.
+            // If `process.stop` cannot tell whether the component is running, report a problem. The action would miss a
+            // process that is hung or runs in a container.
             Ok(DryRunObservation::CannotTell { why: reason })
                 if matches!(action, Action::ProcessStop(_)) && !self.only_container_processes_remain(&action) =>
             {
@@ -104,8 +105,9 @@ impl ComponentSupervisor {
                 if let Err(fault) = self.performer.check_permitted(host_action.as_ref(), timeout).await {
                     return Some(fault.to_string());
                 }
-                // The stop action's `unless` check says that the component is running. Do not trust that if the server
-                // rejected the health probe, because it may have rejected the `unless` command too.
+                // The stop action's `unless` command indicates that the component is running. That result is unreliable
+                // if the server rejected the health probe, because the server may have rejected the `unless` command
+                // too.
                 if let Some(fault) = self.rejected_client_fault(&action) {
                     return Some(fault.to_string());
                 }
@@ -119,8 +121,8 @@ impl ComponentSupervisor {
         missing_program(&action).await
     }
 
-    /// Returns an error if the server rejected a command or SQL probe, and the stop action is also a command. The
-    /// server may then reject the stop command too.
+    /// Returns an error if the stop command is likely to be rejected by the server. That is assumed if the stop action
+    /// is a command, and the server has already rejected a command probe or a SQL probe.
     fn rejected_client_fault(&self, action: &Action) -> Option<Fault> {
         let probe_is_client = matches!(self.watched.probe, Ok(ComponentProbe::Command(_) | ComponentProbe::Sql(_)));
         let reason = self.probe_error.as_ref().filter(|_| probe_is_client && matches!(action, Action::ExecRun(_)))?;

@@ -40,8 +40,8 @@ pub(super) async fn wait_for_stop_timeout(
 }
 
 impl ComponentSupervisor {
-    /// Returns the systemd unit or processes to kill. Returns `None` if only the probe sees the component running and
-    /// the stop action does not, because that process may belong to another service.
+    /// Returns the systemd unit or processes to kill. Returns `None` if the health probe sees a running process that
+    /// the stop action does not find, because that process may belong to another service.
     pub(super) fn kill_target(&self) -> Option<ComponentKillTarget> {
         if self.probe_disagrees {
             return None;
@@ -103,7 +103,7 @@ impl ComponentSupervisor {
     }
 
     /// Records a failed stop and returns the delay before the next attempt. The delay never extends past the stop
-    /// timeout. The last argument says whether that timeout had already expired before this attempt.
+    /// timeout. `was_overdue` is whether that timeout had already expired before this attempt.
     pub(super) fn record_stop_failure(
         &mut self,
         stopping: &RequiredComponentStop,

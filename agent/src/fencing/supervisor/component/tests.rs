@@ -20,8 +20,8 @@ use tokio::sync::mpsc;
 
 use super::*;
 use crate::{
-    action::{ActionContext, ActionEffect, ActionFailure},
-    host::{HostEnvironment, HostSimulator},
+    action::{ActionContext, ActionFailure, ActionSuccess},
+    host::{HostServiceEnvironment, HostSimulator},
     ledger::{AcceptedLeader, JournalContents, StoredRoleAssignments},
     policy::Policy,
     secrets::SecretStore,
@@ -65,7 +65,7 @@ impl MockComponent {
         &self,
         part: HostRole,
         probe: ComponentProbe,
-    ) -> (ComponentSupervisor, SharedHostState, SupervisorAction) {
+    ) -> (ComponentSupervisor, SharedHostState, ComponentSupervisorAction) {
         let watched = AssignedComponent {
             probe: Ok(probe),
             every: TimeSpan(20),
@@ -96,7 +96,10 @@ impl MockComponent {
         let performer = ActionRunner {
             policy: Arc::new(ArcSwap::from_pointee(policy)),
             secrets: Arc::new(SecretStore::new(Default::default())),
-            host: HostEnvironment { simulator: Some(Arc::new(self.clone())), ..HostEnvironment::default() },
+            host: HostServiceEnvironment {
+                simulator: Some(Arc::new(self.clone())),
+                ..HostServiceEnvironment::default()
+            },
             bind: Arc::new(move |_: &Action| Ok(Box::new(component.clone()) as Box<dyn HostAction>)),
         };
         // Journal requests are discarded.
@@ -119,10 +122,10 @@ impl HostAction for MockComponent {
         })
     }
 
-    async fn act(&self, _: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, _: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         self.state().calls.push("stop");
         wait_for(|| self.state().stop_ends).await;
-        Ok(ActionEffect::new("stopped"))
+        Ok(ActionSuccess::new("stopped"))
     }
 
     fn repeatable(&self) -> bool {
@@ -181,7 +184,7 @@ async fn probe_timeout_does_not_prove_component_stopped() {
 /// A database that was demoted to a replica still passes the health probe, so a passing probe does not mean that the
 /// stop failed.
 #[tokio::test]
-async fn passing_probe_is_ignored_if_stop_action_defines_own_stopped_check() {
+async fn stop_action_check_takes_precedence_over_passing_health_probe() {
     let component = MockComponent::new(false, healthy_probe_result());
     let (ready, is_replica) = (json!({ "argv": ["/bin/pg_isready"] }), json!({ "argv": ["/bin/is-replica"] }));
     let service = json!({ "name": "postgresql" });
@@ -307,7 +310,7 @@ async fn lease_renewal_resets_graceful_stop_timeout() {
     tokio::spawn(supervisor.run(duties));
     wait_for(|| component.state().calls == ["stop"]).await;
     // The lease is renewed, then expires again before the stop completes.
-    for duty in [SupervisorAction::Probe(10), lease_expired] {
+    for duty in [ComponentSupervisorAction::Probe(10), lease_expired] {
         sender.send_if_modified(|sender| sender.update(duty));
     }
     component.clock.advance_ms(STOP_TIMEOUT.0);
@@ -320,7 +323,9 @@ async fn lease_renewal_resets_graceful_stop_timeout() {
 async fn stop_failure_at_deadline_triggers_immediate_kill() {
     let component = MockComponent::new(true, healthy_probe_result());
     let (mut supervisor, host_state, duty) = component.supervisor(HostRole::Primary, postgres());
-    let SupervisorAction::Stop(stopping) = duty else { panic!("expected a stop before the first lease renewal") };
+    let ComponentSupervisorAction::Stop(stopping) = duty else {
+        panic!("expected a stop before the first lease renewal")
+    };
     supervisor.stop_required_since_ms = Some(host_state.now_ms());
     component.clock.advance_ms(STOP_TIMEOUT.0);
     let fault = Fault::new("BTN-0504", "it runs", "");

@@ -7,7 +7,7 @@ use tokio_util::sync::CancellationToken;
 use super::*;
 use crate::{
     action::ActionContextOptions,
-    host::HostEnvironment,
+    host::HostServiceEnvironment,
     policy::Policy,
     secrets::SecretStore,
     test_support::{DummyServerProcess, exclusive_component, wait_for},
@@ -22,7 +22,10 @@ fn context() -> ActionContext {
         run_directory: None,
         policy: Arc::new(Policy::parse(Path::new("/policy"), allowed).expect("a policy")),
         secrets: Arc::new(SecretStore::new(Default::default())),
-        host: HostEnvironment { bus: Some("unix:path=/nowhere/bus".to_owned()), ..HostEnvironment::default() },
+        host: HostServiceEnvironment {
+            bus: Some("unix:path=/nowhere/bus".to_owned()),
+            ..HostServiceEnvironment::default()
+        },
         timeout: Duration::from_secs(60),
         cancel: CancellationToken::new(),
         progress: None,

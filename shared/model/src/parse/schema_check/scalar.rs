@@ -14,7 +14,7 @@ use crate::{
 
 /// Keys that hold prose, where typographic quotes are acceptable.
 const PROSE_KEYS: [&str; 2] = ["\"description\"", "\"because\""];
-/// The only YAML key whose duration may be zero. `lose_at_most: 0s` means that no data may be lost.
+/// The only YAML key that accepts a duration of zero. `lose_at_most: 0s` means that no data may be lost.
 const ZERO_DURATION_KEY: &str = "\"lose_at_most\"";
 
 impl<'a> SchemaValidator<'a, '_, '_> {

@@ -120,8 +120,8 @@ impl StepParser<'_, '_> {
         self.faults.add(entry.at, code::UNKNOWN_KEY, format!("unknown key {:?} in a step", entry.key), remedy);
     }
 
-    /// Validates the `guard` key, which names a safety check so that an operator can override it. The key is allowed
-    /// only on `coordinators.unreachable` steps, and on prechecks that have a `refuse` key.
+    /// Validates the `guard` key, which gives a safety check a name so that an operator can override it. Only two kinds
+    /// of step may have it: `coordinators.unreachable` steps, and prechecks with a `refuse` key.
     pub(super) fn check_guard(&mut self, guard: &str, entry: &YamlEntry, work: &YamlEntry, refuses: bool) {
         if work.key == UNREACHABLE || refuses {
             return rules::check_guard(guard, entry.node.at, self.faults);
@@ -131,8 +131,8 @@ impl StepParser<'_, '_> {
         self.faults.add(entry.at, code::CONTRADICTION, message, remedy);
     }
 
-    /// Parses the `refuse` key, which makes a failed precheck prevent the run from being created. It is allowed only on
-    /// prechecks that run on hosts.
+    /// Parses a precheck's `refuse` key, and returns its message for the operator. If a precheck with this key fails,
+    /// the run is not created. The key is allowed only on prechecks that run on hosts.
     pub(super) fn refuse(
         &mut self,
         entry: &YamlEntry,
@@ -166,8 +166,8 @@ impl StepParser<'_, '_> {
         remedy
     }
 
-    /// Rejects the `holds` key on a step that is not a precheck. The key says whether a precheck should pass at any
-    /// time (`now`), or only when the runbook is needed (`later`).
+    /// Rejects the `holds` key on a step that is not a precheck. On a precheck, `holds: now` means that it should pass
+    /// at any time. `holds: later` means that it passes only when the runbook is needed, for example during an outage.
     pub(super) fn check_holds(&mut self, step: &YamlNode, context: RunbookStepContext) {
         if let Some(entry) = step.entry("holds").filter(|_| !context.precheck) {
             let message = "\"holds\" is allowed only in prechecks";

@@ -3,8 +3,8 @@ use serde_json::{Value, json};
 use super::*;
 use crate::replication::ReplicationProgress;
 
-/// One round of replication status queries, as `(second, primary, standby)`. Each JSON value holds the fields that
-/// differ from a healthy result, or is null if the host does not respond.
+/// One round of replication status queries: the time in seconds, the primary's result and the standby's result. Each
+/// result lists only the fields that differ from a healthy one, or is null if the host does not respond.
 type ReplicationSamplingRound = (u64, Value, Value);
 
 /// Feeds the query results of each round into the sample history, as the coordinator leader does. Returns the resulting

@@ -61,8 +61,8 @@ fn failover_fetches_missing_wal_from_hung_or_stopped_primary() {
             cluster.wait_for_member(new, "stopped standby", |replication| replication["role"] == "down")?;
             cluster.insert(old)?;
             let rows = cluster.count_rows(old)?;
-            // Wait for a new replication sample of the primary. The standby counts as stale only if the primary is seen
-            // running after the standby went down.
+            // Wait until Baton has polled the primary's replication status again. Baton considers the standby out of
+            // date only if it has seen the primary running after the standby went down.
             let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis();
             cluster.wait_for_member(old, "newer sample", |replication| {
                 replication["seen"].as_u64().is_some_and(|seen| u128::from(seen) > now)
@@ -98,8 +98,9 @@ fn failover_refuses_promotion_after_synchronous_replication_was_disabled() {
         cluster.lab.crash(0)?;
         cluster.server(1).boot()?;
         cluster.wait_for_member(1, "running standby", |replication| replication["role"] == "standby")?;
-        // `--override` lets a manual failover start despite the standby check, unless an automatic failover is already
-        // running. Either run must fail, because Baton cannot prove that the standby has every commit.
+        // Start a manual failover, using `--override` to bypass the standby health check. An automatic failover may
+        // already be running instead. Whichever failover runs must fail, because Baton cannot prove that the standby
+        // has every commit.
         poll_until(TIMEOUT, "failover without a proof", || {
             let result = cluster.run("failover", &["--override", "standby=test"])?;
             let run = cluster.lab.cluster.json(&["show", &cluster.newest_run()?.unwrap_or_default()])?;

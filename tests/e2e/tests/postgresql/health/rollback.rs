@@ -81,8 +81,8 @@ fn failover_that_could_lose_data_rolls_back_to_old_primary() {
         cluster.server(1).boot()?;
         cluster.wait_for_replay(0, 1)?;
 
-        // The failover restarts a crashed primary as a standby in order to fetch its WAL. The rollback must therefore
-        // promote that server again.
+        // The failover restarts the crashed primary in standby mode, in order to fetch its WAL. The rollback must
+        // therefore promote that server back to primary.
         cluster.run("synchronous", &[])?.expect(0, &[])?;
         expect_rollback(cluster, "failover", "paused", || {
             cluster.sql(1, "SELECT pg_wal_replay_pause()")?;

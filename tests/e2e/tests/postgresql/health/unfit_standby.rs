@@ -19,8 +19,8 @@ enum InjectedStandbyFault {
     Diverged,
 }
 
-/// Each case holds the injected fault, the expected replication assessment, and a substring of the reason that `baton
-/// status` must show.
+/// Each case holds the injected fault, the replication state that `baton status` must show, and a substring of the
+/// reason shown.
 const CASES: [(InjectedStandbyFault, &str, &str); 7] = [
     (InjectedStandbyFault::Stopped, "not_ready", "not running"),
     (InjectedStandbyFault::Frozen, "unknown", ""),

@@ -166,7 +166,8 @@ impl RecoveryTestCluster {
                 return self.start_coordinators(&[name]);
             }
             "sudo chronyc makestep" => return self.clocks().set(name, "+0").expect("the clock is set"),
-            // The test environment always starts c1 with `--bootstrap`, so this command needs no action.
+            // This command from the manual adds `--bootstrap` to the coordinator's options. Skip it, because the test
+            // environment always starts c1 with that flag.
             "echo BATON_OPTIONS=--bootstrap > /etc/default/baton-coordinator" => return assert_eq!(name, "c1"),
             _ => local
                 .replace("sudo -u baton baton-coordinator", &format!("baton-coordinator --config {config}"))

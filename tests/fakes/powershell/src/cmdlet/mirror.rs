@@ -1,4 +1,5 @@
-//! Simulated database mirroring cmdlets. They manage the same-site SQL Server mirror of a chat pool's databases.
+//! Simulated database mirroring cmdlets. They manage the SQL Server mirror of a chat pool's databases. The mirror is at
+//! the same site as those databases.
 
 use serde_json::{Value, json};
 

@@ -48,8 +48,8 @@ pub enum SqlBatchProgress {
 pub enum SqlStatementResult {
     Answers(Vec<SqlResponsePart>),
     Pending(PendingSqlOperation),
-    /// The statement contains nested statements, which are now on the execution stack. They run next and produce the
-    /// results.
+    /// The statement contains nested statements, which have been pushed onto the execution stack. They run next and
+    /// produce the results.
     Entered,
 }
 

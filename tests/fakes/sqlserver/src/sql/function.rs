@@ -249,8 +249,8 @@ pub fn call(
         }
         "xact_state" => SqlValue::SmallInt(i16::from(reader.session().in_transaction())),
         "newid" => {
-            // Derive the GUID from the seed, the clock and the session ID. A query has read-only access to the
-            // simulation, so it cannot use the simulation's random number generator.
+            // Derive the GUID from the simulation's seed, its clock and the session ID. The random number generator is
+            // not available here, because it is mutable state and a query has only read access.
             let mut world_seed = reader.world.seed ^ (u64::from(reader.spid) << 48);
             world_seed =
                 world_seed.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(17) ^ reader.world.clock.unsigned_abs();

@@ -17,7 +17,8 @@ use super::token::{SqlToken, SqlTokenKind, tokens};
 use crate::world::SqlError;
 
 const DEPTH_MAX: usize = 40;
-/// The maximum number of operators in one statement. Each operator in a chain makes the syntax tree one level deeper.
+/// The maximum number of operators in one statement. It limits the depth of the syntax tree, which grows by one level
+/// per operator in an expression such as `a + b + c`.
 const OPERATORS_MAX: usize = 300;
 
 pub struct SqlParser<'a> {
@@ -200,8 +201,8 @@ impl SqlParser<'_> {
         }
     }
 
-    /// Calls `parse` with the nesting depth increased by one. Fails if the depth would exceed `DEPTH_MAX`, which only
-    /// generated input does.
+    /// Calls `parse` one nesting level deeper. Fails if the depth would exceed `DEPTH_MAX`. Only machine-generated SQL
+    /// is nested that deeply.
     fn nested<T>(&mut self, parse: impl FnOnce(&mut Self) -> Result<T, SqlError>) -> Result<T, SqlError> {
         if self.depth >= DEPTH_MAX {
             return Err(SqlError::unsupported("this many levels of nesting"));

@@ -145,8 +145,8 @@ fn execute_sql(
         let Some((_, value, argument)) = found else { return Err(SqlError::new(8178, &[&text, name])) };
         variables.insert(name.to_lowercase(), (*kind, cast(value, *kind)?));
         if argument.output {
-            // Record where to return this output parameter: to the caller's variable if there is one, and otherwise to
-            // the client under the parameter's name.
+            // Record the name under which this output parameter is returned: the caller's variable if it has the same
+            // name, and otherwise the parameter's own name.
             outputs.push(match &argument.value {
                 SqlExpression::Variable(outer) if outer.eq_ignore_ascii_case(name) => outer.clone(),
                 _ => name.clone(),

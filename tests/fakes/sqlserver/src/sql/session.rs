@@ -24,8 +24,8 @@ pub struct SqlClientSession {
     pub read_only_intent: bool,
     pub encrypted: bool,
     pub database: String,
-    /// The database's `epoch` counter at the time when this session began using the database. The counter increases
-    /// when the database changes role or state. The session must be closed once the two values differ.
+    /// The value of the database's `epoch` counter when this session began using the database. If the counter has
+    /// changed since, the database has changed role or state, and the session must be closed.
     pub epoch: u64,
     pub connected_at: i64,
     pub last_batch: i64,
@@ -57,8 +57,8 @@ pub struct OpenTransaction {
     pub since: i64,
     /// Uncommitted changes, keyed by lower-case database name.
     pub changes: BTreeMap<String, Vec<TableChange>>,
-    /// The databases that the transaction has written to, each with its `epoch` counter at the time of the write. A
-    /// role change increases that counter, which aborts the transaction.
+    /// Maps each database that the transaction has written to, to its `epoch` counter at the time of the write. The
+    /// transaction is aborted if that counter changes, as it does after a role change.
     pub touched: BTreeMap<String, u64>,
 }
 

@@ -317,7 +317,8 @@ fn change_secondary(
     Ok(vec![done(None)])
 }
 
-/// Builds the response parts for a procedure's OUTPUT parameters, in the order in which the call lists them.
+/// Builds the part of the response that returns a procedure's OUTPUT parameters. They are returned in the order in
+/// which the caller passed them.
 fn outputs(call: &StoredProcedureCall, values: &[(&str, Guid)]) -> Vec<SqlResponsePart> {
     let mut answers = vec![done(None)];
     for (name, _) in &call.arguments {

@@ -10,7 +10,8 @@ use crate::world::log::TableColumn;
 pub struct SqlStatement {
     pub kind: SqlStatementKind,
     pub line: i32,
-    /// The original text, for matching injected faults and for the statement log.
+    /// The statement's SQL text. It is written to the statement log, and searched for the text patterns of injected
+    /// faults.
     pub text: String,
 }
 

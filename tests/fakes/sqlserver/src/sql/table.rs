@@ -120,7 +120,7 @@ fn coerce_for_column(value: SqlValue, column: &TableColumn, table: &str) -> Resu
     cast(&value, column.kind)
 }
 
-/// Fails if another row has the same key.
+/// Fails if `values` would duplicate another row's value in a PRIMARY KEY or UNIQUE column.
 fn check_unique(table: &UserTable, row: u64, values: &[SqlValue]) -> Result<(), SqlError> {
     for (at, column) in table.columns.iter().enumerate().filter(|(_, column)| column.unique) {
         for (other, existing) in &table.rows {

@@ -71,9 +71,9 @@ impl TdsTlsConfigs {
                 ServerConfig::builder_with_provider(provider).with_protocol_versions(versions)?.with_no_client_auth(),
             )
         };
-        // TDS 7 connections use only TLS 1.2, as in SQL Server 2022. TLS 1.3 would not work with the FreeTDS client.
-        // Its handshake ends with a message from the client, and FreeTDS loses that message when it has to be wrapped
-        // in a TDS packet.
+        // Allow only TLS 1.2 for TDS 7, as SQL Server 2022 does. TLS 1.3 would break the FreeTDS client: in TLS 1.3 the
+        // client sends the last handshake message, and FreeTDS loses that message when the handshake is wrapped in TDS
+        // packets.
         let mut wrapped =
             builder(&[&TLS12])?.with_single_cert(certificate.chain.clone(), certificate.key.clone_key())?;
         // Disable TLS session tickets. They would be sent after the handshake, when clients no longer expect TLS

@@ -198,7 +198,8 @@ fn put_integer(out: &mut BytesMut, kind: SqlType, number: i128) -> Option<()> {
     Some(())
 }
 
-/// Encodes a string or binary value. Returns `None` for a type mismatch, and `Some(None)` for NULL.
+/// Encodes a string or binary value. Returns `Some(None)` if the value is NULL, and `None` if it does not match the
+/// column type `kind`.
 fn long_bytes(kind: SqlType, value: &SqlValue) -> Option<Option<Vec<u8>>> {
     match (kind, value) {
         (_, SqlValue::Null) => Some(None),

@@ -10,7 +10,7 @@ use super::TdsServerContext;
 use super::login::{Login7Message, LoginDecodeError, TdsVersion};
 use super::packet::{PacketWriter, SIZE_BEFORE_LOGIN, TdsClientMessage, TdsMessageAssembler, TdsPacketType};
 use super::prelogin::{self, NegotiatedEncryption, PreloginRequest};
-use super::token::{self, DoneTokenStatus, DoneTokenType, SessionStateChange};
+use super::token::{self, DoneTokenStatus, DoneTokenType, EnvChangeToken};
 use super::wire::{TdsTransport, TdsTransportError};
 use crate::interface::{SqlLoginResult, SqlServerMessage, SqlSessionId};
 
@@ -81,8 +81,8 @@ where
     if first.kind == TdsPacketType::Prelogin {
         let prelogin = PreloginRequest::decode(&first.body).map_err(TdsTransportError::from)?;
         let (byte, agreed) = prelogin::negotiate_encryption(context.encryption, prelogin.encryption);
-        // A strict (TDS 8) connection is already encrypted, so the PRELOGIN encryption option is ignored and no further
-        // TLS is started.
+        // A strict (TDS 8) connection already runs inside TLS. Ignore the PRELOGIN encryption option and choose
+        // `Plain`, so that no second TLS layer is started.
         agreement = if strict { NegotiatedEncryption::Plain } else { agreed };
         let mut outbox = PacketWriter::new(TdsPacketType::Reply, SIZE_BEFORE_LOGIN);
         outbox.body = prelogin::reply(byte, prelogin.requests_mars);
@@ -148,7 +148,7 @@ where
         SqlLoginResult::Routed { host, port } => {
             let mut outbox = PacketWriter::new(TdsPacketType::Reply, SIZE_BEFORE_LOGIN);
             token::put_login_acknowledged(&mut outbox.body, login.version);
-            token::put_change(&mut outbox.body, SessionStateChange::Routing { host: &host, port });
+            token::put_change(&mut outbox.body, EnvChangeToken::Routing { host: &host, port });
             token::put_done(&mut outbox.body, DoneTokenType::Statement, DoneTokenStatus::default());
             wire.write(&outbox.end()).await?;
             Err(HandshakeError::Routed)
@@ -215,14 +215,14 @@ fn encode_login_response(
     let mut outbox = PacketWriter::new(TdsPacketType::Reply, SIZE_BEFORE_LOGIN);
     outbox.set_spid(session.spid);
     let out = &mut outbox.body;
-    token::put_change(out, SessionStateChange::Database { new: &session.database, old: "master" });
-    token::put_change(out, SessionStateChange::Collation);
-    token::put_change(out, SessionStateChange::Language);
+    token::put_change(out, EnvChangeToken::Database { new: &session.database, old: "master" });
+    token::put_change(out, EnvChangeToken::Collation);
+    token::put_change(out, EnvChangeToken::Language);
     for message in messages {
         token::put_message(out, context.server.name(), message);
     }
     token::put_login_acknowledged(out, session.version);
-    token::put_change(out, SessionStateChange::PacketSize { new: session.packet_size, old: SIZE_BEFORE_LOGIN });
+    token::put_change(out, EnvChangeToken::PacketSize { new: session.packet_size, old: SIZE_BEFORE_LOGIN });
     token::put_done(out, DoneTokenType::Statement, DoneTokenStatus::default());
     outbox.end()
 }

@@ -92,7 +92,7 @@ impl Login7Message {
         let mut field = || -> Result<&[u8], MalformedTdsMessage> {
             let (offset, units) = (usize::from(fixed.u16()?), usize::from(fixed.u16()?));
             if units == 0 {
-                // Return an empty field without checking its offset, which has no meaning for such a field.
+                // The offset of a zero-length field has no meaning, so do not check it.
                 return Ok(&[]);
             }
             body.get(offset..offset + units * 2).ok_or(MalformedTdsMessage(MESSAGE_NAME))

@@ -111,9 +111,10 @@ impl TdsMessageAssembler {
         Self { bytes_max, partial: None }
     }
 
-    /// Adds a packet, and returns the message if it is now complete. An attention packet (the client's cancel request)
-    /// discards a partial message. If a message's last packet has the IGNORE flag, the message is discarded without a
-    /// response.
+    /// Adds a packet to the current message, and returns the message once it is complete.
+    ///
+    /// An incomplete message is discarded if the client sends an attention packet (a cancel request). A message is also
+    /// discarded, without a response, if its last packet has the IGNORE flag.
     pub fn add(&mut self, packet: TdsPacket) -> Result<Option<TdsClientMessage>, MessageAssemblyError> {
         if packet.kind == TdsPacketType::Attention {
             self.partial = None;

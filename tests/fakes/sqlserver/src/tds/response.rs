@@ -8,7 +8,7 @@ use bytes::BytesMut;
 
 use super::column::{self, ColumnTypeMismatch};
 use super::login::TdsVersion;
-use super::token::{self, DoneTokenStatus, DoneTokenType, SessionStateChange};
+use super::token::{self, DoneTokenStatus, DoneTokenType, EnvChangeToken};
 use crate::interface::{ResultSetColumn, SqlResponsePart, SqlRpcParameter, SqlServerMessage};
 
 /// Encodes the response to one request.
@@ -91,12 +91,14 @@ impl<'a> ResponseEncoder<'a> {
         self.severe
     }
 
-    /// Whether the last statement failed. While results are suppressed, a failure of any statement counts.
+    /// Whether the last statement failed. After `suppress_results` or `cancel`, a failure is no longer cleared by a
+    /// later successful statement.
     pub fn has_failed(&self) -> bool {
         self.failed
     }
 
-    /// Encodes as much of this response part as can be written now. The caller handles [`SqlResponsePart::Disconnect`].
+    /// Encodes one part of the engine's response into `out`. A DONE token is held back until it is known whether more
+    /// results follow. The caller handles [`SqlResponsePart::Disconnect`].
     pub fn put(&mut self, out: &mut BytesMut, answer: SqlResponsePart) -> Result<(), ResponseEncodeError> {
         match answer {
             SqlResponsePart::Columns(_) | SqlResponsePart::Row(_) | SqlResponsePart::Output(_)
@@ -127,7 +129,7 @@ impl<'a> ResponseEncoder<'a> {
             SqlResponsePart::Message(message) => self.put_message(out, &message),
             SqlResponsePart::Database(name) => {
                 self.flush_pending_done(out);
-                token::put_change(out, SessionStateChange::Database { new: &name, old: self.database });
+                token::put_change(out, EnvChangeToken::Database { new: &name, old: self.database });
                 *self.database = name;
             }
             SqlResponsePart::Done { rows, failed } => {

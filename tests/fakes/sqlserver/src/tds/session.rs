@@ -21,7 +21,7 @@ use super::parameter::RpcParameterError;
 use super::prepared::{PreparedStatements, ResolvedRpcCall};
 use super::request::{self, RpcCall, TransactionManagerRequest};
 use super::response::ResponseEncoder;
-use super::token::{self, DoneTokenStatus, DoneTokenType, SessionStateChange};
+use super::token::{self, DoneTokenStatus, DoneTokenType, EnvChangeToken};
 use super::wire::{TdsTransport, TdsTransportError};
 use super::{ConnectionAdmissionPolicy, TdsServerContext};
 use crate::interface::{SqlResponsePart, SqlServerMessage, SqlSessionId, SqlSessionRequest};
@@ -40,8 +40,8 @@ where
     tokio::select! {
         biased;
         () = context.shutdown.cancelled() => return,
-        // Hold the connection without responding for as long as the policy is `Unresponsive`. `wait_for` fails only if
-        // the sender was dropped. The last policy then stays in effect, so the error is ignored.
+        // Wait, without responding to the client, until the admission policy is no longer `Unresponsive`. Ignore an
+        // error from `wait_for`: it only means that the policy's sender was dropped.
         _ = admission.wait_for(|admission| *admission != ConnectionAdmissionPolicy::Unresponsive) => {}
     }
     let mut wire = TdsTransport::new(socket);
@@ -154,7 +154,8 @@ where
                 _ => close_gracefully(&context, wire).await,
             }
         };
-        // Log out as soon as the engine has finished, without waiting for the client to receive the final bytes.
+        // End the session in the SQL engine as soon as its running request has finished. Do not wait for the client to
+        // receive the final bytes.
         let ending = async {
             if let Some(unfinished) = unfinished
                 && let Err(panic) = unfinished.await
@@ -227,9 +228,9 @@ where
         self.prepared = PreparedStatements::default();
         self.transaction = 0;
         let out = &mut self.outbox.body;
-        token::put_change(out, SessionStateChange::Reset);
+        token::put_change(out, EnvChangeToken::Reset);
         if self.database != self.login_database {
-            token::put_change(out, SessionStateChange::Database { new: &self.login_database, old: &self.database });
+            token::put_change(out, EnvChangeToken::Database { new: &self.login_database, old: &self.database });
             self.database.clone_from(&self.login_database);
         }
     }
@@ -278,10 +279,10 @@ where
         let out = &mut self.outbox.body;
         match request_kind {
             TransactionManagerRequest::Commit { .. } => {
-                token::put_change(out, SessionStateChange::Committed(self.transaction))
+                token::put_change(out, EnvChangeToken::Committed(self.transaction))
             }
             TransactionManagerRequest::Rollback { .. } => {
-                token::put_change(out, SessionStateChange::RolledBack(self.transaction))
+                token::put_change(out, EnvChangeToken::RolledBack(self.transaction))
             }
             TransactionManagerRequest::Begin(_) | TransactionManagerRequest::Save(_) => {}
         }
@@ -292,7 +293,7 @@ where
                 self.transactions += 1;
                 // Include the session id, so that the transaction's id (its TDS descriptor) is unique across sessions.
                 self.transaction = u64::from(self.spid) << 32 | self.transactions;
-                token::put_change(out, SessionStateChange::Began(self.transaction));
+                token::put_change(out, EnvChangeToken::Began(self.transaction));
             }
             TransactionManagerRequest::Commit { .. } | TransactionManagerRequest::Rollback { .. } => {
                 self.transaction = 0
@@ -390,8 +391,8 @@ where
                 () = self.context.shutdown.cancelled() => return self.kill().await,
                 packet = next_packet_or_close(&mut self.wire, read_packets) => {
                     let packet = packet?;
-                    // Stop reading packets: a client sends at most one while a request runs. Any later data stays
-                    // buffered.
+                    // Stop reading packets until this request has finished. A client sends at most one packet during a
+                    // request: a cancellation, or the start of its next request. Any further data stays buffered.
                     read_packets = false;
                     if packet.kind == TdsPacketType::Attention {
                         cancelled.cancel();
@@ -483,8 +484,8 @@ where
         tokio::select! {
             biased;
             sent = self.wire.write(&packets) => Ok(sent?),
-            // Closing the session may interrupt the write in the middle of a packet. Nothing more can then be sent on
-            // this connection.
+            // Closing the session can interrupt the write in the middle of a packet. Report the connection as broken,
+            // because nothing more can be sent on it.
             () = self.disconnect.cancelled() => Err(SessionEndReason::Broken),
             () = self.context.shutdown.cancelled() => Err(SessionEndReason::Broken),
         }

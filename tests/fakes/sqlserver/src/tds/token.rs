@@ -60,7 +60,7 @@ pub fn is_error(message: &SqlServerMessage) -> bool {
 
 /// A session state change, sent as an ENVCHANGE token.
 #[derive(Debug, Clone, Copy)]
-pub enum SessionStateChange<'a> {
+pub enum EnvChangeToken<'a> {
     Database {
         new: &'a str,
         old: &'a str,
@@ -84,7 +84,7 @@ pub enum SessionStateChange<'a> {
 }
 
 /// Writes an ENVCHANGE token, which tells the client about a change of session state.
-pub fn put_change(out: &mut BytesMut, change: SessionStateChange<'_>) {
+pub fn put_change(out: &mut BytesMut, change: EnvChangeToken<'_>) {
     fn put_transaction(body: &mut BytesMut, new: Option<u64>, old: Option<u64>) {
         for transaction in [new, old] {
             match transaction {
@@ -97,40 +97,40 @@ pub fn put_change(out: &mut BytesMut, change: SessionStateChange<'_>) {
         }
     }
     put_with_length(out, 0xE3, |body| match change {
-        SessionStateChange::Database { new, old } => {
+        EnvChangeToken::Database { new, old } => {
             body.put_u8(1);
             put_b_varchar(body, new);
             put_b_varchar(body, old);
         }
-        SessionStateChange::Language => {
+        EnvChangeToken::Language => {
             body.put_u8(2);
             put_b_varchar(body, "us_english");
             put_b_varchar(body, "");
         }
-        SessionStateChange::PacketSize { new, old } => {
+        EnvChangeToken::PacketSize { new, old } => {
             body.put_u8(4);
             put_b_varchar(body, &new.to_string());
             put_b_varchar(body, &old.to_string());
         }
-        SessionStateChange::Collation => {
+        EnvChangeToken::Collation => {
             body.put_slice(&[7, 5]);
             body.put_slice(&COLLATION);
             body.put_u8(0);
         }
-        SessionStateChange::Began(number) => {
+        EnvChangeToken::Began(number) => {
             body.put_u8(8);
             put_transaction(body, Some(number), None);
         }
-        SessionStateChange::Committed(number) => {
+        EnvChangeToken::Committed(number) => {
             body.put_u8(9);
             put_transaction(body, None, Some(number));
         }
-        SessionStateChange::RolledBack(number) => {
+        EnvChangeToken::RolledBack(number) => {
             body.put_u8(10);
             put_transaction(body, None, Some(number));
         }
-        SessionStateChange::Reset => body.put_slice(&[18, 0, 0]),
-        SessionStateChange::Routing { host, port } => {
+        EnvChangeToken::Reset => body.put_slice(&[18, 0, 0]),
+        EnvChangeToken::Routing { host, port } => {
             let mut value = BytesMut::new();
             value.put_u8(0);
             value.put_u16_le(port);

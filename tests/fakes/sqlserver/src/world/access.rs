@@ -30,8 +30,8 @@ pub struct PendingCommit {
 pub enum CommitAckStatus {
     Yes,
     NotYet,
-    /// The commit will never be acknowledged, because the instance is no longer the primary. Whether the commit
-    /// survives is unknown.
+    /// The commit will never be acknowledged, because the instance is no longer the primary. The transaction may or may
+    /// not be lost.
     Never,
 }
 

@@ -153,8 +153,8 @@ impl SimulationState {
             && !self.commits_would_block(instance, &hadr.group, name)
     }
 
-    /// Compacts the transaction logs. Removes old records that contain no table changes once every database copy has
-    /// redone them.
+    /// Compacts the transaction logs. An old record is removed if it changes no table and every copy of the database
+    /// has replayed it.
     fn compact_logs(&mut self) {
         for (family, log) in &mut self.logs {
             if !log.needs_compaction() {

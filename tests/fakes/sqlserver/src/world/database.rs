@@ -15,8 +15,8 @@ pub struct SimulatedDatabase {
     pub created: i64,
     /// The logical names of files that were added to the database, besides its initial data file and log file.
     pub added: Vec<String>,
-    /// The GUID shared by all copies and backups of this database (its family). It is the key of their transaction log
-    /// in `SimulationState::logs`.
+    /// The database's family GUID, which all its copies and backups share. It is the key of the database's transaction
+    /// log in `SimulationState::logs`.
     pub family: Guid,
     pub fork: ForkId,
     /// The last LSN written to disk (hardened). On a writable database, this is the end of the log.
@@ -37,10 +37,12 @@ pub struct SimulatedDatabase {
     pub hadr: Option<AvailabilityDatabaseState>,
     /// Incremented whenever the sessions using this database must be closed.
     pub epoch: u64,
-    /// A remainder that is carried over to the next simulation step. Its meaning depends on the database's role.
+    /// A fractional amount that is carried over to the next simulation step.
     ///
-    /// On a writable database, it is the simulated write load that has not yet added up to a whole log record, in
-    /// thousandths of a record. On a secondary, it is the unused part of the send rate limit, in thousandths of a KB.
+    /// On a writable database: simulated writes that do not yet fill a whole log record, in thousandths of a record.
+    ///
+    /// On a secondary: the amount of log that the send rate limit allowed but that was not sent, in thousandths of a
+    /// KB.
     pub owed: u64,
     /// The unused part of the redo rate limit, carried over to the next simulation step, in thousandths of a KB.
     pub redo_owed: u64,
@@ -166,7 +168,8 @@ pub enum DatabaseSynchronizationState {
     Initializing {
         until: i64,
     },
-    /// The copy is catching up with the primary. It stays in this state for at least `synchronize_ms` after `since`.
+    /// The copy is catching up with the primary. It entered this state at the time `since`, and stays in it for at
+    /// least `SimulationTimings::synchronize_ms`.
     Synchronizing {
         since: i64,
     },

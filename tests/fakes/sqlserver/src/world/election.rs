@@ -55,8 +55,8 @@ impl SimulationState {
             found.leaderless_since = None;
             return;
         }
-        // Restart the failure detection timer while there is no quorum. When quorum returns, the previous primary then
-        // gets the full detection time to come back.
+        // Without quorum, keep resetting the timer that leads to automatic failover. After quorum returns, the old
+        // primary then has the whole failure detection timeout in which to come back.
         let since = found.leaderless_since.get_or_insert(now);
         if !quorate {
             *since = now;

@@ -10,10 +10,10 @@ use super::group::{
 };
 use super::{NetworkLinkState, ProcessStates, SimulationState, SqlError};
 
-/// Whether this session has run `sp_set_session_context external_cluster = yes`, by which an external cluster manager
-/// such as Pacemaker identifies itself.
+/// Whether this session has run `sp_set_session_context external_cluster = yes`. An external cluster manager such as
+/// Pacemaker runs that call to identify itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct SessionAllowsExternalFailover(pub bool);
+pub struct ExternalFailoverAllowed(pub bool);
 
 impl SimulationState {
     /// Returns the group's canonical name, or an error if this instance has no replica of it.
@@ -29,7 +29,7 @@ impl SimulationState {
         &mut self,
         instance: &str,
         group: &str,
-        context: SessionAllowsExternalFailover,
+        context: ExternalFailoverAllowed,
         alive: &ProcessStates,
     ) -> Result<(), SqlError> {
         let group = self.resolve_group_name(instance, group)?;
@@ -59,7 +59,7 @@ impl SimulationState {
         &mut self,
         instance: &str,
         group: &str,
-        context: SessionAllowsExternalFailover,
+        context: ExternalFailoverAllowed,
         alive: &ProcessStates,
     ) -> Result<(), SqlError> {
         let group = self.resolve_group_name(instance, group)?;
@@ -89,7 +89,7 @@ impl SimulationState {
         instance: &str,
         group: &str,
         cluster: AvailabilityGroupClusterType,
-        context: SessionAllowsExternalFailover,
+        context: ExternalFailoverAllowed,
     ) -> Result<(), SqlError> {
         let doubts = &self.doubts;
         if cluster == AvailabilityGroupClusterType::External && !context.0 {
@@ -135,8 +135,8 @@ impl SimulationState {
             .map(|(name, _)| name.clone())
     }
 
-    /// Whether `instance` could become primary now without data loss. If a primary is running, this compares against
-    /// its current log. Otherwise it relies on the readiness flags last stored in the cluster.
+    /// Whether `instance` could become primary now without data loss. If a primary is running, the log on `instance` is
+    /// compared with the primary's log. Otherwise the `is_failover_ready` flags that the cluster last stored decide.
     fn can_fail_over_without_loss(&self, instance: &str, group: &str, primary: Option<&str>) -> bool {
         let Some(replica) = self.replica(instance, group) else { return false };
         if !self.all_databases_joined_and_active(group, instance) || !replica.known.all_ready(instance) {
@@ -360,8 +360,8 @@ impl SimulationState {
         hadr.movement = DatabaseSynchronizationState::NotSynchronizing;
     }
 
-    /// Aborts a failover from `instance` to `to` if the promotion of `to` has stopped, for example because its process
-    /// died. In a Windows failover cluster, `instance` then becomes primary again.
+    /// Aborts a failover from the old primary `instance` to the replica `to`, if `to` is no longer being promoted, for
+    /// example because its process died. In a Windows failover cluster, the old primary then takes its role back.
     fn abort_failed_handover(&mut self, group: &str, instance: &str, to: &str, now: i64, alive: &ProcessStates) {
         let still_promoting = self.is_running(alive, to)
             && self.replica(to, group).is_some_and(|replica| {

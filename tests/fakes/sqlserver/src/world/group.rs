@@ -22,7 +22,8 @@ pub struct AvailabilityGroup {
     pub owner: Option<String>,
     /// The copy of the group's configuration that the WSFC cluster stores.
     pub store: AvailabilityGroupConfig,
-    /// For a WSFC group, the time since which it has had no running primary.
+    /// When the availability group was first found to have no running primary. Used only in a Windows failover cluster
+    /// (WSFC).
     pub leaderless_since: Option<i64>,
     pub listener: Option<AvailabilityGroupListener>,
 }
@@ -253,8 +254,8 @@ pub enum ReplicaRoleChange {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaToReplicaConnection {
     pub connected: bool,
-    /// The time at which the other replica stopped responding. It is set only while the session is silent but still
-    /// counts as connected.
+    /// When the other replica stopped responding. `None` if it is responding, or if the connection is already marked as
+    /// disconnected.
     pub silent_since: Option<i64>,
     pub error: Option<(i32, String, i64)>,
 }

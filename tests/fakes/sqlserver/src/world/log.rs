@@ -21,7 +21,7 @@ pub type ForkId = usize;
 pub struct TransactionLog {
     /// `FamilyGUID`: the same in every backup and copy of the database.
     pub family: Guid,
-    /// The contents of the user tables as of the LSN `base_at` on the first recovery fork.
+    /// The initial contents of the user tables. They correspond to LSN `base_at` on the first recovery fork.
     pub base: UserTables,
     pub base_at: Lsn,
     pub forks: Vec<RecoveryFork>,
@@ -115,8 +115,8 @@ impl TransactionLog {
         }
     }
 
-    /// Returns the history that leads to LSN `upto` on the recovery fork `fork`, oldest fork first. Each entry is a
-    /// fork and the last LSN of that fork that belongs to this history.
+    /// Lists `fork` and its ancestor recovery forks, oldest first, like a PostgreSQL timeline history. Each fork is
+    /// paired with the LSN at which the history leaves it. No LSN is greater than `upto`.
     pub fn path(&self, fork: ForkId, upto: Lsn) -> Vec<(ForkId, Lsn)> {
         let mut segments = vec![(fork, upto)];
         let mut at = fork;
@@ -146,8 +146,8 @@ impl TransactionLog {
         }
     }
 
-    /// Returns the last LSN shared by two histories. One is that of a database copy at LSN `end` on `own_fork`. The
-    /// other is that of the recovery fork `fork`.
+    /// Returns the LSN at which a database copy diverges from the recovery fork `fork`: the last LSN that both have in
+    /// common. The copy is on `own_fork`, and its log ends at `end`.
     pub fn last_common_lsn(&self, own_fork: ForkId, end: Lsn, fork: ForkId) -> Lsn {
         let theirs = self.path(fork, Lsn(u64::MAX));
         let mut common = Lsn(0);
@@ -236,8 +236,8 @@ impl TransactionLog {
         self.forks.iter().any(|fork| fork.records.can_seal_chunk())
     }
 
-    /// Moves log records into immutable chunks. Old records that contain no table changes are removed if they precede
-    /// the LSN `needed`.
+    /// Moves log records into immutable chunks. Also removes old records that change no table and lie before `needed`,
+    /// the oldest LSN that a database copy still needs.
     pub fn compact(&mut self, needed: Lsn) {
         for fork in self.forks.iter_mut().filter(|fork| fork.records.can_seal_chunk()) {
             fork.records.seal_chunk(needed);

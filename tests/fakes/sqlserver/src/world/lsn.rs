@@ -1,8 +1,10 @@
 //! Log sequence numbers (LSNs), and how SQL Server displays them.
 //!
-//! SQL Server has two LSN notations, which cannot be compared with each other. Zero-padded log block ids are used for
-//! the hardened (written to disk), sent, received, end-of-log and recovery LSNs. Record numbers are used for the redone
-//! and commit LSNs. The simulation uses a single notation internally.
+//! SQL Server displays LSNs in two notations, which cannot be compared with each other. Some LSNs identify a log block
+//! and are padded with zeros: the hardened (written to disk), sent, received, end-of-log and recovery LSNs. Others
+//! identify a single log record: the redone and commit LSNs.
+//!
+//! The simulation uses one notation internally.
 
 use serde::{Deserialize, Serialize};
 

@@ -12,8 +12,8 @@ pub struct MsdbDatabaseState {
     pub backups: Vec<BackupSet>,
     pub restores: Vec<RestoreHistoryEntry>,
     pub shipped_from: Vec<LogShippingPrimary>,
-    /// This instance's configuration as a log shipping secondary. Each entry names a primary that sends logs here, and
-    /// the local databases that receive them.
+    /// The log shipping configuration for which this instance is the secondary. Each entry names one source primary,
+    /// and the local databases that its log backups are restored to.
     pub shipped_to: Vec<LogShippingSecondary>,
     pub history: Vec<LogShippingHistoryEntry>,
     pub jobs: Vec<SqlAgentJob>,

@@ -1,5 +1,5 @@
-//! Simulation timing settings, and switches for cases in which SQL Server's real behaviour could not be confirmed.
-//! Tests run with both settings of each switch.
+//! Settings of the simulation: how long operations take, and how SQL Server is assumed to behave where its real
+//! behaviour could not be confirmed. Tests run with both alternatives of each assumption.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -63,7 +63,7 @@ impl Default for SimulationTimings {
 }
 
 impl SimulationTimings {
-    /// Short durations, for tests that step the clock or wait for real processes.
+    /// Returns short durations, for tests that advance the simulated clock in steps or wait for real processes.
     pub fn quick() -> SimulationTimings {
         SimulationTimings {
             failover_resolving_ms: 300,
@@ -101,8 +101,8 @@ pub struct SqlServerBehaviorAssumptions {
     /// If true, a secondary that has lost its primary still shows that primary's name in the `primary_replica` column.
     /// If false, it shows NULL.
     pub stale_primary_name: bool,
-    /// Whether a forced failover to a synchronized replica also demotes the running primary, in an availability group
-    /// with `CLUSTER_TYPE = NONE`. This was observed once, with SQL Server 2025.
+    /// If true, a forced failover to a synchronized replica also demotes the running primary. This was observed once,
+    /// with SQL Server 2025. Applies to availability groups with `CLUSTER_TYPE = NONE`.
     pub none_force_swaps_roles: bool,
     /// If true, the old primary still reports PRIMARY after a planned failover, until it is explicitly demoted. Applies
     /// to availability groups with `CLUSTER_TYPE = EXTERNAL`.
@@ -118,11 +118,11 @@ pub struct SqlServerBehaviorAssumptions {
     /// The error number that `ALTER DATABASE … SET HADR` returns for a database that is not in an availability group:
     /// 35242 or 35239.
     pub hadr_without_group: i32,
-    /// Whether SQL Server messages 41131 and 41149 after a failover are errors (class 16) rather than informational
-    /// (class 10).
+    /// The severity of messages 41131 and 41149, which SQL Server can send even though a failover took effect. If true,
+    /// they are errors (class 16). If false, they are informational (class 10).
     pub late_failure_is_error: bool,
-    /// Whether a planned failover leaves the old primary's databases suspended, as the documentation of the Avaya POM
-    /// product describes.
+    /// Whether a planned failover suspends replication of the old primary's databases. The documentation of Avaya POM,
+    /// an application that uses SQL Server, says that it does.
     pub planned_failover_suspends_old_primary: bool,
 }
 
@@ -147,7 +147,7 @@ impl Default for SqlServerBehaviorAssumptions {
 }
 
 impl SqlServerBehaviorAssumptions {
-    /// Selects the non-default alternative for every field.
+    /// Returns the assumptions with every field set to its non-default alternative.
     pub fn opposite() -> SqlServerBehaviorAssumptions {
         SqlServerBehaviorAssumptions {
             without_quorum: 35220,

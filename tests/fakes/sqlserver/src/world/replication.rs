@@ -80,8 +80,8 @@ impl SimulationState {
     /// Maintains a primary's session with one of its secondaries.
     fn maintain_session(&mut self, group: &str, primary: &str, other: &str, now: i64, alive: &ProcessStates) {
         let path = match self.replica(other, group).map(|replica| replica.role) {
-            // Only a replica in the SECONDARY role can receive log from the primary. For any other role the link counts
-            // as closed, unless it is unresponsive.
+            // Only a replica in the SECONDARY role can receive transaction log from the primary. If `other` has any
+            // other role, treat the link to it as closed. An unresponsive link still counts as unresponsive.
             Some(ReplicaRole::Secondary) => self.link_state(alive, primary, other),
             _ if self.link_state(alive, primary, other) == NetworkLinkState::Unresponsive => {
                 NetworkLinkState::Unresponsive
@@ -359,8 +359,8 @@ impl SimulationState {
         }
     }
 
-    /// Marks a secondary's database as SYNCHRONIZING if it replicates asynchronously. Commits then do not wait for it,
-    /// even while it is unresponsive.
+    /// If a secondary replicates asynchronously, changes the primary's record of its database from SYNCHRONIZED to
+    /// SYNCHRONIZING. Commits then stop waiting for that secondary, even if it is unresponsive.
     fn downgrade_async_secondary(&mut self, group: &str, primary: &str, member: &str, name: &str) {
         if self.synchronous_pair(group, primary, member) {
             return;
@@ -453,8 +453,9 @@ impl SimulationState {
     }
 }
 
-/// Returns the LSN that sending or replaying the log reaches after `elapsed` ms, at no more than `limit` KB per second.
-/// Any unused part of the limit is kept in `allowance` for the next log record.
+/// Moves from LSN `from` towards `target_lsn` for `elapsed` ms, at no more than `limit` KB per second, and returns the
+/// LSN reached. Used both to send and to replay the log. `allowance` carries any unused part of the limit over to the
+/// next call.
 fn advance_rate_limited(
     log: &super::log::TransactionLog,
     fork: usize,

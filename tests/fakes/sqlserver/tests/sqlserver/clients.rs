@@ -20,9 +20,9 @@ pub enum SqlClientDriver {
     Tiberius,
     /// The Python client python-tds. It reports every error and informational message.
     PyTds,
-    /// The Python client pymssql, which uses FreeTDS. It merges all errors into one, which has the number of the first
-    /// most severe error and the texts of all of them. For a successful statement, it reports all informational
-    /// messages.
+    /// The Python client pymssql, which uses FreeTDS. It merges all errors of a response into one error with all their
+    /// texts. That error has the number of the most severe error, or of the first if several tie. If a statement
+    /// succeeds, pymssql reports all informational messages.
     PyMsSql,
 }
 
@@ -162,8 +162,8 @@ impl SqlClientDriver {
         self == SqlClientDriver::Tiberius
     }
 
-    /// Returns the error numbers that this client reports when the server sends `errors`. Each entry of `errors` is an
-    /// error number and its severity class, in the order sent.
+    /// Returns the error numbers that this client is expected to report, since some clients report only one of several
+    /// errors. `errors` lists the number and severity class of each error that the server sends, in order.
     pub fn reported_errors(self, errors: &[(i32, u8)]) -> Vec<i32> {
         match self {
             SqlClientDriver::Tiberius => errors.iter().take(1).map(|error| error.0).collect(),

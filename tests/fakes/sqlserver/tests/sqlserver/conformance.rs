@@ -49,7 +49,7 @@ async fn conformance_cases_pass_with_tiberius_client() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn conformance_cases_pass_with_tiberius_under_opposite_sql_server_assumptions() {
+async fn conformance_cases_pass_with_tiberius_when_unverified_server_behavior_is_inverted() {
     run_all_cases(SqlClientDriver::Tiberius, SqlServerBehaviorAssumptions::opposite()).await;
 }
 
@@ -59,7 +59,7 @@ async fn conformance_cases_pass_with_pytds_client() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn conformance_cases_pass_with_pytds_under_opposite_sql_server_assumptions() {
+async fn conformance_cases_pass_with_pytds_when_unverified_server_behavior_is_inverted() {
     run_all_cases(SqlClientDriver::PyTds, SqlServerBehaviorAssumptions::opposite()).await;
 }
 
@@ -69,6 +69,6 @@ async fn conformance_cases_pass_with_pymssql_client() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn conformance_cases_pass_with_pymssql_under_opposite_sql_server_assumptions() {
+async fn conformance_cases_pass_with_pymssql_when_unverified_server_behavior_is_inverted() {
     run_all_cases(SqlClientDriver::PyMsSql, SqlServerBehaviorAssumptions::opposite()).await;
 }

@@ -334,7 +334,7 @@ async fn query_parameters_are_passed_to_sql_engine() {
         let statement = SqlClientStatement::Parameters(sql.into(), values.clone());
         let results = run(client, &process.target(), [statement]).await.unwrap();
         let row = &results[0].as_ref().unwrap().sets[0].rows[0];
-        // pymssql sends an integer where other clients send a bit.
+        // pymssql sends a boolean parameter as an integer, whereas the other clients send it as a `bit`.
         let bit = if client == SqlClientDriver::PyMsSql { json!(1) } else { json!(true) };
         assert_eq!(row, &vec![values[0].clone(), values[1].clone(), bit], "{client:?}");
     }

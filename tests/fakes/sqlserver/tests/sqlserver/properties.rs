@@ -127,8 +127,8 @@ fn build_simulator(
     simulator
 }
 
-/// The facts that a property test records while it applies random events, so that it can check invariants after each
-/// event.
+/// What a property test remembers about the random events that it has applied so far. The invariants are checked
+/// against this history after each event.
 #[derive(Default)]
 struct ClusterEventHistory {
     next_row: i32,

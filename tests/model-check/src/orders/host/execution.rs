@@ -11,7 +11,7 @@ use baton_model::{
     time::Moment,
 };
 
-use super::{ActiveTaskState, DispatchModelHost, HostModelSettings, ModelHostOutput, starts_service};
+use super::{ActiveTaskState, DispatchModelHost, ModelHostOutput, ModelHostSettings, starts_service};
 use crate::orders::{
     ActionEffectDetectability, DisabledDispatchSafeguard,
     message::{LeaderIdentity, ModelNetworkMessage},
@@ -19,7 +19,7 @@ use crate::orders::{
 };
 
 impl DispatchModelHost {
-    pub(super) fn try_start(&mut self, task: &TaskId, rules: HostModelSettings, outputs: &mut Vec<ModelHostOutput>) {
+    pub(super) fn try_start(&mut self, task: &TaskId, rules: ModelHostSettings, outputs: &mut Vec<ModelHostOutput>) {
         let Some(ActiveTaskState::Running { interrupted, superseded, cancelled }) = self.active.get(task).copied()
         else {
             return;
@@ -43,8 +43,8 @@ impl DispatchModelHost {
             }
         }
         let stale = self.is_stale(task, rules);
-        // A task from a previous leader is stale. Keep it waiting during the grace period after the leader change,
-        // because the new leader may still confirm it.
+        // A task sent by a previous leader is stale. For a grace period after the leader change, the task waits instead
+        // of being refused, because the new leader may still confirm it.
         if stale && self.grace_period {
             return;
         }
@@ -58,7 +58,7 @@ impl DispatchModelHost {
         self.active.insert(task.clone(), ActiveTaskState::Begun { cancelled: false });
     }
 
-    fn observe(&self, task: &TaskId, rules: HostModelSettings) -> DryRunObservation {
+    fn observe(&self, task: &TaskId, rules: ModelHostSettings) -> DryRunObservation {
         match rules.actions {
             ActionEffectDetectability::Blind => DryRunObservation::CannotTell { why: String::new() },
             ActionEffectDetectability::Observed if self.serves == starts_service(task) => {
@@ -80,7 +80,7 @@ impl DispatchModelHost {
 
     /// Ends a task whose action did not take effect. The reported outcome is "unknown" if the task was cancelled and
     /// the agent cannot observe the action's effect, and "failed" otherwise.
-    pub(super) fn fail(&mut self, task: &TaskId, rules: HostModelSettings, outputs: &mut Vec<ModelHostOutput>) {
+    pub(super) fn fail(&mut self, task: &TaskId, rules: ModelHostSettings, outputs: &mut Vec<ModelHostOutput>) {
         let cancelled = self.active.get(task) == Some(&ActiveTaskState::Begun { cancelled: true });
         let outcome = if cancelled && rules.actions == ActionEffectDetectability::Blind {
             TaskOutcome::Unknown
@@ -100,7 +100,7 @@ impl DispatchModelHost {
     pub(super) fn end_superseded(
         &mut self,
         matches_run: impl Fn(&RunId) -> bool,
-        rules: HostModelSettings,
+        rules: ModelHostSettings,
         outputs: &mut Vec<ModelHostOutput>,
     ) {
         let open: Vec<TaskId> = self.open_tasks().filter(|task| matches_run(&task.run)).collect();
@@ -117,7 +117,7 @@ impl DispatchModelHost {
         }
     }
 
-    pub(super) fn acknowledge_fences(&mut self, rules: HostModelSettings, outputs: &mut Vec<ModelHostOutput>) {
+    pub(super) fn acknowledge_fences(&mut self, rules: ModelHostSettings, outputs: &mut Vec<ModelHostOutput>) {
         let ledger = &self.ledger;
         let acknowledge_early = rules.switch == DisabledDispatchSafeguard::FenceAcknowledgedEarly;
         let acts = |(_, run, index): &(LeaderIdentity, RunId, u64)| {
@@ -135,7 +135,7 @@ impl DispatchModelHost {
         }
     }
 
-    pub(super) fn start_queued(&mut self, rules: HostModelSettings) {
+    pub(super) fn start_queued(&mut self, rules: ModelHostSettings) {
         let queued: Vec<TaskId> = self
             .active
             .iter()

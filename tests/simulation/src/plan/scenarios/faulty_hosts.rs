@@ -1,18 +1,19 @@
 //! Scenarios with faulty hosts. A host may lack a watchdog, start services without the agent's permission, fail to stop
 //! a service, have the maximum clock drift, or be paused.
 //!
-//! These scenarios are never combined with a scripted fault sequence. Half of them also get the usual random faults. In
-//! the other half, the member `west` of the group `pair` has exactly one fault while the primary role moves away from
-//! it. Services that fail to stop get dedicated scenarios, because random selection produced them too rarely.
+//! Half of these scenarios add faulty hosts to the usual random faults. In the other half, the primary role of the test
+//! group `pair` is transferred while the old primary has exactly one fault. They are never combined with the scripted
+//! fault sequences of the parent module.
+//!
+//! Services that fail to stop also have scenarios of their own, because random selection produced them too rarely.
 
 use super::{AGENTS, FaultScenario, InjectedFault, ScenarioBuilder, members, pick_name};
 use crate::{operator::OperatorCommand, product, random_streams::NamedRandomStream, simulated_hosts::ServiceStopFault};
 
-/// The chance that a simulation has faulty hosts is 1 in this number. Simulations with a scripted fault sequence are
-/// excluded.
+/// One in this many simulations has faulty hosts, not counting simulations that already have a scripted fault sequence.
 const ONE_IN: u64 = 2;
-/// The chance that services fail to stop is 1 in this number, for a simulation that has no other scenario. That amounts
-/// to about one in ten of all simulations.
+/// Of the simulations that have no other scenario, one in this many has services that fail to stop. That is about one
+/// in ten of all simulations.
 const UNSTOPPED_ONE_IN: u64 = 3;
 const STOP_FAILURE_MODES: [ServiceStopFault; 3] =
     [ServiceStopFault::Hangs, ServiceStopFault::EndsEarly, ServiceStopFault::ComesBack];
@@ -21,8 +22,8 @@ const HOLDERS: [&str; 2] = ["w1", "w2"];
 /// The number of ticks after which the lease of the group `pair` has definitely expired and the other member is
 /// serving.
 const TAKEOVER_TICKS: u64 = 2_500;
-/// A long lease duration, in seconds. A clock that runs 8 % slow loses more time during this lease than all other
-/// safety margins cover.
+/// A long lease duration, in seconds. Over this duration, a clock that runs 8 % slow falls behind by more than all
+/// other safety margins together. Only the allowance for clock drift then protects against split brain.
 const LONG_LEASE: u64 = 120;
 const LONG_LEASE_TAKEOVER_TICKS: u64 = 14_500;
 /// The drift of a slow clock, in parts per million. A real clock can run up to one twelfth slower while it is being
@@ -48,8 +49,8 @@ pub(super) fn generate(seed: u64, ticks: u64) -> FaultScenario {
 }
 
 impl ScenarioBuilder {
-    /// Injects random host faults in addition to the usual random faults. Returns 0, because these faults do not need a
-    /// longer simulation.
+    /// Injects random host faults in addition to the usual random faults. Returns the minimum length of the simulation
+    /// in ticks, which is 0 because these faults need no extra time.
     fn random_host_faults(&mut self, ticks: u64) -> u64 {
         for host in AGENTS.map(str::to_owned) {
             if self.rng.one_in(3) {
@@ -163,7 +164,8 @@ impl ScenarioBuilder {
         at + TAKEOVER_TICKS
     }
 
-    /// Scenario: the old primary's host has a slow clock, so it believes that a long lease lasts longer than it does.
+    /// Scenario: the lease is long, and the old primary's host has a slow clock. The host therefore considers the lease
+    /// valid for longer than it really is.
     fn slow_clock(&mut self, host: String, at: u64) -> u64 {
         self.fault(0, InjectedFault::Drift { who: host.clone(), ppm: SLOW_PPM });
         self.operator_command(0, self.begin, OperatorCommand::Lease { seconds: LONG_LEASE });

@@ -1,26 +1,29 @@
-//! Generates scenarios that change the coordinator cluster's membership. Coordinators are replaced, added or removed,
-//! or one loses its disk. In the disaster scenarios, one coordinator forces a quorum because the others are lost or
-//! believed lost, or restores a backup after all disks are lost.
+//! Generates scenarios that change the coordinator cluster's membership. A coordinator is replaced, added or removed,
+//! or loses its disk.
 //!
-//! During each scenario, a coordinator (usually the leader) loses power at its Nth disk sync. Iterating over N covers
+//! There are also two kinds of disaster. In one, a coordinator forces a quorum because the others are lost, or believed
+//! lost. In the other, all disks are lost and a coordinator restores a backup.
+//!
+//! During each scenario, a coordinator (usually the leader) loses power at its Nth disk sync. Trying every N covers
 //! every point at which a coordinator can crash between two Raft log entries.
 
 use super::{FaultScenario, InjectedFault, ScenarioBuilder, others};
 use crate::{coordinator, operator::OperatorCommand, product, random_streams::NamedRandomStream};
 
-/// Only seeds from this one up may change the cluster's membership. Such a scenario adds minutes of simulated time,
-/// which is too slow for the lower seeds that `tests/run` uses.
+/// The lowest seed whose simulation may change the cluster's membership. A membership change adds minutes of simulated
+/// time, which is too slow for the regular test suite. That suite (`tests/run`) uses only lower seeds.
 const FIRST_MEMBERSHIP_SEED: u64 = 100;
-/// The chance that a simulation changes the cluster's membership is 1 in this number. Simulations with another scenario
-/// are excluded.
+/// One in this many simulations changes the cluster's membership, not counting simulations that already have another
+/// scenario.
 const ONE_IN: u64 = 2;
-/// The number of different membership scenarios. In those numbered `FIRST_EXCLUSIVE_KIND` and higher, a majority of the
-/// coordinators is lost. They run without other faults, because Baton gives no guarantees for data that is lost with
-/// that majority.
+/// The number of kinds of membership scenario.
+///
+/// The kinds from `FIRST_EXCLUSIVE_KIND` up lose a majority of the coordinators. No random faults are added to those,
+/// because Baton gives no guarantees for data that is lost with the majority.
 const KINDS: u64 = 6;
 const FIRST_EXCLUSIVE_KIND: u64 = 3;
-/// The power cut happens at one of a coordinator's first `SYNCS` disk syncs. The seed decides which one. A membership
-/// change may need more syncs than that; `cargo sim --entries` tests all of them.
+/// The seed picks one of a coordinator's first `SYNCS` disk syncs for the power cut. A membership change may make more
+/// syncs than that. To test a power cut at every one, run `cargo sim --entries`.
 const SYNCS: u64 = 40;
 /// A disk sync number that no simulation reaches, so a power cut scheduled for it never happens.
 const NEVER: u64 = 1 << 40;
@@ -45,8 +48,8 @@ struct CoordinatorRolesInScenario {
     crashing: &'static str,
 }
 
-/// The tested combinations of which coordinator leads, which leaves the cluster, and which crashes. A leader that
-/// leaves first transfers leadership to the first of the other coordinators.
+/// The tested combinations of which coordinator leads, which leaves the cluster, and which crashes. If the leader is
+/// the one that leaves, it hands leadership to the first remaining coordinator beforehand.
 static ROLE_ASSIGNMENTS: [CoordinatorRolesInScenario; 3] = [
     CoordinatorRolesInScenario { leader: "c2", leaving: "c3", crashing: "c2" },
     CoordinatorRolesInScenario { leader: "c2", leaving: "c2", crashing: "c1" },
@@ -68,8 +71,8 @@ pub(super) fn generate(seed: u64) -> FaultScenario {
     FaultScenario { exclusive, ..of_kind(kind, sync, roles, rng) }
 }
 
-/// Returns a seed and a scenario for every kind of membership change, with every tested combination of coordinator
-/// roles. Each scenario's power cut is scheduled for a disk sync that never happens.
+/// Returns a seed and a scenario for every kind of membership change, with every entry of `ROLE_ASSIGNMENTS` that
+/// applies to it. No coordinator crashes, because the power cut is scheduled for a disk sync that is never reached.
 pub(in crate::plan) fn undisturbed() -> impl Iterator<Item = (u64, FaultScenario)> {
     let all = (0..KINDS).flat_map(|kind| role_assignments(kind).iter().map(move |roles| (kind, *roles)));
     (FIRST_MEMBERSHIP_SEED..).zip(all).map(|(seed, (kind, roles))| {
@@ -142,8 +145,8 @@ impl ScenarioBuilder {
         self.force_quorum(at, forced)
     }
 
-    /// Scenario: two coordinators are cut off from the rest of the network but still form a majority. An operator has
-    /// already requested force-quorum on the third coordinator.
+    /// Scenario: an operator requests force-quorum on one coordinator, as if the other two were lost. In fact those two
+    /// are only partitioned from the rest of the network, and still form a majority.
     fn majority_presumed_lost(&mut self, sync: u64) -> u64 {
         let at = self.begin + 300;
         self.fault(at, InjectedFault::Apart { whom: others("c3").collect(), ticks: OUTAGE_TICKS });
@@ -152,14 +155,14 @@ impl ScenarioBuilder {
         self.force_quorum(at, requested_at)
     }
 
-    /// Makes an operator run `baton cluster force-quorum` on coordinator `c3`. The other two coordinators are
-    /// unavailable from tick `at`. Returns the tick by which they have rejoined with empty disks.
+    /// Makes an operator run `baton cluster force-quorum` on coordinator `c3` at tick `requested_at`. The other two
+    /// coordinators are unavailable from tick `at`. Returns the tick by which those two have rejoined with empty disks.
     fn force_quorum(&mut self, at: u64, requested_at: u64) -> u64 {
         let lost = others("c3").collect();
         self.operator_command(0, requested_at, OperatorCommand::GoOnAlone { who: "c3".to_owned(), gone: lost });
         self.resume_groups(at + QUIESCE_TICKS);
-        // Replace the other coordinators' disks one at a time, so that a majority keeps its data if force-quorum never
-        // took effect.
+        // Give the other two coordinators empty disks, one at a time. If force-quorum never took effect, wiping both at
+        // once would lose the data of a majority.
         let back = at + OUTAGE_TICKS + 1_500;
         others("c3").fold(back, |at, name| self.replace_disk(at, &name))
     }

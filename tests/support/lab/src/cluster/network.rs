@@ -58,8 +58,8 @@ impl TestClusterNetwork {
         Self { extra_coordinators, ..self }
     }
 
-    /// Returns a coordinator's address. If a coordinator was added later and has no configured address, its IP address
-    /// follows those of the first three.
+    /// Returns a coordinator's address. A coordinator without a configured address gets the first coordinator's IP
+    /// address plus `number`.
     pub(super) fn coordinator(&self, number: u8) -> SocketAddr {
         let first = self.coordinators[0];
         let configured = self.coordinators.iter().chain(&self.extra_coordinators).nth(usize::from(number));

@@ -68,8 +68,10 @@ fn convert_paths(value: &mut Value) {
     }
 }
 
-/// Keeps the shared Wine server running outside any agent. The first Wine program to start owns that server. If an
-/// agent owned it, a simulated power failure of the agent's host would kill the Wine programs of all hosts.
+/// Starts the Wine server that all Wine programs share, and keeps it running.
+///
+/// The first Wine program to run starts that server. If this were an agent, a simulated power failure of its host would
+/// kill the server, and with it the Wine programs of all hosts.
 pub struct WineServer(Child);
 
 impl WineServer {
@@ -83,11 +85,11 @@ impl WineServer {
         Ok(wine)
     }
 
-    /// Makes Wine forget which Windows service it started last, so that agents start without delay. Call this after
-    /// Wine's own services have started.
+    /// Avoids a ten-second delay at each agent's startup, by making Wine forget which Windows service it started last.
+    /// Call this after Wine's own services have started.
     ///
-    /// At startup, an agent checks whether it is running as a Windows service. Under Wine, that check connects to the
-    /// pipe of the last started service, and takes ten seconds if that service is running.
+    /// An agent checks at startup whether it is running as a Windows service. Under Wine, that check connects to the
+    /// pipe of the service that started last, and takes ten seconds if that service is running.
     pub fn forget_last_service(&self) -> Result<()> {
         let key = r"HKLM\SYSTEM\CurrentControlSet\Control\ServiceCurrent";
         let mut registry = wine_command(Command::new(WINE), Path::new("reg"));

@@ -23,7 +23,8 @@ pub struct AcknowledgedJob {
     pub received_ns: i64,
 }
 
-/// The period in which one host accepted jobs in one epoch, from its first job to its last.
+/// A period in which one host accepted jobs as the primary, from its first job to its last. A period does not span
+/// epochs; a new epoch starts whenever the primary changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HostActivePeriod {
     pub epoch: i64,
@@ -99,8 +100,8 @@ pub fn check_single_active_side(record: &[AcknowledgedJob]) -> SplitBrainReport 
     SplitBrainReport { active_periods: periods, violations }
 }
 
-/// Returns the downtime between the last job accepted before `epoch` and the first job accepted in it. Returns `None`
-/// if either job does not exist.
+/// Returns the downtime of the change of primary that started `epoch`: the time from the last job accepted before that
+/// epoch to the first job accepted in it. Returns `None` if either job does not exist.
 pub fn outage(record: &[AcknowledgedJob], epoch: i64) -> Option<Duration> {
     let first = record.iter().filter(|one| one.epoch == epoch).map(|one| one.at_ns).min()?;
     let last = record.iter().filter(|one| one.epoch < epoch).map(|one| one.at_ns).max()?;
@@ -173,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn downtime_is_gap_between_accepted_jobs_across_failover() {
+    fn downtime_is_measured_between_jobs_accepted_before_and_after_failover() {
         let record = [(1, "dm1", 1), (2, "dm1", 1), (7, "dm2", 2), (8, "dm2", 2)];
         let record = record.map(|(number, host, epoch)| acknowledged(number, host, epoch));
         assert_eq!(outage(&record, 2), Some(Duration::from_micros(5)));

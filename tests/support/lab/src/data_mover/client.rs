@@ -77,7 +77,7 @@ impl DataMoverJobClient {
         self.record.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits until `host` has accepted `more` new jobs, and returns the first of them.
+    /// Waits until `host` has accepted `more` additional jobs, and returns the first of those jobs.
     pub async fn wait_for_accepted_jobs(&self, host: &str, more: usize, timeout: Duration) -> Result<AcknowledgedJob> {
         let (started, before) = (Instant::now(), self.lock().acknowledged.len());
         loop {
@@ -101,8 +101,8 @@ impl DataMoverJobClient {
         }
     }
 
-    /// Waits until `more` further jobs have been refused. Refusals are immediate, so this takes about `more` times the
-    /// pause between submissions.
+    /// Waits until the number of refused jobs has grown by `more`. A refusal is immediate, so the wait lasts about one
+    /// pause between submissions per job.
     pub async fn wait_for_refusals(&self, more: usize, timeout: Duration) -> Result<()> {
         let (started, before) = (Instant::now(), self.lock().refused);
         while self.lock().refused < before + more {

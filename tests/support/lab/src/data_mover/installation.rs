@@ -1,8 +1,8 @@
-//! Installs Baton on the simulated Teradata Data Mover: starts an agent on every machine, applies the group file, and
-//! provides a client that submits jobs.
+//! Installs Baton on the simulated Teradata Data Mover: starts an agent on every machine, applies the failover group's
+//! configuration file, and provides a client that submits jobs.
 //!
-//! Baton's shipped group and runbook files are used as a customer would use them: only names, addresses and timings are
-//! filled in.
+//! The tests use the sample configuration and runbooks that ship with Baton, as a customer would: only names, addresses
+//! and timings are filled in.
 
 use std::{
     collections::BTreeMap,
@@ -48,7 +48,8 @@ pub struct DataMoverGroupOptions {
     /// The automatic failover mode: `off`, `observe` or `on`.
     pub automatic: &'static str,
     pub lease_duration: &'static str,
-    /// The interval between probes. Each probe scans all processes of this machine or runs a script.
+    /// The interval between health probes. A probe is not cheap: it scans all processes of the test machine or runs a
+    /// script.
     pub probe_interval: &'static str,
     /// The replication lag at which the secondary repository counts as lagging.
     pub max_lag: &'static str,
@@ -163,7 +164,8 @@ impl DataMoverInstallation {
         self.cluster.wait_for_agents(&side.machines(), AGENT_CONNECT_TIMEOUT)
     }
 
-    /// The text of every alert in `baton status`, by key.
+    /// Returns the text of every alert in `baton status`, keyed by the alert's identifier, such as
+    /// `dm/automatic/missed`.
     pub fn alerts(&self) -> Result<BTreeMap<String, String>> {
         let status = self.cluster.json(&["status"])?;
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
@@ -171,8 +173,8 @@ impl DataMoverInstallation {
         Ok(alerts.map(|alert| (text(&alert["key"]), text(&alert["says"]))).collect())
     }
 
-    /// Waits for an alert that says an automatic failover was not started and that contains `expected`. Returns the
-    /// alert's text.
+    /// Waits for the alert that reports a missed automatic failover, until its text contains `expected`. Returns that
+    /// text.
     pub fn wait_for_missed_failover(&self, expected: &str) -> Result<String> {
         poll_until(STATUS_TIMEOUT, "alert about the failover", || {
             let alerts = self.alerts()?;
@@ -181,8 +183,8 @@ impl DataMoverInstallation {
         })
     }
 
-    /// Waits until `baton status` rates the standby as `assessment` and gives a reason that contains `expected`.
-    /// Returns that reason.
+    /// Waits until `baton status` shows the standby's replication health as `assessment`, with a reason that contains
+    /// `expected`. Returns that reason.
     pub fn wait_for_standby(&self, assessment: &str, expected: &str) -> Result<String> {
         poll_until(STATUS_TIMEOUT, &format!("assessment {assessment} with {expected:?}"), || {
             let group = command::group(&self.cluster, NAME)?;
@@ -234,12 +236,12 @@ impl DataMoverInstallation {
                 replace(sample, &format!("  {name}: {{ address: {}{vars}", machine.address))?;
             }
         }
-        // Give the primary and the secondary server their own Data Mover agents, so that the tests notice any component
-        // that starts on the wrong server.
+        // Do not share the Data Mover agents between the primary and secondary sites. The tests can then detect any
+        // component that starts at the wrong site.
         replace("shared_agents: true", "shared_agents: false")?;
         replace("  agents:\n    on: agent\n", "  agents:\n    on: agent\n    exclusive: true\n")?;
-        // Add the path of the daemon's properties file to the group's variables. The daemon reads its epoch from that
-        // file and reports it for the split-brain checker.
+        // Add the path of the daemon's properties file to the group's variables. That file holds the epoch, a counter
+        // of primary changes. The daemon includes the epoch in its responses, so that the tests can detect split brain.
         let copies = "  copies: /var/lib/baton/data-mover\n";
         replace(copies, &format!("{copies}  daemon_properties: {PROPERTIES}\n"))?;
         let port = self.data_mover.repository(DataMoverSite::Primary).address.port();
@@ -285,7 +287,8 @@ impl DataMoverInstallation {
     }
 }
 
-/// Builds the agents' policy: the machines' services and files, the repositories, and the PostgreSQL binaries.
+/// Builds the security policy of the Baton agents. It lets them use the machines' services and files, the repository
+/// databases, and the PostgreSQL dump and restore tools.
 fn agent_policy(world: &SimulatedDataMover, programs: &DatabaseBinaries) -> TestAgentPolicy {
     let repository = world.repository(DataMoverSite::Primary);
     let mut allowed = vec!["/bin/mv".to_owned(), "/bin/grep".to_owned()];

@@ -22,10 +22,12 @@ pub const REST_PORT: u16 = 1443;
 pub const AGENT_PORT: u16 = 25268;
 pub const BROKER_PORT: u16 = 61616;
 pub const DSA_PORT: u16 = 25368;
-/// The port of the synchronization monitor. Nothing connects to it; it is bound only to prevent a second instance.
+/// The port of the service that monitors repository replication. Nothing connects to this port. The service binds it
+/// only so that a second instance cannot start.
 pub const SYNC_PORT: u16 = 25468;
 
-/// The Data Mover daemon's settings file. The tests also store the group's epoch in it, for the split-brain checker.
+/// The Data Mover daemon's settings file. The tests also store the epoch in it, a counter of primary changes that they
+/// use to detect split brain.
 pub const PROPERTIES: &str = "/etc/opt/teradata/datamover/daemon.properties";
 /// A Data Mover agent's settings file.
 pub const AGENT_PROPERTIES: &str = "/etc/opt/teradata/datamover/agent.properties";
@@ -59,8 +61,9 @@ impl DataMoverSite {
         [self.server(), one, two, three]
     }
 
-    /// Returns the last octet of a machine's IP address at this site. Machine 0 is the Data Mover server. The two
-    /// sites' servers get octets 1 and 2, because the ports on those addresses are known to be free.
+    /// Returns the last octet of a machine's IP address at this site. `machine` is 0 for the Data Mover server, and
+    /// higher for its agent machines. The primary and secondary servers use octets 1 and 2, because the ports on those
+    /// addresses are known to be free.
     pub(super) fn host(self, machine: usize) -> u8 {
         let (server, agents) = if self == Self::Primary { (1, 10) } else { (2, 20) };
         if machine == 0 { server } else { agents + machine as u8 }

@@ -161,8 +161,8 @@ impl SimulatedDataMover {
     pub async fn cut_replication(&self) -> Result<()> {
         let primary = self.administrator(DataMoverSite::Primary);
         primary.run("disable the replicator's login", &format!("alter role {REPLICATOR} nologin")).await?;
-        // Disconnect the replication user in a separate transaction. Otherwise it could reconnect before the change
-        // that blocks its login is committed.
+        // Disconnect the replication user only after `nologin` is committed, and so in a separate transaction.
+        // Otherwise it could log in again in between.
         Ok(primary
             .run("terminate the replication session", "select pg_terminate_backend(pid) from pg_stat_replication")
             .await?)
@@ -203,8 +203,8 @@ impl SimulatedDataMover {
         Ok(())
     }
 
-    /// Starts a service without using Baton. Succeeds if the machine's service log records the start, even if the init
-    /// script fails. The script can fail because a Baton agent stops the service before the script sees it running.
+    /// Starts a service without using Baton. A failure of the init script is ignored if the machine's log shows that
+    /// the service did start. This happens when a Baton agent stops the service before the script sees it running.
     pub async fn start_service(&self, machine: &str, service: &str) -> Result<()> {
         let started = || -> Result<usize> {
             let effects = self.effects()?;

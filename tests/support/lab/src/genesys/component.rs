@@ -1,14 +1,14 @@
 //! Runs one simulated Genesys Framework component as a process. The component listens on its port while its
-//! dependencies are available, and keeps a TCP connection to its upstream server. If it has several Configuration
-//! Servers, it tries them in turn, and moves on to the next when its server is gone.
+//! dependencies are available, and keeps a TCP connection to an upstream server. If that server goes away, it tries the
+//! next Configuration Server in its list.
 //!
-//! According to the vendor's documentation, the backup server of a pair connects to its primary, and accepts no clients
-//! until it has taken over. The simulation assumes that the backup's port is closed until then, and that the backup
-//! steps down when the primary returns.
+//! Genesys servers run in pairs of a primary and a backup. According to the vendor's documentation, the backup connects
+//! to its primary, and accepts no clients until it has taken over. The simulation assumes that the backup's port is
+//! closed until then, and that the backup steps down when the primary returns.
 //!
-//! A Configuration Server accepts clients only while the databases of its own SQL Server instance are writable. The
-//! Solution Control Servers never start other components automatically, because Baton's Genesys documentation requires
-//! that setup.
+//! A Configuration Server accepts clients only while the databases of its own SQL Server instance are writable. A
+//! Solution Control Server never starts other components automatically, because Baton's documentation for Genesys
+//! requires that feature to be off.
 
 use std::{
     fs,
@@ -51,8 +51,8 @@ pub struct RequiredWritableDatabases {
     pub password: String,
 }
 
-/// A component binds a second port as a lock, to prevent a second instance. That port is its own port plus this offset,
-/// and stays bound even while the component is not serving.
+/// The offset from a component's service port to its lock port. The component keeps the lock port bound even while it
+/// is not serving, so that a second instance cannot start.
 const LOCK_PORT_OFFSET: u16 = 20_000;
 const GREETING: &[u8] = b"welcome\n";
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(700);
@@ -156,7 +156,8 @@ async fn monitor_dependencies(
             let Some(stream) = connect(address, server).await else { continue };
             eprintln!("connected to {server}");
             drop(fs::write(&peer, server.to_string()));
-            // Once connected, the component keeps serving from its cached configuration, even while it reconnects.
+            // After its first connection to an upstream server, the component has a cached configuration. From then on
+            // it serves clients even while it is reconnecting.
             can_serve.send_replace(true);
             wait_for_disconnect(stream).await;
             drop(fs::remove_file(&peer));

@@ -25,7 +25,7 @@ fn is_connected(proc: &Path, server: &str, environment: &[(&str, &str)]) -> bool
 }
 
 #[test]
-fn proxy_connected_script_ignores_connections_of_other_processes() {
+fn script_that_checks_proxy_connection_ignores_sockets_of_other_processes() {
     let directory = tempfile::tempdir().expect("create a directory");
     let proc = directory.path();
     for (process, sockets) in [("10", &["100", "300"][..]), ("11", &["200"][..])] {

@@ -15,7 +15,7 @@ pub const DATABASES: [&str; 3] = ["config", "logs1", "logs2"];
 /// The DNS name of the primary Configuration Server at the active site. The backup server has a separate name.
 pub const CONFIG_NAME: &str = "config.framework.lab";
 pub const CONFIG_BACKUP_NAME: &str = "config-backup.framework.lab";
-/// The name of a database that is created later on site 1's SQL Server, to test `add-database`.
+/// The name of an extra database that tests create on site 1's SQL Server after setup, to test `add-database`.
 pub const ADDED_DATABASE: &str = "reports";
 
 pub const CONFIG_PORT: u16 = 8888;

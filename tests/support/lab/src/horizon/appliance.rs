@@ -1,6 +1,7 @@
-//! Describes a Horizon DaaS appliance (one of the product's virtual machines): its name, organisation, address,
-//! databases and file paths, and whether it is the first or second of its pair. This module reads only one file, the
-//! log of service starts and stops.
+//! Describes a Horizon DaaS appliance, which is one of the product's virtual machines. The description has its name,
+//! organisation, address, databases, file paths and position in its pair.
+//!
+//! The only I/O in this module is reading the appliance's log of service starts and stops.
 
 use std::{
     fmt,
@@ -208,8 +209,8 @@ impl HorizonAppliance {
         self.path("/etc/pgpass")
     }
 
-    /// Returns the file that contains only the database password. The environment variable `DB_PASSWORD` is expected to
-    /// match it.
+    /// Returns the file that contains the database password and nothing else. Scripts expect the environment variable
+    /// `DB_PASSWORD` to hold the same password.
     pub fn password_file(&self) -> PathBuf {
         self.path("/etc/database-password")
     }

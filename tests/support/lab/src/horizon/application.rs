@@ -65,8 +65,8 @@ async fn serve(root: &Path, service: ApplianceService) -> std::io::Result<()> {
         std::io::Error::other(format!("{} does not set a valid ADDRESS", root.join("etc/appliance.sh").display()))
     })?;
     let listener = TcpListener::bind(SocketAddr::from((address, service.port()))).await?;
-    // The service logs its own start, after it has bound its port. Only one process can do that, so each start is
-    // logged exactly once, even if the init script fails.
+    // Log the start here, after binding the port, instead of in the init script. Only one process can bind the port, so
+    // each start is logged exactly once, even if the init script fails.
     let mut terminated = signal(SignalKind::terminate())?;
     fs::write(root.join(format!("run/{}.pid", service.name())), format!("{}\n", std::process::id()))?;
     log_effect(root, service, "start")?;

@@ -11,8 +11,8 @@ use super::{
     appliance::{ApplianceDatabase, HorizonAppliance, HorizonOrganization, PositionInAppliancePair},
 };
 
-/// The values to substitute into the templates of an appliance's files. The appliance's own values, such as its name
-/// and address, are not included.
+/// The values that are the same for all appliances, to substitute into the templates of their files. Per-appliance
+/// values, such as the name and address, are passed separately.
 pub struct ApplianceTemplateValues<'a> {
     /// The path of the `baton-lab` program, which also implements the simulated appliance services.
     pub helper: &'a Path,
@@ -22,8 +22,8 @@ pub struct ApplianceTemplateValues<'a> {
     pub psql: &'a Path,
     /// The path of the file that lists the test environment's processes.
     pub registry: &'a Path,
-    /// The random identifier that every process of this test environment has in the environment variable
-    /// [`crate::processes::WORLD_VARIABLE`].
+    /// The random identifier of this test environment. All its processes carry the identifier in the environment
+    /// variable [`crate::processes::WORLD_VARIABLE`].
     pub mark: &'a str,
     /// The command-line options for every Slony daemon, for example `-s 200 -t 1000`.
     pub slon_options: &'a str,

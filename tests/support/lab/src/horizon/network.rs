@@ -9,7 +9,7 @@ use rand::RngExt;
 
 use super::TestEnvironmentError;
 
-/// The last octet of the address on which a listening socket reserves the loopback range.
+/// A loopback address range is reserved by listening on one address in it. This is the last octet of that address.
 const CLAIM_HOST: u8 = 254;
 /// The candidate ports for PostgreSQL, starting with the vendor's port 5432. The first port that is free on all
 /// addresses is used.

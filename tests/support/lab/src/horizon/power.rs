@@ -27,8 +27,8 @@ impl ApplianceBootOptions {
 }
 
 impl SimulatedHorizon {
-    /// Lists the appliance's processes: its database server, and every process whose environment variables mark it as
-    /// belonging to this appliance.
+    /// Lists the processes that run on the simulated machine `appliance`. These are its database server, and every
+    /// process that has the machine's name in its environment variables.
     pub fn running_on(&self, appliance: &HorizonAppliance) -> Result<Vec<ProcessInfo>, TestEnvironmentError> {
         Ok(self.registry().members_on(&appliance.name, &appliance.data())?)
     }

@@ -99,8 +99,9 @@ impl SlonyReplicationPair<'_> {
         format!("cluster name = {CLUSTER};\nnode 1 admin conninfo = '{one}';\nnode 2 admin conninfo = '{two}';\n")
     }
 
-    /// Returns the slonik script that creates the Slony nodes, their connection paths and the replication set. Run it
-    /// before starting the Slony daemons. A daemon that starts without a path waits ten seconds.
+    /// Returns the slonik script that creates the Slony nodes, the connection paths between them, and the replication
+    /// set. Run it before starting the Slony daemons, because a daemon that finds no connection path sleeps for ten
+    /// seconds.
     pub fn initialization(&self, relations: &ReplicatedRelations) -> String {
         let (one, two) = (self.conninfo(self.origin), self.conninfo(self.subscriber));
         let (a, b) = (&self.origin.name, &self.subscriber.name);

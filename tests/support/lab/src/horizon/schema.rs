@@ -2,8 +2,9 @@
 
 use super::appliance::{ApplianceDatabase, HorizonAppliance, HorizonOrganization, PositionInAppliancePair};
 
-/// The SQL that creates the test tables that every database has. These tables hold the test clients' writes, the rows
-/// that test replication, and a record of each run of the `av-setup` script.
+/// The SQL that creates the test tables that every database has. `ledger_entry` and `ledger_session` hold the test
+/// clients' writes. `canary` holds the rows written to verify replication. `av_setup_run` records each run of the
+/// vendor's `av-setup` script.
 const COMMON: &str = "
 create table canary(id text primary key, written_at timestamptz not null default now());
 create table ledger_entry(writer text, number bigint, payload text not null, written_at timestamptz not null default now(),

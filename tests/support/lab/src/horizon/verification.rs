@@ -1,8 +1,10 @@
 //! Checks whether a database really replicates.
 //!
 //! The vendor's verification query is not enough. It returns the expected row even if the replication set is empty, the
-//! initial copy is failing, or there is a split brain. So this module also checks that the set has as many tables as
-//! the system catalogue, inspects the subscription and the triggers, and waits for a new row to arrive.
+//! initial copy is failing, or there is a split brain.
+//!
+//! This module therefore also checks that the replication set contains as many tables as the database has. It inspects
+//! the subscription and the triggers, and waits for a newly written row to reach the subscriber.
 
 use std::{
     collections::BTreeMap,
@@ -79,8 +81,8 @@ pub struct SlonyNodeStatus {
     pub subscriptions: Vec<SlonySubscription>,
     /// The id and comment of each known node.
     pub nodes: Vec<(i32, String)>,
-    /// For each Slony trigger name, such as `_slony_logtrigger`, how many triggers are enabled and how many are
-    /// disabled. The table id is removed from the name.
+    /// The number of enabled and of disabled Slony triggers of each kind. The key is the trigger name without its table
+    /// id, such as `_slony_logtrigger`.
     pub triggers: BTreeMap<String, (i64, i64)>,
     /// The number of tables in the catalogue that should be replicated.
     pub catalogue_tables: i64,
@@ -304,11 +306,11 @@ pub async fn verify_replication(
     })
 }
 
-/// Returns the names of each organisation's primary appliances, according to one fabric database (`fdb`). An appliance
-/// is primary if its `capabilities` column has both `PRIMARY_CAPABILITIES` bits set.
+/// Returns the names of the appliances that one fabric database (`fdb`) marks as primary, by organisation id. The mark
+/// is the two `PRIMARY_CAPABILITIES` bits in the `capabilities` column.
 ///
-/// Each organisation must have exactly one primary. If the databases disagree, the one on the service provider's
-/// primary appliance is authoritative.
+/// Each organisation should have exactly one primary. Every appliance has a fabric database. If they disagree, the one
+/// on the service provider's primary appliance is authoritative.
 pub async fn primaries(endpoint: &PostgresEndpoint) -> Result<BTreeMap<i32, Vec<String>>, TestEnvironmentError> {
     let bits = PRIMARY_CAPABILITIES;
     let sql = "select organization_id, name, capabilities & $1 = $1 from appliance order by 1, 2";

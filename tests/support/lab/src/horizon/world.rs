@@ -32,8 +32,8 @@ pub struct HorizonBuildOptions {
     pub network: LoopbackAddressRange,
     /// The PostgreSQL and Slony binaries.
     pub programs: DatabaseBinaries,
-    /// The path of the `baton-lab` binary. Its hidden subcommands run the simulated services, and the process that
-    /// kills leftovers if the test dies.
+    /// The path of the `baton-lab` binary. Its hidden subcommands implement the simulated services, and the cleanup
+    /// process that kills leftover processes if the test dies.
     pub helper: PathBuf,
     /// Whether there is a tenant besides the service provider.
     pub tenant: bool,
@@ -66,8 +66,8 @@ pub struct SimulatedHorizon {
     slonik: SlonikRunner,
     passwords: DatabasePasswords,
     timings: BuildPhaseTimings,
-    // Dropping this registry kills all processes of the test environment. The fallback cleanup process in `_keeper` is
-    // dropped afterwards, so it has nothing left to kill.
+    // Dropping this registry kills all processes of the test environment. It is declared before `_keeper`, the fallback
+    // cleanup process, so that `_keeper` finds nothing left to kill.
     registry: TestProcessRegistry,
     _keeper: CleanupProcess,
 }
@@ -153,8 +153,9 @@ impl SimulatedHorizon {
         self.appliances.iter().find(wanted).expect("the environment has this organisation")
     }
 
-    /// Returns the registry of the test environment's processes. Other test code can add a process by starting it with
-    /// the environment variables [`crate::processes::WORLD_VARIABLE`] and [`crate::processes::APPLIANCE_VARIABLE`].
+    /// Returns the registry of the test environment's processes. To include another process in it, start that process
+    /// with the environment variables [`crate::processes::WORLD_VARIABLE`] and
+    /// [`crate::processes::APPLIANCE_VARIABLE`].
     pub fn registry(&self) -> &TestProcessRegistry {
         &self.registry
     }
@@ -331,8 +332,8 @@ impl SimulatedHorizon {
         let known = schema::appliances_in_fdb(appliance.organization, &self.appliances);
         for database in appliance.databases() {
             superuser.run("create the database", &format!("create database {database} owner desktone")).await?;
-            // Give the `public` schema to the database's owner, so that the owner can create tables in it as before
-            // PostgreSQL 15.
+            // Make the application role `desktone` the owner of the `public` schema, so that it can create tables
+            // there. PostgreSQL 15 no longer lets every role do so.
             let mut sql = "alter schema public owner to desktone;".to_owned() + &schema::tables(*database);
             if appliance.side == PositionInAppliancePair::A {
                 sql += &schema::rows(*database, &known, self.options.thousands);

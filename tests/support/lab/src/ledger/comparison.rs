@@ -36,8 +36,8 @@ pub struct CommitLedgerComparison {
     pub unexpected: Vec<StoredLedgerRow>,
     /// The number of commits with an unknown outcome whose rows exist.
     pub unknown_present: usize,
-    /// The generated keys that an acknowledged row shares with another row. This happens when a database sequence
-    /// repeats values after a failover.
+    /// The sequence-generated ids that were given to more than one row, including an acknowledged one. This happens
+    /// when a database sequence repeats values after a failover.
     pub reused_ids: BTreeSet<i64>,
 }
 

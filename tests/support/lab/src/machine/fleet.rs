@@ -1,5 +1,5 @@
-//! All simulated machines of one test environment, with their addresses, their process registry, and the cleanup
-//! process that kills their processes on exit.
+//! Manages the simulated machines of one test environment: their addresses, the registry of their processes, and a
+//! cleanup process that kills those processes when the test exits.
 
 use std::{
     collections::BTreeMap,

@@ -25,8 +25,9 @@ use tokio_util::sync::CancellationToken;
 use super::service::{ServiceDependency, SimulatedServiceDefinition, SimulatedServiceKind};
 use crate::sqlserver;
 
-/// The hidden subcommand that runs a simulated service: `baton-lab machine-service ROOT NAME PART…`. Each PART is the
-/// name of a sub-service, passed as an argument so that it appears in the process list.
+/// The hidden subcommand that runs a simulated service: `baton-lab machine-service ROOT NAME PART…`. `ROOT` is the
+/// machine's directory and `NAME` is the service. Each `PART` names a sub-service, and is passed so that the name
+/// appears in the process list.
 pub const SUBCOMMAND: &str = "machine-service";
 
 /// The timeout for checking one dependency.

@@ -1,9 +1,13 @@
-//! Detects split brain: checks whether the primary-only test service (the component) ever ran on two hosts at once. The
-//! check uses only the logs of the service and its clients, so injected faults cannot invalidate its result.
+//! Detects split brain: checks whether the test service, which may run only on the primary, ever ran on two hosts at
+//! once.
+//!
+//! The check reads only the logs of the service and its clients. It does not depend on Baton, so faults injected into
+//! Baton cannot distort the result.
 
 use std::{collections::BTreeMap, time::Duration};
 
-/// The epoch recorded when the test service was started manually rather than by Baton.
+/// The epoch that the test service logs if it was started manually. When Baton starts it, the service logs the group's
+/// real epoch, which counts changes of primary.
 pub const MANUAL_START_EPOCH: u64 = 0;
 
 /// One period in which the primary-only test service ran on a host, from its first log line to its last.
@@ -115,8 +119,8 @@ mod tests {
             check_exclusivity(ran, acks).expect_err("a violation")
         };
         assert!(violation(&[ran("h1", 1, 0, 10), ran("h2", 2, 10, 20)], &[]).contains("both were active"));
-        // Host h1 is active for a long period that overlaps h2's period. In start order, a second, short period on h1
-        // lies between those two. The check must therefore compare more than adjacent periods.
+        // h1's long period (0 to 100) overlaps h2's period (50 to 60). Sorted by start time, h1's short period (10 to
+        // 11) comes between them. A check that compared only adjacent periods would miss the overlap.
         let within = [ran("h1", 1, 0, 100), ran("h1", 1, 10, 11), ran("h2", 2, 50, 60)];
         assert!(violation(&within, &[]).contains("both were active for 10ns"), "{}", violation(&within, &[]));
         // The hosts' activity logs do not overlap. Only a late write acknowledgement from h1 reveals the split brain.

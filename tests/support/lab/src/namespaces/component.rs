@@ -1,9 +1,9 @@
-//! A primary-only test service (an exclusive component): a process that may run on only one host at a time, and logs
-//! continuously while it runs.
+//! A test service that logs continuously while it runs. It must run on only one host at a time, which Baton calls an
+//! exclusive component.
 //!
-//! It is a hidden subcommand of `baton-lab`. Each line of its activity log has a timestamp from the machine's monotonic
-//! clock, so the logs of two hosts can be compared exactly. The service never checks whether it is allowed to run,
-//! because the tests verify that Baton enforces this.
+//! The service is a hidden subcommand of `baton-lab`. Each line of its activity log has a timestamp from the machine's
+//! monotonic clock, so the logs of two hosts can be compared exactly. The service never checks whether it is allowed to
+//! run, because the tests verify that Baton enforces this.
 
 use std::{
     fs::{File, OpenOptions},
@@ -61,7 +61,8 @@ fn run(directory: &Path, host: &str, epoch: &str) -> Result<()> {
         while record.write_all(format!("{}\n", now_ns()).as_bytes()).is_ok() {
             thread::sleep(LOG_INTERVAL);
         }
-        // Exit, because the split-brain check cannot see this service without its activity log.
+        // Writing the activity log failed. Exit, because the split-brain check would not notice a service that runs
+        // without logging.
         std::process::exit(1);
     });
     let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, PORT)).context("listen")?;

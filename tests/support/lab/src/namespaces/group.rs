@@ -1,5 +1,5 @@
-//! Writes the group file and runbooks for the network namespace tests. The group has automatic failover and one
-//! primary-only service (an exclusive component) that is protected by a lease.
+//! Writes the group configuration and the runbooks for the network namespace tests. The group fails over automatically.
+//! It has one service, which may run only on the host that holds the primary's lease.
 //!
 //! The timings are as short as a small machine allows, so that fifty failovers take only minutes.
 
@@ -16,12 +16,13 @@ pub const GROUP: &str = "svc";
 /// The name of the group member on each of the two hosts.
 pub const MEMBERS: [&str; 2] = ["a", "b"];
 
-/// The lease's `stop_within` setting: the time allowed for stopping the primary-only test service. It is the same in
-/// every set of test timings.
+/// The time allowed for stopping the test service when its lease expires (the lease's `stop_within` setting). All tests
+/// use the same value.
 pub const STOP_WITHIN: Duration = Duration::from_secs(1);
 
-/// A script that starts the test service, and exits once the service has written to its activity log. It uses `setsid`,
-/// because the agent kills any process that is left in the script's Unix session.
+/// A script that starts the test service, and exits once the service has written to its activity log. It detaches the
+/// service with `setsid`, because the agent kills every process that remains in a script's session after the script
+/// exits.
 const START_SCRIPT: &str = r#"#!/bin/sh
 size() { cat "$1/record" 2>/dev/null | wc -c; }
 before=$(size "$2")
@@ -70,8 +71,8 @@ pub enum TestServiceProbeKind {
 
 impl Default for GroupFailoverTimings {
     fn default() -> Self {
-        // The lease lasts longer than it takes to detect a failure. The tests would therefore notice a failover that
-        // does not wait for the lease to expire.
+        // Make the lease last longer than it takes to detect a failure. If a failover did not wait for the lease to
+        // expire, the tests would then notice.
         Self {
             lease: "{ lasts: 4s, stop_within: 1s }".to_owned(),
             automatic: "for: 500ms, grace: 1s, cooldown: 1s".to_owned(),
@@ -81,8 +82,8 @@ impl Default for GroupFailoverTimings {
     }
 }
 
-/// Returns the runbook steps that start the test service. `on` selects the member (`old` or `new`), and `epoch` is the
-/// runbook expression for the epoch to pass to the service.
+/// Returns the runbook steps that start the test service. `on` is `old` for the old primary or `new` for the new one.
+/// `epoch` is a runbook expression, whose value is passed to the service as its epoch.
 fn start(on: &str, epoch: &str) -> String {
     format!(
         "  - name: Start it

@@ -234,7 +234,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_namespaces_created_by_tests_have_an_owner_pid() {
+    fn owner_pid_is_parsed_only_from_names_of_test_namespaces() {
         assert_eq!(owner("baton-t12-345-0-c1"), Some(PidWithStartTime { pid: 12, started: 345 }));
         for foreign in ["baton-thing", "baton-t12", "baton-t12-345", "bato-t12-345-0-c1", "docker-1-2-3"] {
             assert_eq!(owner(foreign), None, "{foreign}");

@@ -68,8 +68,8 @@ fn watch(mut pipe: File, timeout: Duration, host: &NamespaceProcesses, resets: &
     while !stop.load(Ordering::Relaxed) {
         // A read of zero bytes or an error means that the agent has not fed the watchdog.
         let read = pipe.read(&mut bytes).unwrap_or(0);
-        // Cap the elapsed time, so that a pause of the whole test machine does not make the simulated watchdog reset
-        // the host.
+        // Limit how much time one poll can count. Otherwise a pause of the whole test machine would look like missed
+        // keepalives, and the watchdog would reset the host.
         let elapsed = last_poll.elapsed().min(10 * POLL_INTERVAL);
         last_poll = Instant::now();
         since_last_feed = since_last_feed.map(|since_last_feed| since_last_feed + elapsed);

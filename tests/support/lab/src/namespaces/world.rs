@@ -1,5 +1,6 @@
-//! Builds the network namespace test environment. It runs Baton's release binaries, each in its own namespace. It has
-//! one group with a primary-only test service, called the component, and clients that write to it.
+//! Builds the network namespace test environment. It runs Baton's release binaries, each in its own namespace. One
+//! failover group manages a test service that may run only on the primary, and clients write to that service. The code
+//! calls the service the component.
 //!
 //! The helpers wait for conditions, never for fixed durations. Where possible, they read results from the service's own
 //! activity log rather than from Baton.
@@ -243,7 +244,7 @@ impl NetworkNamespaceLab {
         })
     }
 
-    /// Waits until this host has acknowledged the given number of further writes in this epoch.
+    /// Waits until `host` has acknowledged `extra` more writes in this epoch.
     pub fn until_acknowledged(&self, host: &str, epoch: u64, extra: usize) -> Result<()> {
         let started = self.clients.count_acks(host, epoch);
         self.until(&format!("{extra} more writes acknowledged by {host} in epoch {epoch}"), || {
@@ -253,9 +254,9 @@ impl NetworkNamespaceLab {
         })
     }
 
-    /// Waits until this host has been acknowledging client writes in this epoch for the duration `span`, according to
-    /// the writes' timestamps. Returns the longest gap between acknowledgements. Fails if a write is acknowledged by
-    /// another host or in another epoch.
+    /// Waits until `host` has served client writes for the duration `span`, measured by the writes' timestamps. Returns
+    /// the longest gap between two acknowledgements. Fails if any write in that time was acknowledged by another host,
+    /// or in an epoch other than `epoch`.
     pub fn until_served(&self, host: &str, epoch: u64, span: Duration) -> Result<Duration> {
         let started_ns = component::now_ns();
         let acks = self.until(&format!("writes acknowledged by {host} in epoch {epoch} for {span:?}"), || {
@@ -363,7 +364,8 @@ impl NetworkNamespaceLab {
 
     /// Checks all activity logs and acknowledged writes recorded so far for split brain.
     pub fn check_invariants(&self) -> Result<SplitBrainCheckSummary> {
-        // Read the acknowledgements first, so that the activity log covers every acknowledged write.
+        // Read the clients' acknowledgements before the activity logs. The logs then reach at least as far in time as
+        // the last acknowledgement.
         let acks = self.clients.acks();
         checker::check_exclusivity(&self.active_periods(), &acks)
             .map_err(|violation| anyhow!("{violation}\n{}", self.diagnostics()))

@@ -48,9 +48,11 @@ impl PersistentChatLab {
             .collect())
     }
 
-    /// Takes five log backups that contain test rows, without copying them to the secondary. Their file names and dates
-    /// deliberately do not reflect their order. Returns their paths in creation order. Also returns the numbers of the
-    /// rows that were acknowledged before the last backup began.
+    /// Takes five log backups that contain test rows, and does not copy them to the secondary. The file names and
+    /// modification times deliberately suggest the wrong order.
+    ///
+    /// Returns the paths in the true order, and the numbers of the rows that were acknowledged before the last backup
+    /// began.
     pub async fn take_five_uncopied_backups(&self, writer: &SqlServerWriter) -> Result<(Vec<PathBuf>, BTreeSet<i64>)> {
         let names = ["mgc_20240105.trn", "mgc_20240101.trn", "zz.trn", "mgc (copy).trn", "a.trn"];
         let mut made = Vec::new();
@@ -95,8 +97,10 @@ impl PersistentChatLab {
             .collect())
     }
 
-    /// Restores the backups that a failback took before it overwrote the chat database. Follows the restore steps in
-    /// Baton's manual, and returns the rows in the restored database. `attempt` is the prefix of the backup file names.
+    /// Returns the rows that a site's chat database held before a failback overwrote it.
+    ///
+    /// The failback backs the database up first, to files whose names start with `attempt`. This function restores
+    /// those backups into a separate database, as Baton's manual describes.
     pub async fn saved_rows(&self, site: PersistentChatSite, attempt: &str) -> Result<BTreeSet<i64>> {
         let [full, tail] =
             ["replaced.bak", "replaced-tail.diverged"].map(|end| self.share().join(format!("{attempt}-{end}")));
@@ -120,8 +124,8 @@ impl PersistentChatLab {
         endpoint.connect().await?.run(sql).await
     }
 
-    /// Returns the source and destination of log shipping into a site's chat database, or `None` if the site is not the
-    /// secondary.
+    /// If the site is the log shipping secondary of the chat database, returns its primary server and the source and
+    /// destination directories of its copy job. Otherwise returns `None`.
     pub fn shipped_to(&self, site: PersistentChatSite) -> Result<Option<(String, PathBuf, PathBuf)>> {
         let world = self.control().world()?;
         let found = world.servers[&site.instance()].msdb.secondary_of(DATABASE);

@@ -30,8 +30,8 @@ impl ChatPoolTopology {
         let shell_path = topology.shell();
         // Remove any fake PowerShell binary left by an earlier test.
         drop(fs::remove_file(&shell_path));
-        // Copy a Windows shell binary instead of symlinking it. Wine would resolve the link to its target, but the
-        // agent's policy allows the shell only at this path.
+        // If the fake shell is a Windows binary, copy it instead of creating a symlink. Wine would run a symlink under
+        // its target's path, and the agent's policy allows only `shell_path`.
         let installed = if windows::is_windows_binary(shell) {
             fs::copy(shell, &shell_path).map(drop)
         } else {
@@ -57,7 +57,8 @@ impl ChatPoolTopology {
         Ok(topology)
     }
 
-    /// The shell path used in the runbooks. It has the Windows file name on every platform.
+    /// Returns the path of the fake PowerShell that the runbooks call. The file is named `powershell.exe` even on
+    /// Linux.
     pub fn shell(&self) -> PathBuf {
         self.0.join("powershell.exe")
     }

@@ -124,8 +124,8 @@ impl PostgresServer {
         table::all().into_iter().filter(belongs_to_server).collect()
     }
 
-    /// Kills the postmaster with SIGKILL, as the OOM killer would, and waits for its children to exit. If a new server
-    /// starts in the meantime, this does not wait for the new processes.
+    /// Kills the postmaster with SIGKILL, as the OOM killer would, and waits for its children to exit. It waits only
+    /// for the processes that existed before the kill, even if the server is restarted meanwhile.
     pub fn kill(&self) -> Result<()> {
         let running = self.processes();
         self.signal(libc::SIGKILL)?;

@@ -86,8 +86,8 @@ impl PostgresWriteClients {
         Ok(())
     }
 
-    /// Returns the downtime of a switch from server `old` to server `new`. It ends with the first write that `new`
-    /// acknowledged after `since`, and starts with the last write that `old` acknowledged before that.
+    /// Returns the downtime of a switchover or failover from server `old` to server `new`. That is the gap between the
+    /// first write that `new` acknowledged after `since`, and the last write that `old` acknowledged before it.
     pub fn outage(&self, old: usize, new: usize, since: Instant) -> Result<ObservedOutage> {
         let acks = self.acks();
         let first = acks.iter().find(|ack| ack.server == new && ack.at > since).map(|ack| ack.at);
@@ -102,9 +102,10 @@ impl PostgresWriteClients {
         Ok(ObservedOutage { duration: first - last, overlapping })
     }
 
-    /// Returns the downtime caused by a fault that was fully injected at `since`. It ends when any server acknowledges
-    /// a write that was sent after `since`, and starts at the acknowledgement before that one. Returns `None` if there
-    /// is no such write yet.
+    /// Returns the downtime caused by a fault. `since` is the time by which the fault had fully taken effect.
+    ///
+    /// The downtime ends when any server first acknowledges a write that was sent after `since`. It starts at the
+    /// preceding acknowledgement. Returns `None` if the downtime has not ended yet.
     pub fn interruption(&self, since: Instant) -> Option<ObservedOutage> {
         let acks = self.acks();
         let first = acks.iter().filter(|ack| ack.sent_at > since).min_by_key(|ack| ack.at)?;

@@ -48,7 +48,7 @@ impl TestChildProcess {
         }
         let child = command.spawn().map_err(|source| TestProcessError::Start { name: name.to_owned(), source })?;
         let pid = i32::try_from(child.id()).unwrap_or_default();
-        // Use 0 if the process has already exited, because its start time can then no longer be read.
+        // Use 0 as the start time if the process has already exited, because the real value can no longer be read.
         let id = PidWithStartTime::of(pid).unwrap_or(PidWithStartTime { pid, started: 0 });
         registry.add(pid, name)?;
         Ok(Self { name: name.to_owned(), id, child, exit_status: None })
@@ -101,7 +101,8 @@ impl TestChildProcess {
         if let Some(status) = self.exit_status {
             return status;
         }
-        // Other code in this process may have reaped all children, in which case the exit status is lost.
+        // `wait` fails if other code in this process has already reaped the child. Its exit status is then lost, so
+        // report SIGKILL.
         let status = self.child.wait().unwrap_or_else(|_| ExitStatus::from_raw(Signal::KILL.as_raw()));
         self.exit_status = Some(status);
         status

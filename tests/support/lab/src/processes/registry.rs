@@ -40,8 +40,8 @@ pub const APPLIANCE_VARIABLE: &str = "BATON_LAB_APPLIANCE";
 pub struct TestProcessRegistry {
     path: PathBuf,
     mark: String,
-    // The process that kills leftover test processes. It is declared before `_lock` so that it is dropped first, and
-    // kills them while the lock is still held.
+    // The cleanup process, which kills leftover test processes when this field is dropped. The field is declared before
+    // `_lock`, so that this happens while the directory is still locked.
     _keeper: Option<CleanupProcess>,
     // The open lock file. While it is held, no second test environment can use the same directory.
     _lock: File,
@@ -219,8 +219,9 @@ pub fn survivors(path: &Path) -> Result<Vec<ProcessInfo>, TestProcessError> {
     Ok(ProcessRegistryContents::read(path)?.members(None))
 }
 
-/// Kills the registered processes, but only if the registry file's random identifier is still `mark`. A different
-/// identifier means that a newer test environment uses the directory, and its servers must not be killed.
+/// Kills the processes in the registry file at `path`, if that file still belongs to the test environment with the
+/// identifier `mark`. Otherwise a newer test environment has taken over the directory, and its servers must not be
+/// killed.
 pub fn sweep_own(path: &Path, mark: &str) -> Result<usize, TestProcessError> {
     let _sweep_lock = lock_for_sweep(path.parent().unwrap_or(Path::new(".")))?;
     if ProcessRegistryContents::read(path)?.mark == mark { sweep(path) } else { Ok(0) }
@@ -331,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn new_process_registry_kills_only_processes_left_by_previous_test() {
+    fn creating_process_registry_kills_only_leftovers_of_previous_test() {
         let directory = tempfile::tempdir().unwrap();
         let (first, swept) = TestProcessRegistry::create(directory.path()).unwrap();
         assert_eq!(swept, 0);

@@ -81,8 +81,11 @@ pub fn run(
     id.with_context(|| format!("{}: {}", output.status, String::from_utf8_lossy(&output.stderr)))
 }
 
-/// Waits for Baton to start a run automatically, follows it, and fails unless it succeeds. `before` is the ID of the
-/// newest run before the fault was injected. Returns the new run's ID.
+/// Waits for Baton to start a runbook run on its own, prints the run's progress, and fails unless the run succeeds.
+/// Returns the run's ID.
+///
+/// `before` is the ID of the group's latest run from before the fault was injected. Any newer run counts as the
+/// automatic one.
 pub fn wait_for_automatic_run(
     cluster: &TestBatonCluster,
     reporter: &mut ScenarioReporter,

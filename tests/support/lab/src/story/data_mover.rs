@@ -1,12 +1,16 @@
 //! The Teradata Data Mover demo scenario:
 //!
 //! 1. Replication stops and a main component dies, so an operator must accept data loss to fail over.
-//! 2. A service is started manually on the old primary, and Baton stops it.
-//! 3. A component on the new primary dies, which must not cause a second failover.
-//! 4. The group switches back.
-//! 5. The repository database dies, and Baton fails over automatically.
 //!
-//! The checks use the client's job history, the repositories' rows and the services' own logs.
+//! 2. A service is started manually on the old primary, and Baton stops it.
+//!
+//! 3. A component on the new primary dies, which must not cause a second failover.
+//!
+//! 4. The original primary becomes primary again (switchback).
+//!
+//! 5. The repository database, which stores the jobs, dies. Baton fails over automatically.
+//!
+//! The checks use the client's job history, the rows in both repository databases, and the services' own logs.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -154,8 +158,8 @@ async fn no_second_failover(
 ) -> Result<()> {
     let before = command::newest_run(&lab.cluster, NAME)?;
     lab.data_mover.inject_fault(DataMoverSite::Secondary, DataMoverComponentToKill::Daemon)?;
-    // Wait until the client has had 400 jobs refused. That takes several times longer than Baton needed to start the
-    // first failover, so a second failover would have started by now.
+    // Give Baton time to start a second failover, which it must not do. Refusing 400 jobs takes several times longer
+    // than Baton needed to start the first one.
     client.wait_for_refusals(400, EVENT_TIMEOUT).await?;
     let after = command::newest_run(&lab.cluster, NAME)?;
     reporter.check(
@@ -198,8 +202,8 @@ pub async fn configure_primary(
     };
     let all = [BROKER, DSA, DAEMON, REST].into_iter().all(restarted);
     reporter.check("the services on dm1 were restarted", all, "according to the service journals");
-    // Only the REST service is expected at the end of the start order. The synchronization service is not started,
-    // because it was already running on the primary.
+    // Expect only the REST service to start after the others. The synchronization service is not in the list, because
+    // it was already running on the primary.
     check_start_order(reporter, &effects, &[REST]);
     check_sync_service(lab, reporter, Some(DataMoverSite::Primary));
     lab.arm()
@@ -351,8 +355,8 @@ pub async fn check_failed_over(
     let earlier = record.acknowledged.iter().filter(|entry| entry.epoch == epoch as i64 - 1);
     let lost: BTreeSet<i64> =
         earlier.map(|entry| entry.number).filter(|number| retention.missing.contains(number)).collect();
-    // The jobs that reached the secondary must be unchanged. Missing jobs do not fail this check: they were not
-    // replicated before the failover, and are reported as lost.
+    // Check that the jobs that reached the secondary are unchanged. Missing jobs are only reported as lost, and do not
+    // fail the check, because they had not been replicated before the failover.
     reporter.check(
         "the jobs on dm2 match their acknowledged contents",
         retention.altered.is_empty() && retention.present > 0,

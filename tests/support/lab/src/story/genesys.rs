@@ -1,6 +1,6 @@
-//! The Genesys Framework demo scenario. Site 1 dies, and site 2 takes over by a forced failover with accepted data
-//! loss. Site 1 returns and the system switches back. After a second failure, site 1's databases are lost and reseeded.
-//! Finally, a database is added.
+//! The Genesys Framework demo scenario. Site 1 dies, and an operator accepts the data loss and forces a failover to
+//! site 2. Site 1 returns and becomes primary again. Site 1 then fails a second time and loses its databases, which are
+//! rebuilt from site 2 (reseeded). Finally, a database is added.
 //!
 //! The checks use the SQL Server simulator's state, the clients' records and the components' reports.
 
@@ -282,8 +282,9 @@ fn stage(effects: &[(&str, &str, &str)]) -> UnorderedServiceEvents {
 /// for a site.
 type GenesysServiceLocation = (fn(GenesysSite) -> String, &'static str);
 
-/// Returns the expected service starts, grouped into stages in the order of the vendor's procedure. Some components run
-/// at both sites. Their starts are included only for the sites listed in `shared`.
+/// Returns the service starts that are expected when `site` becomes active, grouped into stages in the order of the
+/// vendor's procedure. Some components run at both sites. `shared` lists the sites at which those components are
+/// expected to start too.
 pub fn startup(site: GenesysSite, shared: &[GenesysSite]) -> Vec<UnorderedServiceEvents> {
     let (conf, backup) = (site.conf(), site.backup());
     let mut stages = vec![

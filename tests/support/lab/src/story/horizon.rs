@@ -1,7 +1,8 @@
 //! The Horizon DaaS demo scenario. The primary appliances (Horizon's virtual machines) die, and the secondaries take
-//! over. They are then promoted, which records them as primary in Horizon's own database. The old primaries rejoin as
-//! standbys, and a planned switchover makes them primary again. The checks use the clients' own record of acknowledged
-//! commits.
+//! over. A separate promotion step then records the secondaries as primary in Horizon's own database. The old primaries
+//! rejoin as standbys, and a planned switchover makes them primary again.
+//!
+//! The checks use the clients' own record of acknowledged commits.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -29,8 +30,8 @@ const EVENT_TIMEOUT: Duration = Duration::from_secs(120);
 /// The state of the appliances at the start of one failover and switchback round.
 struct StateBeforeFailover {
     epoch: u64,
-    /// The appliance that Horizon's own database marks as primary, in its `capabilities` column. Only a promotion
-    /// changes that column; a switchover does not.
+    /// The appliance that Horizon's own database marks as primary, in its `capabilities` column. It can differ from the
+    /// appliance that accepts writes. The promotion runbook updates that column, but a switchover does not.
     promoted: PositionInAppliancePair,
 }
 
@@ -97,8 +98,8 @@ async fn run_round(
         let group = installation.group(*organization);
         reporter.chapter(&format!("Failover of {group}"));
         let mut arguments = vec!["failover", group, "--reason", "the primary appliance is dead"];
-        // For the service provider, the failover also promotes the secondary, which makes the change permanent. The
-        // tenant's secondary is promoted later, in a separate run.
+        // Make the service provider's failover permanent at once, by also recording the new primary in Horizon's
+        // database (promotion). The tenant's promotion happens later, in a separate run.
         if *organization == HorizonOrganization::Provider {
             arguments.extend(["-i", "permanent=true"]);
         }
@@ -193,10 +194,11 @@ fn now_ms() -> i64 {
     jiff::Timestamp::now().as_millisecond()
 }
 
-/// Records the longest write outage across all databases, counting only outages that ended after `since_ms`.
+/// Records the longest write outage of any of the organisation's databases. Only outages that ended after `since_ms`
+/// count.
 ///
-/// During a switchover, the clients write whenever Horizon's main service, `dtService`, is running. After a failover,
-/// they move to the new primary only when the run has finished.
+/// The measured time depends on when the test clients move to the new primary. In a switchover, they move as soon as
+/// Horizon's main service, `dtService`, runs there. In a failover, they move only after the whole runbook has finished.
 fn record_outage(
     installation: &HorizonInstallation,
     reporter: &mut ScenarioReporter,
@@ -417,8 +419,8 @@ async fn check_lost_rows(
         let listed = parse_exported_rows(&text);
         let unanswered = unknown_commits(&entries, &database_name);
         let absent: Vec<_> = expected.iter().filter(|key| !listed.contains(key)).collect();
-        // A commit that was never acknowledged may still have succeeded on the old primary, so `baton lost-rows` is
-        // allowed to list it.
+        // Find the rows that `baton lost-rows` lists wrongly. It may list a row whose commit was never acknowledged,
+        // because that commit may still have succeeded on the old primary.
         let surplus: Vec<_> =
             listed.iter().filter(|key| !expected.contains(key) && !unanswered.contains(key)).collect();
         reporter.check(

@@ -25,7 +25,8 @@ const WRITE_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The test client's writes at the time when the primary data centre failed.
 struct WritesBeforeCrash {
-    /// Rows that were acknowledged before the last log backup began.
+    /// The numbers of the rows that were acknowledged before the last log backup began, and that the backups must
+    /// therefore contain.
     covered: BTreeSet<i64>,
     acknowledged: BTreeSet<i64>,
     last: i64,
@@ -139,8 +140,8 @@ pub async fn run_scenario(
     check_chat_servers(chat, reporter, new).await?;
 
     reporter.chapter("Users chat in Dallas");
-    // Write slowly. The client is still writing when the failback takes its final log backup, and that backup has to
-    // fit between two writes.
+    // Write at a fifth of the usual rate. The client keeps writing during the failback, and the failback's final log
+    // backup has to complete in the pause between two writes.
     let writer = SqlServerWriter::start_after(vec![chat.endpoint(new)], WRITE_INTERVAL * 5, before.last);
     writer.wait_for_writes(20, EVENT_TIMEOUT).await?;
     reporter.check("new writes go to Dallas", true, "20 more were acknowledged");
@@ -224,7 +225,7 @@ fn check_refused(
     let message = String::from_utf8_lossy(&output.stderr).trim().to_owned();
     let ok =
         output.status.code() == Some(5) && message.contains(code) && expected.iter().all(|word| message.contains(word));
-    // Report only the main sentence of the error, without the trailing "(input …)" explanation.
+    // Show only the first part of the error message in the results, without the "(input …)" suffix.
     let sentence = message.split(" (input").next().unwrap_or_default();
     reporter.check("active servers of the wrong site are refused, with the candidates", ok, sentence);
     Ok(())

@@ -121,7 +121,8 @@ async fn run_failover(
     crash_host: bool,
 ) -> Result<()> {
     let writer = PostgresWriteClients::start(&lab.world.servers, old).await?;
-    // Wait out the grace period after the previous run, during which Baton ignores failures.
+    // Baton ignores failures for a grace period after each runbook run. Wait for that period to end before injecting
+    // the fault.
     tokio::time::sleep(Duration::from_secs(5)).await;
     let before = command::newest_run(&lab.cluster, NAME)?;
     let started = Instant::now();

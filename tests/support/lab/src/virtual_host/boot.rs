@@ -108,8 +108,8 @@ impl RunningVirtualHost {
         }
     }
 
-    /// Whether the virtual host's systemd and D-Bus are running. It is not enough that the D-Bus socket exists: until
-    /// systemd starts, the socket that PID 1 sees is the real machine's.
+    /// Whether the virtual host's systemd and D-Bus are running. Checking for the D-Bus socket is not enough. Until
+    /// systemd has started in the virtual host, that path still leads to the real machine's socket.
     fn is_up(&self) -> bool {
         let name = fs::read_to_string(format!("/proc/{}/comm", self.init)).unwrap_or_default();
         name.trim() == "systemd" && self.path(BUS).exists()

@@ -69,7 +69,7 @@ fn list_edits_preserve_other_items_and_spacing() {
 }
 
 #[test]
-fn escaped_comma_separates_list_items() {
+fn escaped_comma_still_counts_as_list_separator() {
     let file = "db.hosts=10.0.0.1\\,10.0.0.2\nnext=1\n";
     let remove = |file: &str, item: &str| edited(file, |document| document.remove_from_list("*", item));
     assert_eq!(remove(file, "10.0.0.2"), "db.hosts=10.0.0.1\nnext=1\n");
@@ -198,7 +198,7 @@ proptest! {
     }
 
     #[test]
-    fn changing_property_and_changing_it_back_restores_keys_and_value(bytes in bytes(), value in "[a-z ]{0,8}") {
+    fn reverting_property_change_restores_original_value_and_key_list(bytes in bytes(), value in "[a-z ]{0,8}") {
         let before = PropertiesDocument::parse(&bytes);
         for key in keys(&before, before.utf8) {
             let original = before.get(&key).unwrap();
@@ -228,7 +228,8 @@ proptest! {
             let (old, new) = (before.to_bytes(), after.to_bytes());
             let head = old.iter().zip(&new).take_while(|(a, b)| a == b).count();
             let tail = old[head..].iter().rev().zip(new[head..].iter().rev()).take_while(|(a, b)| a == b).count();
-            // If the file ends with a key followed by a lone backslash, setting the value also removes that backslash.
+            // If the file ends with a key and an unpaired backslash, setting the value also removes that backslash.
+            // Allow for that extra byte.
             let lone = usize::from(entry.separator.is_empty() && ends_with_open_escape(&entry.key));
             prop_assert!(old.len() - head - tail <= entry.value.len() + lone, "more than the value was replaced");
             prop_assert!(new.len() - head - tail <= value.len() + 1, "more than the value was written");

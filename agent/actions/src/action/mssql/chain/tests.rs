@@ -78,8 +78,8 @@ fn log_chain_gap_lists_unreadable_files() {
     assert_eq!(skip_reasons(&plan), ["half.wrk: still being copied"]);
 }
 
-/// The restored full backup ends at LSN 20. The log backup named "within" ends before LSN 20. The one named "beyond"
-/// contains LSN 20, so the restore must continue with it.
+/// The restored full backup ends at LSN 20. The log backup named "within" ends before that LSN and is not needed. The
+/// log backup named "beyond" contains that LSN, so it must be restored next.
 #[test]
 fn log_backup_overlapping_full_backup_continues_chain() {
     let files = sets([log("within", 5, 15), log("beyond", 15, 30), log("after", 30, 40)]);

@@ -1,4 +1,4 @@
-//! Suspended database replicas, and the transaction log that each discards when resumed.
+//! Finds suspended database replicas, and works out how much transaction log each would discard when resumed.
 
 use baton_model::outcome::Fault;
 
@@ -9,7 +9,7 @@ use super::{
 
 /// The transaction log that a database replica discards when it is resumed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum DiscardedTransactionLog {
+pub enum LogDiscardedOnResume {
     Nothing,
     /// The transaction log between these two LSNs is discarded. The replica has written it to disk, but the new primary
     /// never received it.
@@ -20,14 +20,14 @@ pub enum DiscardedTransactionLog {
     Unknown(String),
 }
 
-impl DiscardedTransactionLog {
+impl LogDiscardedOnResume {
     pub fn describe(&self) -> String {
         match self {
-            DiscardedTransactionLog::Nothing => "no log is discarded".to_owned(),
-            DiscardedTransactionLog::Log { above, until } => {
+            LogDiscardedOnResume::Nothing => "no log is discarded".to_owned(),
+            LogDiscardedOnResume::Log { above, until } => {
                 format!("its log from LSN {above} to {until} is discarded")
             }
-            DiscardedTransactionLog::Unknown(reason) => format!("cannot determine which log is discarded: {reason}"),
+            LogDiscardedOnResume::Unknown(reason) => format!("cannot determine which log is discarded: {reason}"),
         }
     }
 }
@@ -37,7 +37,7 @@ impl DiscardedTransactionLog {
 pub struct SuspendedDatabase {
     pub database: String,
     pub reason: Option<String>,
-    pub discarded: DiscardedTransactionLog,
+    pub discarded: LogDiscardedOnResume,
 }
 
 /// Returns the target instance's replicas of the `requested` databases, or all of its database replicas if `requested`
@@ -67,8 +67,8 @@ pub fn select_databases<'a>(
     requested.iter().map(of).collect()
 }
 
-/// Returns the suspended database replicas, each with the transaction log that it would discard when resumed. That is
-/// the log between the new primary's `recovery_lsn` and the replica's hardened LSN.
+/// Returns the suspended database replicas, each with the transaction log that it would discard when resumed. The
+/// discarded range runs from the new primary's `recovery_lsn` to the last LSN that the replica wrote to disk.
 pub fn suspended_databases(
     state: &AvailabilityGroupState,
     requested: &[String],
@@ -80,8 +80,8 @@ pub fn suspended_databases(
         database: copy.database.clone(),
         reason: copy.reason.clone(),
         discarded: match (replica.role, state.primary()) {
-            (AvailabilityReplicaRole::Primary, _) => DiscardedTransactionLog::Nothing,
-            (_, None) => DiscardedTransactionLog::Unknown("no reachable instance reports the PRIMARY role".to_owned()),
+            (AvailabilityReplicaRole::Primary, _) => LogDiscardedOnResume::Nothing,
+            (_, None) => LogDiscardedOnResume::Unknown("no reachable instance reports the PRIMARY role".to_owned()),
             (_, Some(primary)) => {
                 discarded_log(copy, primary.local_database(&copy.database).and_then(|own| own.recovery))
             }
@@ -97,28 +97,28 @@ pub fn has_diverged(state: &AvailabilityGroupState, replica: &str, database: &st
     let recovery = primary.local_database(database).and_then(|copy| copy.recovery);
     secondary
         .and_then(|replica| replica.local_database(database))
-        .is_some_and(|copy| matches!(discarded_log(copy, recovery), DiscardedTransactionLog::Log { .. }))
+        .is_some_and(|copy| matches!(discarded_log(copy, recovery), LogDiscardedOnResume::Log { .. }))
 }
 
-fn discarded_log(copy: &DatabaseReplicaState, recovery: Option<u128>) -> DiscardedTransactionLog {
+fn discarded_log(copy: &DatabaseReplicaState, recovery: Option<u128>) -> LogDiscardedOnResume {
     let (Some(recovery), Some(hardened)) = (recovery, copy.hardened) else {
-        return DiscardedTransactionLog::Unknown(
+        return LogDiscardedOnResume::Unknown(
             "the primary's recovery LSN or the replica's hardened LSN is unknown".to_owned(),
         );
     };
     if hardened <= recovery {
-        return DiscardedTransactionLog::Nothing;
+        return LogDiscardedOnResume::Nothing;
     }
-    // The replica has transaction log beyond the new primary's recovery LSN. If the failover suspended the replica,
-    // that log will be lost. If an operator suspended it, the log may have come from the new primary after the
-    // failover, and would then be kept.
+    // The replica has log records beyond the new primary's recovery LSN. Whether they are lost depends on why the
+    // replica was suspended. If the failover suspended it, they are lost. If an operator suspended it, they may have
+    // come from the new primary after the failover, and would then be kept.
     match copy.reason.as_deref() {
         Some("SUSPEND_FROM_PARTNER" | "SUSPEND_FROM_REVALIDATION" | "SUSPEND_FROM_XRF_UPDATE") => {
-            DiscardedTransactionLog::Log { above: recovery, until: hardened }
+            LogDiscardedOnResume::Log { above: recovery, until: hardened }
         }
-        Some("SUSPEND_FROM_USER") => DiscardedTransactionLog::Unknown(format!(
+        Some("SUSPEND_FROM_USER") => LogDiscardedOnResume::Unknown(format!(
             "it has log from LSN {recovery} to {hardened}, which is discarded only if a forced failover happened while it was suspended"
         )),
-        _ => DiscardedTransactionLog::Unknown(format!("it has log from LSN {recovery} to {hardened}")),
+        _ => LogDiscardedOnResume::Unknown(format!("it has log from LSN {recovery} to {hardened}")),
     }
 }

@@ -60,7 +60,7 @@ impl AvailabilityGroupFixture {
         names.sort_by_key(|name| *name != self.target);
         let reports = names.into_iter().map(|name| {
             let reports = if self.unreachable.contains(&name) {
-                SqlServerInstanceReport::Unreachable(Fault::new(
+                ReplicaStateQueryResult::Unreachable(Fault::new(
                     "BTN-0601",
                     format!("cannot connect to {name}"),
                     "start it",
@@ -70,7 +70,7 @@ impl AvailabilityGroupFixture {
                 for change in &self.change {
                     change(&mut replica);
                 }
-                SqlServerInstanceReport::Reported(Box::new(replica))
+                ReplicaStateQueryResult::Reported(Box::new(replica))
             };
             (name.to_owned(), reports)
         });
@@ -404,7 +404,7 @@ fn forced_failover_is_refused_when_unnecessary_or_unsafe() {
 }
 
 #[test]
-fn primary_without_cluster_manager_is_demoted_only_if_target_is_synchronized() {
+fn cluster_type_none_demotes_primary_only_if_target_is_synchronized() {
     let lagging = |replica: &mut AvailabilityReplicaState| {
         replica.copies[0].synchronization = Some(DatabaseSynchronizationState::Synchronizing)
     };
@@ -457,8 +457,8 @@ fn commits_block_when_too_few_secondaries_are_synchronized() {
     }
 }
 
-/// Database names come from two system views, and the login may see only one of them. SQL Server cannot join the views
-/// by name if their collations differ.
+/// Database names are read from two system views, because the login may be allowed to see only one of them. The query
+/// cannot join the views by database name, because their collations may differ.
 #[test]
 fn database_names_are_read_from_whichever_system_view_is_visible() {
     let row = |cells: &[(&str, &str)]| {
@@ -470,7 +470,7 @@ fn database_names_are_read_from_whichever_system_view_is_visible() {
         )
     };
     let copy = |column: &str, database: &str| row(&[("replica_server_name", "S1"), (column, database)]);
-    let views = AvailabilityGroupViewRows {
+    let views = HadrSystemViewRows {
         own: vec![row(&[("replica_server_name", "S1")])],
         modes: Vec::new(),
         databases: Vec::new(),
@@ -615,7 +615,7 @@ fn synchronization_check_fails_when_databases_are_missing_or_hidden() {
 }
 
 #[test]
-fn resuming_database_discards_log_beyond_recovery_lsn_of_primary() {
+fn resuming_secondary_discards_its_log_past_the_primary_recovery_lsn() {
     let recovered = |lsn: u128| {
         move |replica: &mut AvailabilityReplicaState| {
             replica.copies.iter_mut().filter(|copy| copy.local).for_each(|copy| copy.recovery = Some(lsn))
@@ -629,18 +629,15 @@ fn resuming_database_discards_log_beyond_recovery_lsn_of_primary() {
     };
     let partner = || AvailabilityGroupFixture::new().with("S2", suspend("SUSPEND_FROM_PARTNER"));
     let user = || AvailabilityGroupFixture::new().with("S2", suspend("SUSPEND_FROM_USER"));
-    assert_eq!(one(partner().with("S1", recovered(150))), DiscardedTransactionLog::Log { above: 150, until: 200 });
-    assert_eq!(one(partner().with("S1", recovered(200))), DiscardedTransactionLog::Nothing);
-    assert!(matches!(one(partner()), DiscardedTransactionLog::Unknown(_)), "the primary gave no recovery point");
-    assert_eq!(one(user().with("S1", recovered(300))), DiscardedTransactionLog::Nothing);
+    assert_eq!(one(partner().with("S1", recovered(150))), LogDiscardedOnResume::Log { above: 150, until: 200 });
+    assert_eq!(one(partner().with("S1", recovered(200))), LogDiscardedOnResume::Nothing);
+    assert!(matches!(one(partner()), LogDiscardedOnResume::Unknown(_)), "the primary gave no recovery point");
+    assert_eq!(one(user().with("S1", recovered(300))), LogDiscardedOnResume::Nothing);
     assert!(
-        matches!(one(user().with("S1", recovered(150))), DiscardedTransactionLog::Unknown(_)),
+        matches!(one(user().with("S1", recovered(150))), LogDiscardedOnResume::Unknown(_)),
         "its log may be the primary's own"
     );
-    assert!(
-        matches!(one(partner().unreachable("S1")), DiscardedTransactionLog::Unknown(_)),
-        "no primary to compare with"
-    );
+    assert!(matches!(one(partner().unreachable("S1")), LogDiscardedOnResume::Unknown(_)), "no primary to compare with");
     assert_eq!(suspended_databases(&AvailabilityGroupFixture::new().state(), &[]).expect("none").len(), 0);
     assert_eq!(suspended_databases(&partner().state(), &["db1".to_owned()]).expect("none of these").len(), 0);
     assert_eq!(suspended_databases(&partner().state(), &["dbX".to_owned()]).expect_err("unknown").code, "BTN-0642");

@@ -16,7 +16,7 @@ use super::{
             BackupSetHeader, DatabaseRestorePosition, LogBackupChainStatus, LogChainGap, LogRestorePlan, SqlServerLsn,
             plan_log_restore,
         },
-        database_copy::{InstanceDatabaseState, require_database, require_restore_state},
+        database_copy::{SqlServerDatabaseState, require_database, require_restore_state},
         instance::{MultiStatementProgress, SqlServerInstanceSession, server_path},
         restoring,
         sessions::{KilledSessions, kill_sessions_once},
@@ -25,7 +25,7 @@ use super::{
     recovery_marker::reject_manual_recovery,
     skipped_json, truncated_list_json,
 };
-use crate::action::{ActionContext, ActionEffect, ActionFailure, HostAction};
+use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction};
 
 /// Validates the parameters and creates the action.
 pub fn bind(parameters: &LogShippingApplyParams) -> Result<Box<dyn HostAction>, Fault> {
@@ -48,7 +48,7 @@ struct ApplyLogBackupsAction {
 }
 
 struct LogRestoreStateAndPlan {
-    copy: InstanceDatabaseState,
+    copy: SqlServerDatabaseState,
     restored: DatabaseRestorePosition,
     plan: LogRestorePlan,
 }
@@ -85,7 +85,7 @@ impl ApplyLogBackupsAction {
             LogBackupChainStatus::Apply(_) if !snapshot.copy.accepts_log_restores() => {
                 let message = format!(
                     "cannot apply log backups on {label}: {database} is {} and accepts no further log \
-                     restores; not applied: {}",
+                     restores; backups not applied: {}",
                     snapshot.copy.format_state(),
                     self.describe_plan(snapshot)
                 );
@@ -193,7 +193,7 @@ impl HostAction for ApplyLogBackupsAction {
         })
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let mut instance = SqlServerInstanceSession::open(&self.parameters.connection, context).await?;
         let snapshot = self.read_snapshot(&mut instance, context).await?;
         for skipped in &snapshot.plan.skipped {
@@ -227,7 +227,7 @@ impl HostAction for ApplyLogBackupsAction {
         let now = require_restore_state(&mut instance, database).await?.applied;
         let readers =
             if killed.count() > 0 { format!("; reader sessions killed: {}", killed.describe()) } else { String::new() };
-        Ok(ActionEffect {
+        Ok(ActionSuccess {
             summary: format!(
                 "{database}: {} log backups were applied, LSN {} to {now}{}{readers}",
                 headers.len(),

@@ -24,11 +24,11 @@ use super::{
     },
     directory::{self, BackupDirectoryEntry, PARTIAL_COPY_SUFFIX, skip_reason},
     format_skipped,
-    record::{self, LogShippingSecondaryRecord},
+    record::{self, SavedLogShippingSecondary},
     recovery_marker::reject_manual_recovery,
     skipped_json, truncated_list_json,
 };
-use crate::action::{ActionContext, ActionEffect, ActionFailure, HostAction};
+use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction};
 
 mod transfer;
 
@@ -49,7 +49,7 @@ struct LogBackupInventory {
     destination: Vec<(BackupDirectoryEntry, BackupFileContents)>,
     /// The files on the share, or why it cannot be read.
     source: Result<Vec<BackupDirectoryEntry>, String>,
-    record: Option<LogShippingSecondaryRecord>,
+    record: Option<SavedLogShippingSecondary>,
 }
 
 /// Whether the secondary needs a file from the share.
@@ -154,8 +154,8 @@ impl<'a> LogBackupCopier<'a> {
         let database = &self.parameters.database;
         let copy = require_database(&mut self.instance, database).await?;
         let restored = require_restore_state(&mut self.instance, database).await?;
-        // Fail if the database was brought online manually. A failover runs this action before it removes log shipping,
-        // so failing here leaves the log shipping configuration intact.
+        // Fail if the database was brought online manually. During a failover this action runs before log shipping is
+        // removed, so the error stops the run while log shipping is still configured.
         reject_manual_recovery(&self.instance, &copy, &restored)?;
         let here = self.paths.destination.to_string_lossy().into_owned();
         let entries = directory::list(&here, self.context).await.map_err(|reason| {
@@ -336,7 +336,7 @@ impl<'a> LogBackupCopier<'a> {
                 match read {
                     Some(BackupFileContents::Unreadable { reason, .. }) => reason,
                     Some(BackupFileContents::Sets(_)) => "it contains different backup sets".to_owned(),
-                    None => "the server cannot open it (3201)".to_owned(),
+                    None => "the server cannot open it (error 3201)".to_owned(),
                 }
             );
             return Err(Fault::new(
@@ -441,7 +441,7 @@ impl HostAction for LogShippingCopyParams {
         })
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let mut copier = LogBackupCopier::open(self, context).await?;
         // Remove incomplete copies left by a crash.
         copier.paths.remove_incomplete(context).await?;
@@ -453,7 +453,7 @@ impl HostAction for LogShippingCopyParams {
                     copier.share_unavailable_summary(&inventory, reason),
                     copier.share_unavailable_data(&inventory, reason),
                 );
-                return Ok(ActionEffect { summary, data, changed: Some(false) });
+                return Ok(ActionSuccess { summary, data, changed: Some(false) });
             }
             Err(reason) => return Err(copier.share_unavailable_error(reason, &inventory).into()),
         };
@@ -469,7 +469,7 @@ impl HostAction for LogShippingCopyParams {
             outcome.applied,
             format_skipped(&outcome.skipped)
         );
-        Ok(ActionEffect {
+        Ok(ActionSuccess {
             summary,
             data: copier.result_data(&inventory, &outcome),
             changed: Some(!outcome.copied.is_empty()),

@@ -90,7 +90,7 @@ pub async fn read_headers(
             Some(contents) => contents,
             None => {
                 unopenable += 1;
-                BackupFileContents::Unreadable { file, reason: "the server cannot open it (3201)".to_owned() }
+                BackupFileContents::Unreadable { file, reason: "the server cannot open it (error 3201)".to_owned() }
             }
         });
     }

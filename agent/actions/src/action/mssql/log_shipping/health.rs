@@ -7,9 +7,9 @@ use baton_model::{
 };
 
 use super::{
-    super::{database_copy::InstanceDatabaseState, instance::SqlServerInstanceSession},
+    super::{database_copy::SqlServerDatabaseState, instance::SqlServerInstanceSession},
     job::{self, SqlAgentJob},
-    record::LogShippingSecondaryRecord,
+    record::SavedLogShippingSecondary,
 };
 
 const RESEED_HINT: &str = "Restore it from a full backup WITH NORECOVERY";
@@ -35,8 +35,8 @@ struct LogShippingJobFailure {
 struct LastDatabaseRestore {
     time: String,
     age_seconds: i64,
-    /// The age of the restored backup. It is off by any time zone difference between the servers, because msdb stores
-    /// the primary's local time.
+    /// The age of the restored backup. If the two servers are in different time zones, the value is wrong by that
+    /// difference, because msdb stores the primary's local time.
     backup_age_seconds: i64,
 }
 
@@ -45,8 +45,8 @@ struct LastDatabaseRestore {
 pub async fn read(
     instance: &mut SqlServerInstanceSession<'_>,
     database: &str,
-    copy: Option<&InstanceDatabaseState>,
-    record: Option<&LogShippingSecondaryRecord>,
+    copy: Option<&SqlServerDatabaseState>,
+    record: Option<&SavedLogShippingSecondary>,
 ) -> Result<ReplicationStatus, Fault> {
     let broken = |role, reason| ReplicationStatus {
         role,
@@ -111,7 +111,7 @@ async fn primary_status(
 async fn secondary_status(
     instance: &mut SqlServerInstanceSession<'_>,
     database: &str,
-    record: &LogShippingSecondaryRecord,
+    record: &SavedLogShippingSecondary,
 ) -> Result<ReplicationStatus, Fault> {
     const MONITOR: &str = "SELECT restore_threshold, last_restored_latency, \
                            DATEDIFF(second, last_restored_date_utc, GETUTCDATE()) AS age_seconds \
@@ -138,7 +138,7 @@ async fn secondary_status(
 
 async fn secondary_state(
     instance: &mut SqlServerInstanceSession<'_>,
-    record: &LogShippingSecondaryRecord,
+    record: &SavedLogShippingSecondary,
     last_restore: Option<&LastDatabaseRestore>,
 ) -> Result<(ReplicationState, String), Fault> {
     const JOBS: &str = "SELECT copy_job_id AS job_id FROM msdb.dbo.log_shipping_secondary WHERE secondary_id = @P1 \
@@ -220,9 +220,9 @@ async fn last_restore(
 
 /// Returns the replication lag, which is the age of the newest restored backup.
 ///
-/// `by_job` comes from the restore job: (seconds since its last restore, age of the backup in minutes at that restore).
-/// It is preferred because it does not depend on time zones. `last_restore` is used instead if the job has not restored
-/// anything yet, or if a manual restore is more recent.
+/// `by_job` holds two values from the restore job: the seconds since its last restore, and the backup's age in minutes
+/// at that restore. These values are preferred, because they do not depend on time zones. `last_restore` is used
+/// instead if the job has not restored anything yet, or if a manual restore is more recent.
 fn lag(by_job: Option<(i64, i64)>, last_restore: Option<&LastDatabaseRestore>) -> Option<TimeSpan> {
     const SAME_RESTORE_WITHIN_SECONDS: i64 = 60;
     let is_newest = |age: i64| last_restore.is_none_or(|last| age <= last.age_seconds + SAME_RESTORE_WITHIN_SECONDS);
@@ -230,9 +230,9 @@ fn lag(by_job: Option<(i64, i64)>, last_restore: Option<&LastDatabaseRestore>) -
         Some((age, latency_minutes)) if is_newest(age) => age + latency_minutes * 60,
         _ => last_restore.map(|last| last.backup_age_seconds.max(last.age_seconds))?,
     };
-    // Round the lag down to whole minutes, as SQL Server's own alert does. With backup, copy and restore jobs that each
-    // run every 15 minutes, a healthy lag can reach the default threshold of 45 minutes. A few extra seconds must not
-    // count as exceeding it.
+    // Round the lag down to whole minutes, as SQL Server's own alert does. If the backup, copy and restore jobs each
+    // run every 15 minutes, a healthy secondary can lag by 45 minutes. That is also the default alert threshold, and a
+    // few extra seconds must not trigger the alert.
     Some(seconds(if lag < 60 { lag } else { lag - lag % 60 }))
 }
 

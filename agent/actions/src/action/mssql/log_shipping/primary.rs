@@ -16,7 +16,7 @@ use super::{
     job::{self, SqlAgentJob},
 };
 use crate::{
-    action::{ActionContext, ActionEffect, ActionFailure, HostAction},
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction},
     host::sqlserver::{SqlServerRow, text::literal},
 };
 
@@ -106,7 +106,7 @@ impl HostAction for LogShippingPrimaryParams {
         })
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let mut instance = SqlServerInstanceSession::open(&self.connection, context).await?;
         let database = &self.database;
         let copy = require_database(&mut instance, database).await?;
@@ -162,7 +162,7 @@ impl HostAction for LogShippingPrimaryParams {
         let changed =
             before.entry.is_none() || !before.lists_secondary || !before.jobs.iter().all(SqlAgentJob::is_active);
         let names: Vec<&str> = jobs.iter().map(|job| job.name.as_str()).collect();
-        Ok(ActionEffect { summary, data: json!({ "jobs": names }), changed: Some(changed) })
+        Ok(ActionSuccess { summary, data: json!({ "jobs": names }), changed: Some(changed) })
     }
 
     /// The action is safe to retry, because it adds only the parts of the log shipping configuration that are missing.

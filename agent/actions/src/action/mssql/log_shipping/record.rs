@@ -17,7 +17,7 @@ use crate::{action::ActionContext, host::sqlserver::SqlServerRow};
 
 /// A snapshot of `log_shipping_secondary`, `log_shipping_secondary_databases` and the monitor tables for one database.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LogShippingSecondaryRecord {
+pub struct SavedLogShippingSecondary {
     pub secondary_id: String,
     pub primary_server: String,
     pub primary_database: String,
@@ -45,7 +45,7 @@ pub struct LogShippingSecondaryRecord {
 pub async fn read(
     instance: &mut SqlServerInstanceSession<'_>,
     database: &str,
-) -> Result<Option<LogShippingSecondaryRecord>, Fault> {
+) -> Result<Option<SavedLogShippingSecondary>, Fault> {
     const SECONDARY: &str = "SELECT s.secondary_id, s.primary_server, s.primary_database, s.backup_source_directory, s.backup_destination_directory, \
          s.file_retention_period, s.copy_job_id, s.restore_job_id, s.last_copied_file, s.last_copied_date, d.restore_delay, \
          d.restore_mode, d.disconnect_users, d.last_restored_file, d.last_restored_date \
@@ -55,7 +55,7 @@ pub async fn read(
                            WHERE primary_server = @P1 AND primary_database = @P2";
     let rows = instance.rows(SECONDARY, &[database.into()]).await?;
     let Some(row) = rows.first() else { return Ok(None) };
-    let mut record = LogShippingSecondaryRecord {
+    let mut record = SavedLogShippingSecondary {
         secondary_id: row.text("secondary_id").unwrap_or_default(),
         primary_server: row.text("primary_server").unwrap_or_default(),
         primary_database: row.text("primary_database").unwrap_or_default(),
@@ -92,7 +92,7 @@ pub fn load_saved(
     context: &ActionContext,
     instance: &SqlServerInstanceSession<'_>,
     database: &str,
-) -> Result<Option<LogShippingSecondaryRecord>, Fault> {
+) -> Result<Option<SavedLogShippingSecondary>, Fault> {
     let Some(path) = path(context, instance, database) else { return Ok(None) };
     match fs::read(&path) {
         Ok(bytes) => {
@@ -108,7 +108,7 @@ pub fn save(
     context: &ActionContext,
     instance: &SqlServerInstanceSession<'_>,
     database: &str,
-    record: &LogShippingSecondaryRecord,
+    record: &SavedLogShippingSecondary,
 ) -> Result<PathBuf, Fault> {
     let path = path(context, instance, database)
         .ok_or_else(|| record_file_error(&PathBuf::from("?"), "files are not available in a dry run"))?;
@@ -141,7 +141,8 @@ pub(super) fn path(
         .chars()
         .map(|c| if c.is_ascii_alphanumeric() || matches!(c, '-' | '_') { c.to_ascii_lowercase() } else { '_' })
         .collect();
-    // Add a digest to the file name, so that names that differ only in sanitized characters get different files.
+    // Add a digest of the original name to the file name. Otherwise two names could map to the same file once their
+    // special characters are replaced.
     let digest = baton_model::digest::Digest::of(&name.to_lowercase()).0;
     Some(context.group_directory()?.join("log-shipping").join(format!("{plain}-{}.json", &digest[..8])))
 }

@@ -15,14 +15,14 @@ use serde_json::json;
 
 use super::{
     super::{
-        database_copy::{InstanceDatabaseState, require_database, restore_state},
+        database_copy::{SqlServerDatabaseState, require_database, restore_state},
         instance::SqlServerInstanceSession,
         restoring::recover,
         sessions::KilledSessions,
     },
     recovery_marker,
 };
-use crate::action::{ActionContext, ActionEffect, ActionFailure, HostAction};
+use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction};
 
 /// Poll interval while a backup is still running.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -32,7 +32,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 async fn read_backup_and_state(
     instance: &mut SqlServerInstanceSession<'_>,
     database: &str,
-) -> Result<(bool, InstanceDatabaseState), Fault> {
+) -> Result<(bool, SqlServerDatabaseState), Fault> {
     // Find Baton's backups by the program name of their session. They cannot be found by database, because
     // `sys.dm_exec_requests` shows the session's current database instead of the one being backed up.
     const BACKUPS: &str = "SELECT r.session_id FROM sys.dm_exec_requests r \
@@ -46,7 +46,7 @@ async fn read_backup_and_state(
 async fn wait_for_backup(
     instance: &mut SqlServerInstanceSession<'_>,
     database: &str,
-) -> Result<InstanceDatabaseState, ActionFailure> {
+) -> Result<SqlServerDatabaseState, ActionFailure> {
     loop {
         let (is_backup_running, copy) = read_backup_and_state(instance, database).await?;
         if !is_backup_running || !copy.is_writable() {
@@ -91,7 +91,7 @@ impl HostAction for LogShippingRecoverParams {
         Ok(DryRunObservation::Differs { change })
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let mut instance = SqlServerInstanceSession::open(&self.connection, context).await?;
         let before = wait_for_backup(&mut instance, &self.database).await?;
         let mut killed = KilledSessions::default();
@@ -106,7 +106,7 @@ impl HostAction for LogShippingRecoverParams {
         let lsn_text = lsn.map_or("unknown".to_owned(), |lsn| lsn.to_string());
         let sessions =
             if killed.count() > 0 { format!("; sessions killed: {}", killed.describe()) } else { String::new() };
-        Ok(ActionEffect {
+        Ok(ActionSuccess {
             summary: format!("{} is online, recovered to LSN {lsn_text}{sessions}", self.database),
             data: json!({ "lsn": lsn, "ended": killed.json_summary() }),
             changed: Some(changed),

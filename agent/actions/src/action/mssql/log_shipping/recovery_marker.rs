@@ -9,7 +9,9 @@ use std::{fs, path::PathBuf};
 use baton_model::outcome::Fault;
 
 use super::{
-    super::{chain::DatabaseRestorePosition, database_copy::InstanceDatabaseState, instance::SqlServerInstanceSession},
+    super::{
+        chain::DatabaseRestorePosition, database_copy::SqlServerDatabaseState, instance::SqlServerInstanceSession,
+    },
     record,
 };
 
@@ -17,10 +19,10 @@ fn path(instance: &SqlServerInstanceSession<'_>, database: &str) -> Option<PathB
     Some(record::path(instance.context(), instance, database)?.with_extension("recovered.json"))
 }
 
-/// Writes a marker recording that this run is about to recover the database.
+/// Writes a marker file, which records that this run is about to recover the database.
 ///
-/// A write error is only logged, because a full disk must not stop a failover. A missing marker can only cause a later
-/// step to be refused.
+/// A write error is only logged, because a full disk must not stop a failover. At worst, a later step mistakes the
+/// recovery for a manual one and refuses to run.
 pub fn write(instance: &SqlServerInstanceSession<'_>, restored: &DatabaseRestorePosition) {
     let Some(path) = path(instance, &restored.database) else { return };
     if let Err(error) = record::write_json(&path, restored) {
@@ -28,11 +30,12 @@ pub fn write(instance: &SqlServerInstanceSession<'_>, restored: &DatabaseRestore
     }
 }
 
-/// Fails if the database was brought online manually. A writable database counts as such unless a marker file shows
-/// that Baton recovered it at this LSN. A dry run cannot read the marker, so it fails for every writable database.
+/// Fails if the database was brought online manually. Every writable database is assumed to have been, unless a marker
+/// file shows that Baton recovered it at this LSN. A dry run cannot read the marker, so it fails for every writable
+/// database.
 pub fn reject_manual_recovery(
     instance: &SqlServerInstanceSession<'_>,
-    copy: &InstanceDatabaseState,
+    copy: &SqlServerDatabaseState,
     restored: &DatabaseRestorePosition,
 ) -> Result<(), Fault> {
     let marker =
@@ -43,8 +46,8 @@ pub fn reject_manual_recovery(
     Err(Fault::new(
         "BTN-0689",
         format!(
-            "SQL Server instance {}: database {} is open for writing: it was recovered at LSN {} outside this run. It lacks the primary's later \
-             changes and may hold test data",
+            "SQL Server instance {}: database {} is open for writing: it was recovered at LSN {} outside \
+             this run. The database lacks the primary's later changes and may hold test data",
             instance.label(),
             restored.database,
             restored.applied

@@ -10,9 +10,9 @@ use baton_model::{
 };
 use serde_json::{Value, json};
 
-use super::{super::instance::SqlServerInstanceSession, record, record::LogShippingSecondaryRecord};
+use super::{super::instance::SqlServerInstanceSession, record, record::SavedLogShippingSecondary};
 use crate::{
-    action::{ActionContext, ActionEffect, ActionFailure, HostAction, sql::sqlserver::fault},
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction, sql::sqlserver::fault},
     host::sqlserver::text::literal,
 };
 
@@ -38,12 +38,12 @@ impl HostAction for LogShippingRemoveParams {
         })
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let mut instance = SqlServerInstanceSession::open(&self.connection, context).await?;
         let database = &self.database;
         let Some(record) = record::read(&mut instance, database).await? else {
             let summary = format!("{database} is not a log shipping secondary on {}", instance.label());
-            return Ok(ActionEffect {
+            return Ok(ActionSuccess {
                 summary,
                 data: result_data(None, record::load_saved(context, &instance, database)?),
                 changed: Some(false),
@@ -68,7 +68,7 @@ impl HostAction for LogShippingRemoveParams {
             "log shipping of {database} from {} was removed; files came from {} to {}",
             record.primary_server, record.source, record.destination
         );
-        Ok(ActionEffect { summary, data: result_data(Some(&record), None), changed: None })
+        Ok(ActionSuccess { summary, data: result_data(Some(&record), None), changed: None })
     }
 
     async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
@@ -84,6 +84,6 @@ impl HostAction for LogShippingRemoveParams {
 
 /// Builds the result data from the current or the saved log shipping record, so that a repeated run gets the same data.
 /// Returns null if this host never had a record.
-fn result_data(record: Option<&LogShippingSecondaryRecord>, saved: Option<LogShippingSecondaryRecord>) -> Value {
+fn result_data(record: Option<&SavedLogShippingSecondary>, saved: Option<SavedLogShippingSecondary>) -> Value {
     json!(record.or(saved.as_ref()))
 }

@@ -15,11 +15,11 @@ use super::{
     super::{database_copy::require_database, instance::SqlServerInstanceSession},
     diverged::{self, DivergedBackupReport},
     job::{self, SqlAgentJob},
-    record::{self, LogShippingSecondaryRecord},
+    record::{self, SavedLogShippingSecondary},
     truncated_list_json,
 };
 use crate::{
-    action::{ActionContext, ActionEffect, ActionFailure, HostAction},
+    action::{ActionContext, ActionFailure, ActionSuccess, HostAction},
     host::sqlserver::{SqlServerRow, text::literal},
 };
 
@@ -28,7 +28,7 @@ struct LogShippingSecondaryConfig {
     /// The msdb row that describes the primary from which backups are copied. It can exist without the row for the
     /// secondary database.
     source: Option<SqlServerRow>,
-    record: Option<LogShippingSecondaryRecord>,
+    record: Option<SavedLogShippingSecondary>,
     jobs: Vec<SqlAgentJob>,
 }
 
@@ -63,7 +63,7 @@ async fn read_config(
 fn removed_config(
     params: &LogShippingSecondaryParams,
     instance: &SqlServerInstanceSession<'_>,
-) -> Result<Option<LogShippingSecondaryRecord>, Fault> {
+) -> Result<Option<SavedLogShippingSecondary>, Fault> {
     let context = instance.context();
     if !context.is_undo() {
         return Ok(None);
@@ -127,7 +127,7 @@ impl HostAction for LogShippingSecondaryParams {
         })
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let mut instance = SqlServerInstanceSession::open(&self.connection, context).await?;
         let database = &self.database;
         let before = read_config(self, &mut instance).await?;
@@ -209,7 +209,7 @@ impl HostAction for LogShippingSecondaryParams {
         }
         let names: Vec<&str> = jobs.iter().map(|job| job.name.as_str()).collect();
         let diverged = truncated_list_json(diverged_backups.renamed.iter().map(|path| json!(path)).collect());
-        Ok(ActionEffect {
+        Ok(ActionSuccess {
             summary,
             data: json!({ "jobs": names, "diverged": diverged }),
             changed: Some(!before.is_complete()),

@@ -16,7 +16,7 @@ use super::{
     },
     health, record,
 };
-use crate::action::{ActionContext, ActionEffect, ActionFailure, HostAction};
+use crate::action::{ActionContext, ActionFailure, ActionSuccess, HostAction};
 
 #[async_trait]
 impl HostAction for LogShippingStateParams {
@@ -24,9 +24,9 @@ impl HostAction for LogShippingStateParams {
         read(self, context).await.map(|(note, _)| DryRunObservation::InPlace { note })
     }
 
-    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionSuccess, ActionFailure> {
         let (summary, data) = read(self, context).await?;
-        Ok(ActionEffect { summary, data, changed: Some(false) })
+        Ok(ActionSuccess { summary, data, changed: Some(false) })
     }
 
     fn repeatable(&self) -> bool {

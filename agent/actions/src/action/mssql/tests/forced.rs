@@ -69,7 +69,7 @@ fn required_secondaries(servers: &SqlServerFixture, name: &str) -> i32 {
 /// The availability group has CLUSTER_TYPE = NONE. Microsoft's documentation calls this procedure a manual failover
 /// without data loss.
 #[tokio::test(flavor = "multi_thread")]
-async fn failover_without_cluster_manager_demotes_running_primary_without_data_loss() {
+async fn cluster_type_none_failover_demotes_running_primary_without_data_loss() {
     let servers = SqlServerFixture::start(SqlServerFixtureConfig::new(AvailabilityGroupClusterType::None)).await;
     servers.control.change(|simulation| set_required_secondaries(simulation, 1)).expect("set");
     let observation = servers.observe("mssql.ag.force_failover", "S2", json!({ "accept_data_loss": true })).await;
@@ -88,8 +88,8 @@ async fn failover_without_cluster_manager_demotes_running_primary_without_data_l
         "{effect:?}"
     );
     assert_eq!(required_secondaries(&servers, "S2"), 0, "{effect:?}");
-    // The required number of synchronized secondaries was 1 before the action ran, so the result reports that value for
-    // the operator to restore.
+    // The action reset the required number of synchronized secondaries from 1 to 0. The result reports the old value,
+    // so that the operator can restore it.
     assert_eq!(effect.data["required_synchronized_secondaries"], json!(1), "{effect:?}");
     // Check that no data was lost: every commit that the old primary S1 acknowledged is below the recovery LSN of the
     // new primary S2.
@@ -102,7 +102,7 @@ async fn failover_without_cluster_manager_demotes_running_primary_without_data_l
 /// Scenario: the primary is lost, and the surviving secondary restarts afterwards. Its databases then stay in
 /// RECOVERY_PENDING until the failover.
 #[tokio::test(flavor = "multi_thread")]
-async fn forced_failover_works_on_replica_restarted_without_primary() {
+async fn forced_failover_works_on_replica_restarted_while_primary_is_down() {
     let servers = SqlServerFixture::start(SqlServerFixtureConfig::new(AvailabilityGroupClusterType::None)).await;
     servers.kill("S1");
     servers.kill("S2");

@@ -82,8 +82,8 @@ async fn assert_failover_survives(faults: Vec<(StatementFaultKind, SqlServerBeha
     join_all(each).await;
 }
 
-/// Pairs an injected fault with the simulator's default assumptions about SQL Server behavior that is unconfirmed.
-/// [`opposite`] uses the opposite assumptions.
+/// Pairs an injected fault with the simulator's default assumptions. The simulator needs assumptions wherever SQL
+/// Server's real behavior is unconfirmed. [`opposite`] uses the opposite assumptions.
 fn usual(fault_kind: StatementFaultKind) -> (StatementFaultKind, SqlServerBehaviorAssumptions) {
     (fault_kind, SqlServerBehaviorAssumptions::default())
 }
@@ -188,8 +188,8 @@ async fn failover_action_waits_for_pacemaker_failover_without_sending_sql() {
     assert!(observation.contains("BTN-0641") && observation.contains("pcs resource move"), "{observation}");
     assert_eq!(outcome_label(servers.act("mssql.ag.failover", "S2", json!({}), 30).await), "BTN-0641");
     servers.control.change(|simulation| simulation.move_primary("ag1", "S2")).expect("moved");
-    // The test has asked the simulated Pacemaker to move the primary, as a runbook would. Wait until that failover
-    // starts, so that the action only has to wait for it to finish.
+    // Wait until the simulated Pacemaker starts the failover that was requested above, as a runbook would request it.
+    // The action then only has to wait for that failover to finish.
     servers
         .wait_until("S2 is being promoted", |simulation| {
             simulation.groups["ag1"].replicas["S2"].role != ReplicaRole::Secondary

@@ -7,7 +7,7 @@ use std::{
 
 use baton_model::outcome::Fault;
 
-use super::{StandbyWithUpstream, file_error, path_text};
+use super::{PgFollowContext, file_error, path_text};
 use crate::{
     action::{
         ActionFailure,
@@ -16,15 +16,15 @@ use crate::{
     host::ownership,
 };
 
-impl StandbyWithUpstream<'_> {
+impl PgFollowContext<'_> {
     /// Takes a base backup next to the data directory and swaps the two. The old data is kept until an operator removes
     /// it.
     pub(super) async fn replace_with_base_backup(&self) -> Result<(), ActionFailure> {
         let (server, context) = (self.server, self.context);
         if is_mount_point(&server.data) {
             let message = format!(
-                "data directory {} is a mount point: a base backup next to it would be on another file system and could \
-                 not replace it",
+                "data directory {} is a mount point, so a new base backup cannot replace it: the backup \
+                 would be written next to it, on another file system",
                 server.data.display()
             );
             let remedy = "Run pg_basebackup manually and retry the step, or move the data into a subdirectory of the \
@@ -36,8 +36,9 @@ impl StandbyWithUpstream<'_> {
         let new = server.sibling_path("new");
         let metadata = fs::metadata(&server.data).map_err(|error| file_error(&server.data, &error))?;
         if was_ever_started(&new) {
-            // If `new` has ever been started, it holds the server's original data: an earlier attempt was interrupted
-            // after it swapped the two directories. Keep that data under another name.
+            // The `new` directory normally holds a base backup that was never started. If a server has run on it, it
+            // holds the original data instead: an earlier attempt swapped it with the data directory and was then
+            // interrupted. Keep that data under another name.
             let found = server.sibling_path(&format!("found-{run_id}"));
             fs::rename(&new, &found).map_err(|error| file_error(&new, &error))?;
             context.output().line(format!("the server's earlier data is in {}", found.display()));
@@ -86,9 +87,10 @@ impl StandbyWithUpstream<'_> {
     }
 }
 
-/// Replaces the error's advice if `pg_basebackup` failed because a tablespace directory is not empty. That directory
-/// holds this server's data, so the operator must move it instead of deleting it. The conflict arises because a base
-/// backup uses the same tablespace paths as the upstream.
+/// Replaces the advice in the error if `pg_basebackup` failed because a tablespace directory is not empty.
+///
+/// A base backup uses the same tablespace paths as the upstream, so it can collide with this server's own tablespaces.
+/// The operator must move such a directory instead of deleting it, because it holds this server's data.
 fn with_tablespace_remedy(fault: Fault) -> Fault {
     if !fault.message.contains("exists but is not empty") {
         return fault;
@@ -188,10 +190,9 @@ mod tests {
         assert_eq!(remedy_for("pg_basebackup: error: could not connect"), "Put right what it names.");
     }
 
-    /// Only an operator may remove a data directory that a server has run on, because it may hold the only copy of a
-    /// commit.
+    /// A data directory that a server has run on may hold the only copy of a commit. Only an operator may remove it.
     #[test]
-    fn used_data_directory_is_distinguished_from_unstarted_base_backup() {
+    fn base_backup_that_was_never_started_is_recognized_as_unused() {
         let data = tempfile::tempdir().expect("a directory");
         assert!(!was_ever_started(data.path()), "the base backup has just started");
         fs::create_dir(data.path().join("global")).expect("made");

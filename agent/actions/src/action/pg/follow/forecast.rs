@@ -4,10 +4,10 @@ use std::fs;
 
 use baton_model::action::pg::PgRejoinMethod;
 
-use super::{StandbyWithUpstream, path_text};
+use super::{PgFollowContext, path_text};
 use crate::{action::pg::upstream::run_pg_program, secrets::Secret};
 
-impl StandbyWithUpstream<'_> {
+impl PgFollowContext<'_> {
     /// Returns warnings about conditions that would prevent `pg_rewind` or a new base backup. Each warning starts with
     /// a semicolon, so that it can be appended to a message.
     pub(super) async fn rebuild_warnings(&self) -> String {

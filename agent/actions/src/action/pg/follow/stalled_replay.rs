@@ -5,7 +5,7 @@
 
 use baton_model::outcome::Fault;
 
-use super::StandbyWithUpstream;
+use super::PgFollowContext;
 use crate::{
     action::pg::{
         conflict::{RecoveryConflict, current_conflict},
@@ -26,8 +26,7 @@ pub(super) enum WalReplayStallReason {
 /// Returns the reason why the standby is not replaying its WAL. Returns `None` if nothing stops replay, or if the
 /// standby has WAL that the upstream lacks.
 ///
-/// `own` is the standby's timeline, and `fork` is the LSN at which the upstream switched from that timeline to a newer
-/// one.
+/// `own` is the standby's timeline. `fork` is the LSN at which the upstream left that timeline for a newer one.
 pub(super) async fn replay_hold(
     session: &PgSession,
     now: &StandbyReplicationState,
@@ -50,7 +49,7 @@ pub(super) async fn replay_hold(
     Ok(current_conflict(session).await?.map(WalReplayStallReason::Blocked))
 }
 
-impl StandbyWithUpstream<'_> {
+impl PgFollowContext<'_> {
     pub(super) fn describe_hold(&self, hold: &WalReplayStallReason) -> String {
         let cause = match hold {
             WalReplayStallReason::Delayed => "delayed by recovery_min_apply_delay".to_owned(),
@@ -58,7 +57,10 @@ impl StandbyWithUpstream<'_> {
             WalReplayStallReason::Blocked(conflict) => format!("blocked by {conflict}"),
         };
         let (server, upstream) = (&self.server.name, self.address());
-        format!("{server} will stream from {upstream} once it has replayed the WAL that it has; replay is {cause}")
+        format!(
+            "{server} will stream from {upstream} once it has replayed the WAL that it has already received, \
+         but replay is {cause}"
+        )
     }
 
     pub(super) fn hold_fault(&self, hold: &WalReplayStallReason) -> Fault {

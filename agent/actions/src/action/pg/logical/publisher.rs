@@ -18,8 +18,9 @@ SELECT CASE WHEN NOT pg_is_in_recovery() THEN (pg_current_wal_flush_lsn() - '0/0
           FROM pg_publication WHERE pubname = $1::text),
        (SELECT to_jsonb(s) ->> 'wal_status' IS DISTINCT FROM 'lost' FROM pg_replication_slots s WHERE slot_name = $2::text)";
 
-/// Lists every user table. The columns are the table's name and four flags: the publication lists it, its rows are
-/// published (possibly through a partitioned table), a row filter or column list applies, and it is unlogged.
+/// Lists every user table with four flags. They say whether the publication lists the table, whether its rows are
+/// published (possibly through a partitioned parent table), whether a row filter or column list applies, and whether
+/// the table is unlogged.
 const TABLES: &str = "
 WITH RECURSIVE listed AS (
     SELECT c.oid FROM pg_publication_tables t JOIN pg_namespace n ON n.nspname = t.schemaname
@@ -43,8 +44,8 @@ SELECT format('%I.%I', nspname, relname), c.oid IN (SELECT oid FROM listed),
         OR NOT EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_class'::regclass AND objid = c.oid AND deptype = 'e'))
  ORDER BY nspname, relname";
 
-/// Finds sequences that no numeric column owns or uses as its default. A subscriber cannot work out their current
-/// values from the replicated rows.
+/// Finds sequences that are neither owned by a numeric column nor used as the default of one. A subscriber cannot
+/// derive the current value of such a sequence from the replicated rows.
 const UNLINKED_SEQUENCES: &str = "
 SELECT format('%I.%I', nspname, relname) FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
  WHERE relkind = 'S' AND relpersistence <> 't' AND c.oid NOT IN (

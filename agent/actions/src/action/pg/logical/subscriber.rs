@@ -35,7 +35,7 @@ const HISTORIES_MAX: usize = 1024;
 
 /// The apply error history of each subscription, keyed by database and subscription name. It is a process-wide static
 /// because each status check is a separate action, which ends before the apply worker retries.
-static SUBSCRIPTION_HISTORIES: Mutex<BTreeMap<(String, String), PgSubscriptionHistory>> = Mutex::new(BTreeMap::new());
+static SUBSCRIPTION_HISTORIES: Mutex<BTreeMap<(String, String), PgSubscriptionBaseline>> = Mutex::new(BTreeMap::new());
 
 /// Queries a subscription and its apply worker. `{errors}` is a placeholder for the error count. Workers without
 /// `received_lsn` are excluded: they are still connecting, or are parallel workers.
@@ -60,15 +60,16 @@ struct PgSubscriptionStatus {
 }
 
 struct SubscriptionApplyWorker {
-    /// The publisher's LSN in the last message that the worker received. It shows apply progress, because the worker
-    /// reads a message only after applying the previous one. Keepalives advance it while the publisher is idle.
+    /// The publisher's LSN in the last message that the apply worker received. This shows how far the worker has
+    /// applied changes, because it reads a message only after applying the previous one. While the publisher is idle,
+    /// keepalive messages advance this LSN.
     position: u64,
     /// How long the worker has been running, or `None` if the connection's user may not see its session.
     age: Option<Duration>,
 }
 
 /// What earlier status checks saw of a logical replication subscription. PostgreSQL does not keep this information.
-struct PgSubscriptionHistory {
+struct PgSubscriptionBaseline {
     /// `apply_error_count` when the worker was last healthy, or at the first reading.
     baseline_errors: i64,
     /// The last LSN reported by a healthy apply worker. It is remembered so that a lagging subscriber does not look up
@@ -90,8 +91,8 @@ pub(super) async fn read_status(
 ) -> Result<Option<ReplicationStatus>, PgError> {
     let name = &params.subscription;
     let mut subscription = read_subscription(session, name).await?;
-    // If the apply worker has only just started and time remains, wait until it counts as healthy, so that a simple
-    // reconnect raises no alert.
+    // If the apply worker has only just started, wait until it has run long enough to count as healthy. Otherwise a
+    // simple reconnect would raise an alert. Skip the wait if the task is close to its timeout.
     if let Some(age) = subscription.as_ref().and_then(|subscription| subscription.worker.as_ref()?.age)
         && let Some(remaining) = WORKER_AGE_MIN.checked_sub(age)
         && context.time_left() > 3 * WORKER_AGE_MIN
@@ -146,11 +147,11 @@ fn update_history(key: (String, String), subscription: &PgSubscriptionStatus) ->
         histories.pop_first();
     }
     let errors = subscription.apply_errors;
-    let history = histories.entry(key).or_insert(PgSubscriptionHistory { baseline_errors: errors, position: None });
+    let history = histories.entry(key).or_insert(PgSubscriptionBaseline { baseline_errors: errors, position: None });
     let state = classify_subscription(subscription, errors - history.baseline_errors);
     if matches!(state, ReplicationState::Replicating | ReplicationState::Paused) {
         let position = subscription.worker.as_ref().map(|worker| worker.position);
-        *history = PgSubscriptionHistory { baseline_errors: errors, position };
+        *history = PgSubscriptionBaseline { baseline_errors: errors, position };
     }
     // Lower the baseline if the error count has dropped, which happens after a crash or a statistics reset.
     history.baseline_errors = history.baseline_errors.min(errors);

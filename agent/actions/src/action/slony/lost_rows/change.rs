@@ -21,7 +21,8 @@ pub(super) struct SlonyLogEntry {
     /// For an update, the number of column/value pairs that hold new values.
     pub updated: i32,
     pub arguments: Vec<Option<String>>,
-    /// The end of the SQL statement, which Slony 2.0 and 2.1 log instead of column/value pairs.
+    /// In Slony 2.0 and 2.1, the part of the SQL statement that follows the table name. Those versions log this text
+    /// instead of column/value pairs.
     pub statement_tail: Option<String>,
 }
 
@@ -147,7 +148,7 @@ impl SlonyLogEntry {
                 list(new.iter().map(|(column, _)| quote_identifier(column)).collect()),
                 list(new.iter().map(|(_, value)| quote_literal(*value)).collect())
             ),
-            // Slony also logs an UPDATE that changed nothing.
+            // An UPDATE that changed nothing is logged without new values. Write it as an SQL comment.
             "U" if new.is_empty() => format!("-- UPDATE ONLY {table} without a new value\n"),
             "U" => format!("UPDATE ONLY {table} SET {} WHERE {};\n", set(), matches()),
             "D" => format!("DELETE FROM ONLY {table} WHERE {};\n", matches()),

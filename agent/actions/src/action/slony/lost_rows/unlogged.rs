@@ -1,6 +1,6 @@
 //! Adds rows that the Slony log does not cover, such as rows of unreplicated tables, to the lists of lost rows.
 //!
-//! Nothing records whether the new origin also has these rows, so all of them are listed.
+//! There is no record of which of these rows the new origin has, so all of them are listed as possibly lost.
 
 use std::{collections::BTreeMap, io};
 

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use tokio_postgres::CancelToken;
 
-use super::{DatabaseOperationLimits, PgError, PgSession};
+use super::{DeadlineAndCancellation, PgError, PgSession};
 
 /// A server's Unix socket and the user to connect as.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -16,7 +16,7 @@ pub struct PgSocketLogin {
 }
 
 impl PgSession {
-    pub async fn open_local(login: &PgSocketLogin, _: &DatabaseOperationLimits) -> Result<Self, PgError> {
+    pub async fn open_local(login: &PgSocketLogin, _: &DeadlineAndCancellation) -> Result<Self, PgError> {
         let target = format!("{} as {}", login.socket.display(), login.user);
         let reason = "Unix socket connections are not supported on Windows".to_owned();
         Err(PgError::Connect { target, reason, insecure: false, refused: false })

@@ -61,7 +61,7 @@ pub fn configure_child(command: &mut Command, account: Option<OsUser>, context: 
 
 /// Configures a command to start in its own session, to die with the agent, and to carry the task id in its
 /// environment. Use it when spawning a program directly, and then record the child with
-/// [`ProgramSession::recorded`](super::ProgramSession::recorded).
+/// [`ProgramProcessSession::recorded`](super::ProgramSession::recorded).
 pub fn bind_to_agent(command: &mut Command, context: &ActionContext) {
     if let Some(task) = context.task() {
         command.env(orphans::TASK_ENV_VAR, task.to_string());

@@ -1,6 +1,6 @@
 //! Starts programs on Windows and decodes their output.
 //!
-//! A program starts suspended, so that it cannot spawn anything before it joins its [`ProgramSession`](super::ProgramSession).
+//! A program starts suspended, so that it cannot spawn anything before it joins its [`ProgramProcessSession`](super::ProgramProcessSession).
 
 use std::{
     borrow::Cow,

@@ -36,13 +36,13 @@ const JOB_PIDS_MAX: usize = 256;
 const EXIT_CODE: u32 = 1;
 
 /// A job object whose processes are terminated on drop, unless the program was [reaped](ProgramSession::mark_reaped).
-pub struct ProgramSession {
+pub struct ProgramProcessSession {
     job: OwnedHandle,
     reaped: bool,
     _thread: Option<mpsc::Sender<()>>,
 }
 
-impl ProgramSession {
+impl ProgramProcessSession {
     /// Puts a program that was just started suspended into a new job object, and resumes it.
     pub fn of(program: &Child, thread: Option<mpsc::Sender<()>>) -> io::Result<Self> {
         // SAFETY: null means default rights and no name.
@@ -114,7 +114,7 @@ impl ProgramSession {
     }
 }
 
-impl Drop for ProgramSession {
+impl Drop for ProgramProcessSession {
     fn drop(&mut self) {
         if !self.reaped {
             self.kill();

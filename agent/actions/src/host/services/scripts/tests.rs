@@ -4,7 +4,7 @@ use super::*;
 use crate::action::test_support::ActionTestFixture;
 
 #[tokio::test]
-async fn init_script_output_determines_service_state_when_systemd_is_bypassed() {
+async fn service_state_is_read_from_init_script_when_bypassing_systemd() {
     let fixture = ActionTestFixture::new();
     let sysv = SysvServiceManager::bypassing_systemd(&fixture.path(""));
     let context = fixture.context("1", Duration::from_secs(20));

@@ -9,8 +9,9 @@ use zbus::OwnedObjectPath;
 /// Timeout for one D-Bus call.
 const DBUS_CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A condition or assertion that a unit checks before it starts: its name (`AssertPathExists`), whether it is a
-/// triggering (OR) check, whether it is negated, its parameter, and its last result (negative if it failed).
+/// A condition or assertion that systemd checks before it starts a unit. The fields are: the name, such as
+/// `AssertPathExists`; whether it is a triggering check, of which only one must pass; whether it is negated; its
+/// parameter; and its last result, which is negative if it failed.
 pub(super) type SystemdUnitStartCheck = (String, bool, bool, String, i32);
 
 #[zbus::proxy(

@@ -44,13 +44,13 @@ pub(super) fn combine_states(
         matches!(state, ManagedServiceState::Stopped(_) | ManagedServiceState::Missing(_))
     };
     let is_wanted = parts.iter().any(|part| part.wanted);
-    // If the wrapper has no process and starts none of its `PartOf` units, all of those units must be running for the
-    // wrapper to count as running.
+    // Normally only the `PartOf` units that the wrapper starts must be running. If the wrapper starts none and has no
+    // process of its own, all of them must be running.
     let has_nothing_of_its_own = !is_wanted && !has_processes;
     let mut needed = parts.iter().filter(|part| part.wanted || has_nothing_of_its_own);
     if all(is_down) && !has_processes {
-        // The wrapper is active, but starts no `PartOf` units. Programs launched by its own command may still be
-        // running, so report it as exited rather than stopped.
+        // The wrapper is active and has no process, and it does not start any `PartOf` unit. Programs that its own
+        // command launched may still be running untracked, so report "exited" instead of "stopped".
         if own == SystemdWrapperUnitState::Empty && !is_wanted {
             ManagedServiceState::Exited(text)
         } else {
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn systemd_wrapper_state_is_derived_from_member_units() {
+    fn wrapper_unit_state_is_derived_from_its_child_units() {
         let (run, stop, change) =
             (ManagedServiceState::Running, ManagedServiceState::Stopped, ManagedServiceState::Transitioning);
         let idle = part("helper", stop, false);
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn systemd_wrapper_status_text_lists_each_member_unit() {
+    fn wrapper_unit_status_text_lists_each_child_unit() {
         let part = SystemdChildUnit {
             unit: "db@1.service".into(),
             state: ManagedServiceState::Stopped("failed (signal)".into()),

@@ -1,7 +1,8 @@
 //! Finds out what can start a systemd unit without Baton, such as a boot target or a socket. Also finds the start
 //! permits that the unit requires: files that the agent creates to allow a start.
 //!
-//! Most of this is read in advance, because at boot an enabled unit starts before the agent does.
+//! The agent reads most of this ahead of time. During a boot it would be too late, because an enabled unit starts
+//! before the agent does.
 
 use std::collections::BTreeSet;
 
@@ -30,10 +31,11 @@ pub struct SystemdUnitStartupInfo {
     pub unit: String,
     /// The units that start it, such as a boot target or a listening socket. Empty if it is only started by hand.
     pub started_by: Vec<String>,
-    /// The components whose start permit (a file granted by the agent) the unit checks before it starts.
+    /// The start permits that the unit checks for before it starts. A start permit is a file that the agent creates to
+    /// allow a component to start on this host.
     pub required_permits: Vec<StartPermitKey>,
-    /// The file system target, such as `local-fs.target`, that depends on this unit. If set, the unit must not be made
-    /// to wait for the agent's permission to start, because that could break the boot.
+    /// The file system target, such as `local-fs.target`, that depends on this unit, if any. Such a unit must not
+    /// require the agent's permission to start, because the host could then fail to boot.
     pub blocked_boot_target: Option<String>,
     /// Whether the unit's files have changed since systemd read them.
     pub is_outdated: bool,
@@ -49,8 +51,8 @@ impl SystemdManager {
             SystemdUnitKind::Wrapper { parts, is_shared } => (parts, is_shared),
             SystemdUnitKind::Plain | SystemdUnitKind::Script(..) => (Vec::new(), false),
         };
-        // Skip a wrapper unit that is shared with other failover groups, because its start must not depend on whether
-        // this one component may run. The component's own `PartOf` units enforce that instead.
+        // Leave out a wrapper unit that is shared with other failover groups. It must be able to start even if this
+        // group's service may not run here. The start permit is checked by this group's `PartOf` units instead.
         let own = Some(own).filter(|_| !is_shared);
         let units: Vec<String> = own.into_iter().chain(parts.into_iter().map(|part| part.unit)).collect();
         let mut startups = Vec::new();
@@ -197,8 +199,8 @@ fn referenced_permits(checks: &[SystemdUnitStartCheck]) -> Vec<StartPermitKey> {
     positive.filter_map(|(_, _, _, path, _)| start_condition::key(path)).collect()
 }
 
-/// Returns the start permits (files created by the agent) that the systemd unit currently needs. The unit's start
-/// conditions may accept some other file as an alternative. If that file exists, no permit is needed.
+/// Returns the start permits (files created by the agent) that the systemd unit currently needs. Returns none if the
+/// unit's start conditions accept another file in place of a permit, and that file exists.
 fn needed_permits(checks: &[SystemdUnitStartCheck], permits: &dyn StartPermitProvider) -> Vec<StartPermitKey> {
     let is_enough = |(_, is_one_of, is_negated, path, _): &SystemdUnitStartCheck| {
         *is_one_of && !is_negated && start_condition::key(path).is_none() && permits.local_path(path).exists()
@@ -212,7 +214,7 @@ fn start_denied_error(name: &str, (group, component): &StartPermitKey, reason: &
         format!(
             "cannot start service {name}: component {component} of {group} is not permitted to run on this host: {reason}."
         ),
-        "Start it on the primary's host, or move the primary role here first. If this host is already the \
-         primary, check that it can reach the coordinators.",
+        "Start the service on the primary's host, or move the primary role here first. If this host is \
+         already the primary, check that it can reach the coordinators.",
     )
 }

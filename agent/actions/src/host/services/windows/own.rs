@@ -3,7 +3,7 @@
 use baton_model::{action::service::ServiceManagerSpec, outcome::Fault};
 
 use super::{ServiceManager, scm::Scm, systemd::SystemdManager};
-use crate::{action::ActionContext, host::HostEnvironment};
+use crate::{action::ActionContext, host::HostServiceEnvironment};
 
 pub use super::scm::ServiceStateChangeStream;
 
@@ -21,6 +21,6 @@ pub async fn manager(manager: &ServiceManagerSpec, _: &ActionContext) -> Result<
 }
 
 /// Always `None`: Windows has no systemd.
-pub async fn systemd_of(_: &HostEnvironment) -> Result<Option<SystemdManager>, Fault> {
+pub async fn systemd_of(_: &HostServiceEnvironment) -> Result<Option<SystemdManager>, Fault> {
     Ok(None)
 }

@@ -12,7 +12,7 @@ fn supervisor_with_scripts(
     part: HostRole,
     probe: Value,
     stop: Value,
-) -> (ComponentSupervisor, SharedHostState, SupervisorAction) {
+) -> (ComponentSupervisor, SharedHostState, ComponentSupervisorAction) {
     let component = MockComponent::new(false, healthy_probe_result());
     let (mut supervisor, host_state, duty) =
         component.supervisor(part, serde_json::from_value(probe).expect("a probe"));
@@ -49,7 +49,7 @@ async fn rejected_stop_command_does_not_count_as_fenced() {
         let probe_config = json!({ "command": { "argv": shell(probe), "stopped": stopped } });
         let stop_params = json!({ "argv": shell(stop), "exit_codes": codes, "repeatable": true });
         let (mut supervisor, host_state, duty) = supervisor_with_scripts(HostRole::Yielding, probe_config, stop_params);
-        let SupervisorAction::Stop(stopping) = duty else {
+        let ComponentSupervisorAction::Stop(stopping) = duty else {
             panic!("a primary that is being demoted must stop the component")
         };
         let (_sender, duties) = watch::channel(ComponentSupervisorInput::new(duty));
@@ -69,7 +69,7 @@ async fn probe_timeout_does_not_prove_that_stop_command_worked() {
     supervisor.watched.stop = Some(StopAction { action: "exec.run".to_owned(), params: stop_params });
     supervisor.watched.timeout = TimeSpan(50);
     supervisor.performer.bind = Arc::new(crate::action::bind);
-    let SupervisorAction::Stop(stopping) = duty else {
+    let ComponentSupervisorAction::Stop(stopping) = duty else {
         panic!("a primary that is being demoted must stop the component")
     };
     let (_sender, duties) = watch::channel(ComponentSupervisorInput::new(duty));
@@ -80,8 +80,8 @@ async fn probe_timeout_does_not_prove_that_stop_command_worked() {
 #[tokio::test]
 async fn host_reports_it_cannot_fence_when_database_refuses_health_probe() {
     let client = json!({ "argv": ["/bin/sh", "-c", REFUSED] });
-    // Test with and without an `unless` command. That command is usually a database client too, so its exit code does
-    // not reveal a rejected login either.
+    // Test the stop action with and without an `unless` command. An `unless` command is usually a database client, like
+    // the stop command. Its exit code therefore does not show that the login was rejected.
     for unless in [Value::Null, client.clone()] {
         let probe_config = json!({ "command": client });
         let stop_params = json!({ "argv": client["argv"], "repeatable": true, "unless": unless });

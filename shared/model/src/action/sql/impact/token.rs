@@ -76,7 +76,8 @@ fn next_token(kind: DatabaseKind, first: char, rest: &str) -> (Option<SqlToken>,
     }
 }
 
-/// A string token. PostgreSQL's `E'…'` and `$$…$$` strings are left empty because their content is not needed.
+/// Builds a string literal token. Callers pass an empty text for PostgreSQL's `E'…'` and `$$…$$` strings, because their
+/// content is not needed.
 fn text(written: &str) -> SqlToken {
     SqlToken::Text(written.to_owned())
 }

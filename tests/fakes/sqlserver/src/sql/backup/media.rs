@@ -30,8 +30,8 @@ pub struct StoredBackupSet {
     /// The contents of the tables as of the LSN `base_at`.
     pub base: UserTables,
     pub base_at: Lsn,
-    /// The recovery forks (like PostgreSQL timelines) that lead to this backup, oldest first. In a log backup, each
-    /// fork holds only the log records that the backup covers.
+    /// The recovery forks (like PostgreSQL timelines) in this backup's history, oldest first. In a log backup, each
+    /// fork holds only the log records in the backup's LSN range.
     pub forks: Vec<RecoveryFork>,
 }
 

@@ -91,8 +91,8 @@ pub fn begin_restore(
     }))))
 }
 
-/// Checks that the target directory of each database file exists on this server. The target is the file's original
-/// directory, unless a MOVE clause gives another. A log restore creates only the files that the database lacks.
+/// Checks that the directory to which each database file will be restored exists on this server. That is the file's
+/// original directory, unless a MOVE clause gives another. A log restore skips files that the database already has.
 fn check_file_locations(
     batch: &SqlBatchExecutor,
     host: &SqlExecutionContext<'_>,
@@ -239,8 +239,8 @@ fn check_backup_applies(
     if header.last <= at {
         return Err(SqlError::new(4326, &[&header.last.to_string(), &at.to_string()]));
     }
-    // The database's current LSN must be part of the backup's history. It is not if the backup is from a recovery fork
-    // that branched off before that LSN.
+    // Check that the backup continues from the database's current LSN. It does not if the backup is from a recovery
+    // fork (timeline) that branched off before that LSN.
     let own = world.log_of(database).forks[database.fork].id;
     let position = set.forks.iter().position(|fork| fork.id == own);
     let through = position.is_some_and(|position| {

@@ -92,7 +92,7 @@ impl SqlParser<'_> {
         i32::try_from(self.integer()?).map_err(|_| self.unexpected())
     }
 
-    /// Parses one of several keywords and returns its associated value.
+    /// Parses one of the keywords in `words`, and returns the value that `words` pairs with it.
     fn one_of<T: Copy>(&mut self, words: &[(&str, T)]) -> Result<T, SqlError> {
         for (word, meaning) in words {
             if self.eat_keyword(word) {

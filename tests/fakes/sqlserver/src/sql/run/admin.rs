@@ -5,7 +5,7 @@ use super::super::syntax::{AlterAvailabilityGroupAction, AlterDatabaseAction};
 use crate::interface::{SqlResponsePart, SqlValue};
 use crate::world::SqlError;
 use crate::world::database::{DatabaseRecoveryModel, DatabaseState, DatabaseUserAccessMode, SimulatedDatabase};
-use crate::world::failover::SessionAllowsExternalFailover;
+use crate::world::failover::ExternalFailoverAllowed;
 use crate::world::log::TransactionLog;
 use crate::world::lsn::Lsn;
 use crate::world::server::ServerPermission;
@@ -41,9 +41,9 @@ fn check_can_alter_group(
     Ok(())
 }
 
-fn external_context(batch: &SqlBatchExecutor, host: &SqlExecutionContext<'_>) -> SessionAllowsExternalFailover {
+fn external_context(batch: &SqlBatchExecutor, host: &SqlExecutionContext<'_>) -> ExternalFailoverAllowed {
     let session = batch.reader(host).session().context.get("external_cluster").cloned();
-    SessionAllowsExternalFailover(matches!(session, Some(SqlValue::Text(text)) if text.eq_ignore_ascii_case("yes")))
+    ExternalFailoverAllowed(matches!(session, Some(SqlValue::Text(text)) if text.eq_ignore_ascii_case("yes")))
 }
 
 pub fn alter_group(
@@ -132,8 +132,8 @@ pub fn alter_database(
             AlterDatabaseAction::Resume => host.world.resume_movement(instance, &name)?,
             AlterDatabaseAction::Leave => host.world.leave_group(instance, &name)?,
             AlterDatabaseAction::Join(group) => match host.world.join_database(instance, &name, group, alive) {
-                // SQL Server messages of severity 10 or below, such as 41145, are informational. The statement still
-                // succeeds.
+                // Severity 10 or below is informational (for example, message 41145). Send the message to the client
+                // and let the statement succeed.
                 Err(messages) if messages.class <= 10 => {
                     return Ok(messages
                         .messages(line)

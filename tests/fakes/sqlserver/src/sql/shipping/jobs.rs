@@ -90,8 +90,8 @@ fn back_up(world: &mut SimulationState, instance: &str, database: &str) -> Resul
     let shipped = world.servers[instance].msdb.shipped_from.iter().find(|entry| entry.database == database);
     let directory =
         shipped.map(|entry| entry.backup_directory.clone()).ok_or_else(|| SqlError::new(32009, &[database]))?;
-    // The file name contains a timestamp in seconds. Start from the current time and advance it until the name is
-    // unused.
+    // Find an unused file name. The name contains a timestamp in seconds, so start at the current time and count
+    // upwards.
     let mut at = world.clock;
     let file = loop {
         let file = join_path(&directory, &format!("{database}_{}.trn", format_file_timestamp(at)));

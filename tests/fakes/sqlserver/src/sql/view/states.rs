@@ -1,5 +1,6 @@
-//! Availability group DMVs: each replica's role and each database copy's synchronization progress. An instance shows
-//! only what a real one would know.
+//! Simulates the dynamic management views (DMVs) that show each availability replica's role and each database copy's
+//! synchronization progress. An instance reports only the state that a real SQL Server instance could know in its
+//! position.
 
 use super::{GUID, LSN, SYSNAME, nvarchar};
 use crate::interface::{SqlType, SqlValue};
@@ -396,8 +397,8 @@ pub fn database_states(reader: &SqlQueryContext<'_>) -> Result<SqlResultSet, Sql
             let member = replica.known.members.get(copy.instance);
             let health = health_of(copy.movement, copy.suspended.is_some(), copy.mode);
             let id = reader.world.database(reader.instance, copy.database).map(|database| database.id);
-            // A primary in asynchronous-commit mode reports NULL for its secondaries' hardened LSN (the last LSN
-            // written to disk).
+            // The hardened LSN is the last LSN written to disk. If the primary is in asynchronous-commit mode, it
+            // reports NULL as the hardened LSN of its secondaries.
             let hardened = (copy.is_local || !own_asynchronous).then_some(copy.end);
             let commit = copy.last_commit.filter(|_| !unknown);
             let block = |lsn: Lsn| SqlValue::Numeric(lsn.block());

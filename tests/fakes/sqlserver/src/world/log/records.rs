@@ -12,8 +12,8 @@ use std::sync::{Arc, OnceLock};
 
 /// Number of records per chunk.
 const CHUNK_RECORDS: usize = 64;
-/// The newest chunks, up to this number, are not compacted. They keep their records without table changes, so that the
-/// last commit can still be found.
+/// The number of recent chunks that are never compacted. Compaction removes records that change no table, but a recent
+/// one may be needed to find the last commit.
 const UNCOMPACTED_CHUNKS: usize = 8;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -104,8 +104,8 @@ impl LogRecordsOfRecoveryFork {
         self.newest.len() >= 2 * CHUNK_RECORDS
     }
 
-    /// Moves the accumulated log records into a new immutable chunk. Also compacts one old chunk if it ends before the
-    /// LSN `needed`, by dropping its records that have no table changes.
+    /// Moves accumulated log records into a new immutable chunk. Then removes the records that change no table from one
+    /// old chunk, if that chunk ends before `needed`, the oldest LSN that a database copy still needs.
     pub fn seal_chunk(&mut self, needed: Lsn) {
         let rest = self.newest.split_off(self.newest.len().saturating_sub(CHUNK_RECORDS));
         let full = std::mem::replace(&mut self.newest, rest);
@@ -124,7 +124,8 @@ impl LogRecordsOfRecoveryFork {
         }
     }
 
-    /// Reuses the identical chunks of the earlier snapshot `cached`, because they may already be decoded.
+    /// Replaces each chunk with the identical chunk of `cached`, an earlier snapshot of these records. This avoids
+    /// decoding again the chunks that `cached` has already decoded.
     pub fn share(&mut self, cached: &LogRecordsOfRecoveryFork) {
         let mut cached = cached.runs.as_slice();
         for chunk in &mut self.runs {

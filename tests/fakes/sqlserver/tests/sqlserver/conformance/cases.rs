@@ -493,9 +493,9 @@ async fn restore_with_recovery_ends_restore_sequence(fixture: &ConformanceFixtur
 }
 
 async fn kill_failed_login_and_cancel_match_sql_server(fixture: &ConformanceFixture) {
-    // A session must not be able to kill itself. To try that, the test must know the session's id before connecting. It
-    // therefore reconnects until the server reuses the previous connection's id, which happens once the server has
-    // noticed the disconnect.
+    // Check that a session cannot kill itself. The KILL statement is built before connecting, so the test must guess
+    // the new session's id. It guesses the id of the previous connection, and reconnects until the guess is right. The
+    // server reuses an id once it has noticed the disconnect.
     let mut before = 0;
     loop {
         let kill = format!("KILL {before}");

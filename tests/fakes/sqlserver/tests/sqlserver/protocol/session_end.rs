@@ -154,8 +154,8 @@ async fn disconnect_during_login_leaks_no_session() {
     raw.reply().await;
     raw.send(&packet(LOGIN, END, &login_body(USER, PASSWORD))).await;
     drop(raw);
-    // The interrupted login may never reach the SQL engine. Make one complete login as well, so that the engine records
-    // at least one. Then wait until every recorded login has a matching logout.
+    // The interrupted login above may never reach the SQL engine. Complete another login, so that the wait below has at
+    // least one login to match with a logout.
     let other = connect_plain(&instance).await;
     drop(other);
     instance

@@ -291,8 +291,8 @@ impl StubSqlEngine {
     }
 }
 
-/// Returns the response to a command that completes immediately. These commands are handled outside the async code,
-/// because every `await` adds compile time.
+/// Returns the response to a command that completes immediately. This is a separate, non-async function because each
+/// `await` in the async code adds compile time.
 fn immediate_responses(spid: SqlSessionId, command: &str, rest: &str) -> Vec<SqlResponsePart> {
     let ended = || SqlResponsePart::Done { rows: None, failed: false };
     let columns = || SqlResponsePart::Columns(vec![column("v", SqlType::Int)]);

@@ -184,7 +184,7 @@ fn forced_failover_causes_split_brain_unless_old_primary_is_demoted() {
 }
 
 #[test]
-fn manual_failover_under_pacemaker_requires_external_cluster_session_setting() {
+fn manual_failover_under_pacemaker_requires_session_option_external_cluster() {
     for doubts in [SqlServerBehaviorAssumptions::default(), SqlServerBehaviorAssumptions::opposite()] {
         let mut simulator = three_replicas(AvailabilityGroupClusterType::External, doubts);
         assert_eq!(simulator.execute("S2", "ALTER AVAILABILITY GROUP ag1 FAILOVER").errors(), [47104]);

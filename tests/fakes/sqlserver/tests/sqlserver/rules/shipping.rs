@@ -179,11 +179,11 @@ fn primary_stays_in_restoring_state_after_tail_log_backup() {
     assert_eq!(simulator.execute("P", "BACKUP LOG model TO DISK = N'/tmp/never.trn'").errors(), [4208, 3013]);
 }
 
-/// Tests a check in the Persistent Chat failback runbook, which runs before users are locked out. The failback restores
-/// a full backup and then a final log backup. Any other log backup taken in between would break that chain, so the
-/// check's query must detect it.
+/// The failback runbook for Persistent Chat, a SQL Server application, restores a full backup and then a final log
+/// backup. Any other log backup taken between those two would break the backup chain. The runbook must detect such a
+/// backup before it locks users out.
 #[test]
-fn failback_runbook_detects_log_backup_taken_after_its_full_backup() {
+fn failback_runbook_detects_log_backup_taken_after_full_backup() {
     let (dir, mut simulator) = setup_shipping(false);
     take_five_log_backups(&mut simulator);
     let path = |name: &str| dir.path().join(name).display().to_string();

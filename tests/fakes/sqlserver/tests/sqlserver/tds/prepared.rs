@@ -55,7 +55,7 @@ fn prepared_statement_handle_is_valid_until_released() {
 }
 
 #[test]
-fn only_cursor_stored_procedures_are_rejected() {
+fn cursor_procedures_are_rejected_but_other_procedures_are_executed() {
     let mut prepared = PreparedStatements::default();
     assert!(
         matches!(prepared.resolve_call(call("sp_cursoropen", vec![])), ResolvedRpcCall::Refused(message) if message.number == 2812)

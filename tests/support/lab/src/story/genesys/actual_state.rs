@@ -78,7 +78,8 @@ impl GenesysStateSnapshot {
         );
     }
 
-    /// Returns the snapshot as named text values: the primary, availability modes, data movement and running services.
+    /// Returns the snapshot as a map from a label to a text value. It covers the primary, the availability modes, the
+    /// replication state (data movement) and the running services.
     pub fn facts(&self) -> BTreeMap<String, String> {
         let mut facts = BTreeMap::from([("primary by SQL Server".to_owned(), self.primaries.join(", "))]);
         facts.extend(self.modes.iter().map(|(instance, mode)| (format!("mode of {instance}"), mode.clone())));
@@ -114,11 +115,12 @@ pub async fn wait_for_snapshot(
 
 /// A snapshot of the end-of-log LSN and last commit time of each database.
 #[derive(Debug, Clone)]
-pub struct EndOfLogLsnsByDatabase(pub BTreeMap<String, EndOfLogOnOldAndNewPrimary>);
+pub struct EndOfLogLsnsByDatabase(pub BTreeMap<String, OldAndNewPrimaryLogPositions>);
 
 #[derive(Debug, Clone)]
-pub struct EndOfLogOnOldAndNewPrimary {
-    /// The end-of-log LSN on the old primary (Node 1), in both of the notations that SQL Server's system views use.
+pub struct OldAndNewPrimaryLogPositions {
+    /// The end-of-log LSN on the old primary (Node 1). SQL Server's system views show an LSN either as a log block id
+    /// or as a record number, so this holds both forms.
     pub old: (i128, i128),
     pub target: (i128, i128),
     /// The time of the last commit on the old primary (Node 1), in Unix milliseconds.
@@ -137,7 +139,7 @@ impl EndOfLogLsnsByDatabase {
                 ((copy.end.block(), copy.end.record()), commit)
             };
             let ((old, old_commit_ms), (target, target_commit_ms)) = (side(GenesysSite::One), side(GenesysSite::Two));
-            ends.insert(name.to_owned(), EndOfLogOnOldAndNewPrimary { old, target, old_commit_ms, target_commit_ms });
+            ends.insert(name.to_owned(), OldAndNewPrimaryLogPositions { old, target, old_commit_ms, target_commit_ms });
         }
         Ok(Self(ends))
     }
@@ -161,8 +163,8 @@ pub fn check_switchback_order(lab: &GenesysInstallation, reporter: &mut Scenario
     let mut ok = backups.len() == DATABASES.len();
     let mut text = Vec::new();
     for (stage, times) in &stages {
-        // The statements that resume data movement may be missing, because it may be running already, for example after
-        // a reseed.
+        // Every stage must have run, except "resume". Replication (data movement) needs no resuming if it is already
+        // running, for example after the databases were reseeded.
         let missing = times.is_empty() && *stage != "resume";
         ok &= !missing && times.iter().all(|at| *at >= last);
         last = times.iter().copied().max().unwrap_or(last);

@@ -78,8 +78,8 @@ pub fn check_figures(
         );
         let lost_ms = end.old_commit_ms - end.target_commit_ms;
         let most = row["loss"].get("at_most").map(|loss| (span(&loss["commits"]), span(&loss["since"])));
-        // Allow 10 ms of tolerance, because the estimate has millisecond precision and SQL Server rounds times to 3.33
-        // ms.
+        // Allow a tolerance of 10 ms for rounding. The estimate is in whole milliseconds, and SQL Server rounds times
+        // to 3.33 ms.
         let covers = most.is_some_and(|(commits, since)| commits + since + 10 >= lost_ms);
         reporter.check(
             &format!("{name}: the actual loss does not exceed the estimate"),

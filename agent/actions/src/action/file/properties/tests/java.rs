@@ -1,5 +1,5 @@
-//! Checks that the real `java.util.Properties` class loads edited files correctly. The test runs as the `properties`
-//! part of `tests/long`, which installs Java.
+//! Checks that the real `java.util.Properties` class loads edited files correctly. The test needs Java. The
+//! `tests/long` suite installs Java and runs the test in its `properties` part.
 
 use std::{collections::BTreeMap, fs, path::Path, process::Command};
 

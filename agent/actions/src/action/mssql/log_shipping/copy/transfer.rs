@@ -41,7 +41,7 @@ impl BackupTransferPaths {
                 let message = format!("cannot copy {} to {}: {error}", from_display.display(), to_display.display());
                 let cleanup = match self.discard(file, context).await {
                     Ok(()) => "no partial copy was left",
-                    Err(_) => "the retry removes the incomplete copy, which may still exist",
+                    Err(_) => "an incomplete copy may still exist, and the retry removes it",
                 };
                 let remedy = format!("Check the share and the free disk space, then retry: {cleanup}.");
                 Err(Fault::new("BTN-0677", message, remedy).into())
