@@ -1,0 +1,51 @@
+//! Tests the add-on `dns@1` against a real BIND server.
+
+use std::collections::BTreeMap;
+
+use baton_lab::{
+    bind::{ADDRESS, BindTestServer, KEY_SECRET, ZONE},
+    cluster::TestAgentConfig,
+};
+use baton_system_tests::TestInstallation;
+
+const NAME: &str = "orders.example.test";
+
+#[test]
+fn dns_name_follows_the_primary_in_planned_and_forced_moves() {
+    let bind = BindTestServer::start(&[]).expect("BIND starts");
+    let mut world = TestInstallation::start(&[]);
+    let agent = TestAgentConfig {
+        policy: format!("probes = true\nsecrets = ['dns_key']\ndns_names = ['{NAME}']\n"),
+        secrets: BTreeMap::from([("dns_key".to_owned(), KEY_SECRET.to_owned())]),
+        ..TestAgentConfig::default()
+    };
+    for host in ["db1", "db2"] {
+        world.cluster.add_agent(&world.registry, host, &agent).expect("an agent");
+    }
+    world.wait_for_agents(&["db1", "db2"]);
+    world.write("switchover.yaml", "runbook: switchover\nsteps:\n  - role.transfer: {}\n");
+    world.write("failover.yaml", "runbook: failover\nkind: forced\nsteps:\n  - role.transfer: {}\n");
+    let port = bind.port;
+    let group = format!(
+        "group: orders
+use: dns@1
+primary: a1
+members: {{ a1: {{ hosts: {{ database: db1 }} }}, a2: {{ hosts: {{ database: db2 }} }} }}
+hosts: {{ db1: {{ address: 127.0.0.1 }}, db2: {{ address: 127.0.0.2, vars: {{ dns_value: 192.0.2.2 }} }} }}
+vars: {{ dns: {{ name: {NAME}, zone: {ZONE}, server: {ADDRESS}, port: {port} }} }}
+runbooks: {{ switchover: switchover.yaml, failover: failover.yaml }}
+"
+    );
+    world.write("orders.yaml", &group);
+    world.apply("orders");
+
+    for (runbook, expected) in [("switchover", "5 A 192.0.2.2"), ("failover", "5 A 127.0.0.1")] {
+        let output = world.baton(&[runbook, "orders", "--yes", "--reason", "a test"]);
+        assert!(output.code == 0 && !format!("{output:?}").contains(KEY_SECRET), "{output:?}");
+        assert_eq!(bind.dig(NAME, "A").expect("an answer"), [expected]);
+    }
+
+    bind.update(&format!("add {NAME} 5 A 192.0.2.99")).expect("another owner's update");
+    let plan = world.baton(&["plan", "orders", "switchover"]);
+    assert!(plan.stdout.contains("BTN-0595") && plan.stdout.contains("192.0.2.99"), "{plan:?}");
+}
