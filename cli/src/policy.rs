@@ -1,0 +1,56 @@
+//! Computes each host's least-privilege policy file from group files and their runbooks.
+
+use std::collections::BTreeMap;
+
+use baton_model::{
+    diagnostic::ConfigDiagnostic,
+    ids::HostName,
+    lint::{ConfigFileKind, detect_file_kind, normalize_path, resolve_runbook_path},
+    parse::{parse_group, parse_runbook},
+};
+use baton_planner::policy::list_operations;
+
+use crate::{
+    exit::CliExitStatus,
+    failure::{CliError, code},
+};
+
+mod document;
+mod permission;
+
+use document::PolicyDocument;
+
+/// Returns the text of each host's policy, by host name. `files` are the paths and texts of expanded group files and
+/// their runbooks. A host that belongs to several groups gets the permissions of all of them.
+pub fn format_policies(files: &[(String, String)]) -> Result<BTreeMap<String, String>, CliError> {
+    let texts: BTreeMap<String, &str> =
+        files.iter().map(|(path, text)| (normalize_path(path), text.as_str())).collect();
+    let mut documents: BTreeMap<HostName, PolicyDocument> = BTreeMap::new();
+    for (path, text) in files {
+        if !matches!(detect_file_kind(path, text), Ok(ConfigFileKind::Group)) {
+            continue;
+        }
+        let group = parse_group(path, text).map_err(invalid_file)?;
+        let mut runbooks = Vec::new();
+        for (name, file) in &group.runbooks {
+            let path = resolve_runbook_path(path, file);
+            let text = texts.get(&path).ok_or_else(|| cannot_compute(&format!("the runbook {path} is missing")))?;
+            runbooks.push((name, parse_runbook(&path, text).map_err(invalid_file)?));
+        }
+        let operations =
+            list_operations(&group, &runbooks).map_err(|fault| CliError { exit: CliExitStatus::Usage, fault })?;
+        for (host, operations) in operations.by_host {
+            documents.entry(host).or_default().add_group(&group.name, &operations);
+        }
+    }
+    Ok(documents.into_iter().map(|(host, document)| (host.to_string(), document.format(&host))).collect())
+}
+
+fn invalid_file(diagnostics: Vec<ConfigDiagnostic>) -> CliError {
+    cannot_compute(&baton_encoding::join_truncated(diagnostics, 1))
+}
+
+fn cannot_compute(reason: &str) -> CliError {
+    let message = format!("cannot compute the policies: {reason}.");
+    CliError::new(CliExitStatus::Usage, code::FILES, message, "Run \"baton check\" on the group file.")
+}

@@ -1,0 +1,129 @@
+//! Derives the policy entries that an action needs: for its declared requirements, and for the resources that it checks
+//! while it runs.
+
+use baton_model::{
+    action::Action,
+    policy::{PolicyRequirement, policy_requirements},
+};
+use baton_planner::policy::has_placeholder;
+
+/// A list in the policy file, in the order in which the lists are written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum PolicyKey {
+    Services,
+    StartConditions,
+    Postgres,
+    Databases,
+    Programs,
+    Cmdlets,
+    Users,
+    Environment,
+    Paths,
+    VirtualIps,
+    DnsNames,
+    Urls,
+    Secrets,
+}
+
+impl PolicyKey {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Services => "services",
+            Self::StartConditions => "start_conditions",
+            Self::Postgres => "postgres",
+            Self::Databases => "databases",
+            Self::Programs => "programs",
+            Self::Cmdlets => "cmdlets",
+            Self::Users => "users",
+            Self::Environment => "environment",
+            Self::Paths => "paths",
+            Self::VirtualIps => "virtual_ips",
+            Self::DnsNames => "dns_names",
+            Self::Urls => "urls",
+            Self::Secrets => "secrets",
+        }
+    }
+}
+
+/// One thing that a host's policy must allow. Some depend on the host's operating system or on its other permissions.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Permission {
+    /// A value that is matched literally.
+    Literal(PolicyKey, String),
+    /// A glob pattern of files.
+    FilePattern(String),
+    /// A directory and the files in it.
+    Directory(String),
+    /// Like `Directory`, but named by a database server that may run on another machine.
+    ServerDirectory(String),
+    /// The processes of a program with this file name, in any directory.
+    ProcessName(String),
+    /// The processes of a selector that names no program.
+    UnnamedProcesses,
+    /// A database whose port is known only during a run.
+    DatabaseOnUnknownPort {
+        host: String,
+        database: String,
+    },
+    WindowsVariable(String),
+    SearchPath {
+        variable: String,
+        value: String,
+        has_user: bool,
+    },
+}
+
+pub(super) fn list_permissions(action: &Action) -> Vec<Permission> {
+    let mut permissions: Vec<Permission> = policy_requirements(action).into_iter().filter_map(declared).collect();
+    match action {
+        Action::FileDigest(digest) => permissions = digest.paths.iter().cloned().map(Permission::FilePattern).collect(),
+        Action::MssqlLogShippingCopy(copy) => {
+            permissions.extend([&copy.source, &copy.destination].map(|path| Permission::Directory(path.clone())));
+        }
+        // The action renames log backups that were left over from an abandoned recovery fork.
+        Action::MssqlLogShippingSecondary(secondary) => permissions
+            .extend([&secondary.source, &secondary.destination].map(|path| Permission::ServerDirectory(path.clone()))),
+        Action::ProcessStop(stop)
+            if stop.program.is_none() || stop.watchdogs.iter().any(|one| one.program.is_none()) =>
+        {
+            permissions.push(Permission::UnnamedProcesses);
+        }
+        _ => {}
+    }
+    permissions
+}
+
+fn declared(requirement: PolicyRequirement) -> Option<Permission> {
+    use Permission::Literal;
+    Some(match requirement {
+        PolicyRequirement::Service(name) => Literal(PolicyKey::Services, name),
+        PolicyRequirement::Path(path) => Literal(PolicyKey::Paths, path),
+        PolicyRequirement::Process(name) if !name.contains(['/', '\\']) && !has_placeholder(&name) => {
+            Permission::ProcessName(name)
+        }
+        PolicyRequirement::Program(path) | PolicyRequirement::Process(path) => Literal(PolicyKey::Programs, path),
+        PolicyRequirement::Database { host, port: 0, database } => Permission::DatabaseOnUnknownPort { host, database },
+        PolicyRequirement::Database { host, port, database } => {
+            Literal(PolicyKey::Databases, format!("{host}:{port}/{database}"))
+        }
+        PolicyRequirement::User(name) => Literal(PolicyKey::Users, name),
+        PolicyRequirement::Secret(name) => Literal(PolicyKey::Secrets, name),
+        PolicyRequirement::Variable(name) => Literal(PolicyKey::Environment, name),
+        PolicyRequirement::WindowsVariable(name) => Permission::WindowsVariable(name),
+        PolicyRequirement::SearchPath { variable, value, user } => {
+            Permission::SearchPath { variable, value, has_user: user.is_some() }
+        }
+        PolicyRequirement::Directory { directory, program } if is_below(&program, &directory) => return None,
+        PolicyRequirement::Directory { directory, .. } => Literal(PolicyKey::Paths, directory),
+        PolicyRequirement::VirtualIp(address) => Literal(PolicyKey::VirtualIps, address),
+        PolicyRequirement::DnsName(name) => Literal(PolicyKey::DnsNames, name),
+        PolicyRequirement::Url(url) => Literal(PolicyKey::Urls, url),
+        PolicyRequirement::Cmdlet(name) => Literal(PolicyKey::Cmdlets, name),
+        PolicyRequirement::Postgres(server) => Literal(PolicyKey::Postgres, server),
+    })
+}
+
+/// Whether `path` is inside `directory`. `std::path` would apply the rules of this machine, not those of the host.
+pub(super) fn is_below(path: &str, directory: &str) -> bool {
+    path.strip_prefix(directory.trim_end_matches(['/', '\\'])).is_some_and(|rest| rest.starts_with(['/', '\\']))
+}

@@ -1,0 +1,104 @@
+//! Lists everything that a group can ask each of its hosts to do, so that `baton policy` can derive the hosts' policies.
+//!
+//! Validation checks only representative hosts and directions. This module must miss none, so it plans every scenario
+//! for every host.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use baton_model::{
+    action::Action,
+    group::Group,
+    ids::{Epoch, HostName, MemberName, RunbookName},
+    outcome::Fault,
+    runbook::Runbook,
+};
+use serde_json::Value;
+
+use crate::GroupPlanningState;
+
+mod monitoring;
+mod placeholder;
+mod scenario;
+mod steps;
+
+pub use placeholder::{display_placeholders, has_placeholder};
+
+/// Something that a host may be asked to do.
+#[derive(Debug, Clone, PartialEq)]
+pub enum HostOperation {
+    /// An action. Values that are known only during a run are placeholders: see [`has_placeholder`].
+    Action(Box<Action>),
+    /// An action whose host is known only during a run, so that this host may never receive it.
+    PossibleAction(Box<Action>),
+    /// Adding a start condition to this service.
+    StartCondition(String),
+    /// An action that cannot be determined offline, with the reason.
+    Unresolved(String),
+}
+
+/// The operations of each host, each with its origin, such as `runbook failover` or `component writes`.
+#[derive(Debug, Default)]
+pub struct GroupOperations {
+    pub by_host: BTreeMap<HostName, Vec<(String, HostOperation)>>,
+    /// Most scenarios repeat the operations of earlier ones.
+    seen: BTreeSet<(HostName, String, String)>,
+}
+
+impl GroupOperations {
+    fn add(&mut self, host: &HostName, origin: &str, operation: HostOperation) {
+        if self.seen.insert((host.clone(), origin.to_owned(), format!("{operation:?}"))) {
+            self.by_host.entry(host.clone()).or_default().push((origin.to_owned(), operation));
+        }
+    }
+}
+
+impl HostOperation {
+    fn from_params(action: &str, params: &Value) -> Self {
+        match Action::parse(action, params) {
+            Ok(action) => Self::Action(Box::new(action)),
+            Err(error) => Self::Unresolved(error.to_string()),
+        }
+    }
+}
+
+/// Lists the operations of a group's runbooks, components, samples and configuration drift checks.
+pub fn list_operations(group: &Group, runbooks: &[(&RunbookName, Runbook)]) -> Result<GroupOperations, Fault> {
+    let by_host = group.all_hosts().map(|host| (host.clone(), Vec::new())).collect();
+    let mut operations = GroupOperations { by_host, seen: BTreeSet::new() };
+    for primary in group.members.keys() {
+        for (host, origin, operation) in monitoring::list_operations(group, &state_with_primary(primary)) {
+            operations.add(&host, &origin, operation);
+        }
+    }
+    for (name, runbook) in runbooks {
+        let origin = format!("runbook {name}");
+        let (mut is_plannable, mut first_error) = (false, None);
+        for scenario in scenario::list_scenarios(group, name, runbook)? {
+            match steps::list_operations(group, name, runbook, &scenario) {
+                // The runbook's own rules reject this scenario.
+                Ok(None) => {}
+                Ok(Some(found)) => {
+                    is_plannable = true;
+                    found.into_iter().for_each(|(host, operation)| operations.add(&host, &origin, operation));
+                }
+                // No run can start in this scenario, so it needs no permissions.
+                Err(error) => first_error = first_error.or(Some(error)),
+            }
+        }
+        if let Some(error) = first_error.filter(|_| !is_plannable) {
+            let message = format!("cannot compute the policies of group {}: {}", group.name, error.message);
+            return Err(Fault::new("BTN-0828", message, "Run \"baton check\" on the group file, and fix the runbook."));
+        }
+    }
+    Ok(operations)
+}
+
+fn state_with_primary(primary: &MemberName) -> GroupPlanningState {
+    GroupPlanningState {
+        primary: primary.clone(),
+        epoch: Epoch(1),
+        revision: 1,
+        facts: BTreeMap::new(),
+        member_statuses: BTreeMap::new(),
+    }
+}

@@ -1,0 +1,70 @@
+//! Lists what agents do outside runs: probes, stopping and killing components, start conditions, samples and
+//! configuration drift checks.
+
+use baton_model::{
+    action::{Action, process::ProcessStopParams},
+    assignment::{AssignedComponent, HostRole},
+    group::{ComponentProbe, Group},
+    ids::HostName,
+    policy::{probe_action, systemd_services},
+    time::TimeSpan,
+};
+
+use super::HostOperation;
+use crate::{GroupPlanningState, assign, sample};
+
+/// Returns each operation with its host and origin.
+pub(super) fn list_operations(group: &Group, state: &GroupPlanningState) -> Vec<(HostName, String, HostOperation)> {
+    let mut found = Vec::new();
+    for (host, assignment) in assign::assignments(group, state, |_| HostRole::Standby) {
+        for component in &assignment.components {
+            let origin = format!("component {}", component.component);
+            let operations = component_operations(component, assignment.member.is_some());
+            found.extend(operations.into_iter().map(|operation| (host.clone(), origin.clone(), operation)));
+        }
+    }
+    let samples = ("sample", sample::sample_queries(group, state));
+    for (kind, queries) in [samples, ("drift check", sample::comparison_queries(group, state))] {
+        for query in queries {
+            let operation = match query.action {
+                Ok(sampled) => HostOperation::from_params(&sampled.action, &sampled.params),
+                Err(fault) => HostOperation::Unresolved(fault.message),
+            };
+            found.push((query.host, format!("{kind} {}", query.sample), operation));
+        }
+    }
+    found
+}
+
+fn component_operations(component: &AssignedComponent, is_on_member: bool) -> Vec<HostOperation> {
+    let mut found = vec![match &component.probe {
+        Ok(probe) => HostOperation::Action(Box::new(probe_action(probe))),
+        Err(fault) => HostOperation::Unresolved(fault.message.clone()),
+    }];
+    found.extend(component.stop.iter().map(|stop| HostOperation::from_params(&stop.action, &stop.params)));
+    // A shared host may always serve, so its agent neither kills a component nor keeps one from starting.
+    if !component.exclusive || !is_on_member {
+        return found;
+    }
+    let stop = component.stop.as_ref().and_then(|stop| Action::parse(&stop.action, &stop.params).ok());
+    // If the stop action hangs and names no processes itself, the agent kills those that the probe selects.
+    if let Ok(ComponentProbe::Process(selector)) = &component.probe
+        && !matches!(stop, Some(Action::ProcessStop(_) | Action::PgStop(_)))
+    {
+        found.push(HostOperation::Action(Box::new(Action::ProcessStop(ProcessStopParams {
+            program: selector.program.clone(),
+            arguments_contain: selector.arguments_contain.clone(),
+            user: selector.user.clone(),
+            watchdogs: Vec::new(),
+            grace: TimeSpan(0),
+            settle: TimeSpan(0),
+        }))));
+    }
+    // Such a stop action may leave the service running as a replica, which a start condition would keep from starting.
+    let may_run_as_replica =
+        matches!(&stop, Some(Action::ExecRun(run)) if run.unless.is_some() || run.creates.is_some());
+    if !may_run_as_replica {
+        found.extend(systemd_services(component).into_iter().map(HostOperation::StartCondition));
+    }
+    found
+}

@@ -1,0 +1,9 @@
+//! What actions and probes need from a host's policy. The agent checks these requirements, and `baton policy` turns them
+//! into a policy file. Nothing here depends on the operating system, because the two may run on different ones.
+
+mod component;
+pub mod environment;
+pub mod requirements;
+
+pub use component::{probe_action, systemd_services};
+pub use requirements::{PolicyRequirement, policy_requirements};

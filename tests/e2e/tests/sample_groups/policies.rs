@@ -1,0 +1,215 @@
+//! Checks the output of `baton policy` with the agent's own policy code, against real plans.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::{Path, PathBuf},
+};
+
+use baton_agent::policy::{Policy, PolicyRequirement, policy_requirements};
+use baton_cli::{files::load_files, policy::format_policies};
+use baton_model::{
+    action::Action,
+    assignment::HostRole,
+    group::{ComponentProbe, Group},
+    ids::{Epoch, HostName},
+    lint::{normalize_path, resolve_runbook_path},
+    parse::{parse_group, parse_runbook},
+    plan::StepOperation,
+    policy::{probe_action, systemd_services},
+    runbook::{Runbook, RunbookInputType},
+    time::Moment,
+};
+use baton_planner::{GroupPlanningState, PlanRequest, assign, sample};
+
+/// What the agent of one host will check against its policy.
+#[derive(Default)]
+struct HostChecks {
+    requirements: Vec<PolicyRequirement>,
+    start_conditions: Vec<String>,
+}
+
+impl HostChecks {
+    fn add(&mut self, action: &Action) {
+        let mut found = policy_requirements(action);
+        let file_in = |directory: &String| PolicyRequirement::Path(format!("{directory}/log.trn"));
+        if let Action::MssqlLogShippingCopy(copy) = action {
+            found.extend([&copy.source, &copy.destination].map(file_in));
+        }
+        found.retain(|requirement| !self.requirements.contains(requirement));
+        self.requirements.extend(found);
+    }
+
+    /// Returns the policy's first refusal.
+    fn refusal(&self, policy: &str) -> Option<String> {
+        let policy = Policy::parse(Path::new("policy.toml"), policy).expect("a valid policy");
+        assert_eq!(policy.warnings(), [""; 0]);
+        let conditions = self.start_conditions.iter().try_for_each(|service| policy.check_start_condition(service));
+        policy.check(&self.requirements).and(conditions).err().map(|fault| fault.message)
+    }
+}
+
+fn input_combinations(group: &Group, runbook: &Runbook) -> Vec<BTreeMap<String, String>> {
+    let mut combinations = vec![BTreeMap::new()];
+    for (name, input) in &runbook.inputs {
+        let members = group.members.keys().map(ToString::to_string);
+        let values: Vec<String> = match input.kind {
+            RunbookInputType::Boolean => vec!["true".to_owned(), "false".to_owned()],
+            RunbookInputType::Choice => input.choices.clone(),
+            RunbookInputType::Member => members.collect(),
+            RunbookInputType::String if input.default.is_none() => {
+                members.chain(group.all_hosts().map(ToString::to_string)).collect()
+            }
+            _ => continue,
+        };
+        let with_value = |others: &BTreeMap<String, String>, value: &String| {
+            others.clone().into_iter().chain([(name.clone(), value.clone())]).collect::<BTreeMap<_, _>>()
+        };
+        combinations =
+            combinations.iter().flat_map(|others| values.iter().map(|value| with_value(others, value))).collect();
+    }
+    combinations
+}
+
+fn collect_checks(files: &[(String, String)]) -> BTreeMap<HostName, HostChecks> {
+    let (path, text) = &files[0];
+    let group = parse_group(path, text).expect("a group");
+    let mut checks: BTreeMap<HostName, HostChecks> = BTreeMap::new();
+    let parse =
+        |action: &str, params| Action::parse(action, &params).unwrap_or_else(|error| panic!("{error}: {params}"));
+    for primary in group.members.keys() {
+        let state = GroupPlanningState {
+            primary: primary.clone(),
+            epoch: Epoch(7),
+            revision: 1,
+            facts: BTreeMap::new(),
+            member_statuses: BTreeMap::new(),
+        };
+        for (host, assignment) in assign::assignments(&group, &state, |_| HostRole::Standby) {
+            let checks = checks.entry(host).or_default();
+            for component in &assignment.components {
+                let probe = component.probe.as_ref().expect("a probe");
+                checks.add(&probe_action(probe));
+                let Some(stop) = &component.stop else { continue };
+                checks.add(&parse(&stop.action, stop.params.clone()));
+                if stop.action != "exec.run" {
+                    checks.start_conditions.extend(systemd_services(component));
+                }
+                if let (ComponentProbe::Process(selector), "service.stop") = (probe, stop.action.as_str()) {
+                    checks.requirements.extend(selector.program.clone().map(PolicyRequirement::Process));
+                }
+            }
+        }
+        for query in
+            sample::sample_queries(&group, &state).into_iter().chain(sample::comparison_queries(&group, &state))
+        {
+            let sampled = query.action.expect("a query");
+            checks.entry(query.host).or_default().add(&parse(&sampled.action, sampled.params));
+        }
+        for (name, file) in &group.runbooks {
+            let path = resolve_runbook_path(path, file);
+            let (_, text) = files.iter().find(|(other, _)| normalize_path(other) == path).expect("the runbook's file");
+            let runbook = parse_runbook(&path, text).expect("a runbook");
+            let to = group.members.keys().find(|member| *member != primary).filter(|_| runbook.has_transfer());
+            for inputs in input_combinations(&group, &runbook) {
+                let request = PlanRequest {
+                    runbook: name.clone(),
+                    to: to.cloned(),
+                    inputs,
+                    reason: String::new(),
+                    overrides: runbook
+                        .guards()
+                        .into_iter()
+                        .map(|guard| (guard.to_owned(), "test".to_owned()))
+                        .collect(),
+                    accepted_data_loss: true,
+                    now: Moment(0),
+                };
+                // The planner refuses some inputs, such as rejoining the primary.
+                let Ok(plan) = baton_planner::plan(&group, &runbook, &state, &request) else { continue };
+                for step in plan.steps() {
+                    let own = if let StepOperation::Act { tasks } = &step.work { tasks.as_slice() } else { &[] };
+                    for task in own.iter().chain(&step.undo) {
+                        // A deferred parameter that is not a string cannot be parsed before the run.
+                        if !task.deferred || Action::parse(&task.action, &task.params).is_ok() {
+                            checks.entry(task.host.clone()).or_default().add(&parse(&task.action, task.params.clone()));
+                        }
+                    }
+                }
+            }
+        }
+    }
+    checks
+}
+
+fn expand(directory: &Path, group: &str) -> Vec<(String, String)> {
+    let path = directory.join("group.yaml");
+    fs::write(&path, group).expect("written");
+    let loaded = load_files(&[path]).expect("readable files");
+    assert!(loaded.diagnostics.is_empty(), "{:?}", loaded.diagnostics);
+    loaded.files
+}
+
+fn assert_complete_and_minimal(policy: &str, checks: &HostChecks) {
+    assert_eq!(checks.refusal(policy), None, "{policy}");
+    assert!(!policy.contains("cannot be determined"), "{policy}");
+    let lines: Vec<&str> = policy.lines().collect();
+    for (number, entry) in lines.iter().enumerate().filter(|(_, line)| line.starts_with("    ")) {
+        let without = [&lines[..number], &lines[number + 1..]].concat().join("\n");
+        assert!(checks.refusal(&without).is_some(), "{entry} is not needed:\n{policy}");
+    }
+}
+
+fn list_directory(directory: &Path) -> Vec<PathBuf> {
+    fs::read_dir(directory).expect("a directory").map(|entry| entry.expect("an entry").path()).collect()
+}
+
+#[test]
+fn policies_of_product_examples_are_complete_and_minimal() {
+    let products = list_directory(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/products"));
+    let files =
+        products.iter().flat_map(|product| list_directory(product)).flat_map(|version| list_directory(&version));
+    let is_example =
+        |path: &PathBuf| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("example"));
+    let examples: Vec<PathBuf> = files.filter(is_example).collect();
+    assert!(examples.len() >= 9, "{examples:?}");
+    for example in examples {
+        // A Linux agent rejects Windows paths.
+        let share = r"share: '\\files.litwareinc.com\logshipping\mgc'";
+        let group = fs::read_to_string(&example)
+            .expect("an example")
+            .replace(r"D:\LogShipping\mgc", "/srv/received")
+            .replace(share, "share: /srv/share\n  separator: /\n  shell: /opt/pwsh");
+        let directory = tempfile::tempdir().expect("a directory");
+        let files = expand(directory.path(), &group);
+        let policies = format_policies(&files).expect("policies");
+        for (host, checks) in collect_checks(&files) {
+            assert_complete_and_minimal(&policies[host.as_str()], &checks);
+        }
+    }
+}
+
+#[test]
+fn special_characters_in_values_are_matched_literally() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let runbook = r#"runbook: work
+steps:
+  - { on: app, service.stop: { name: 'shop*' } }
+  - { on: app, file.backup: { path: '/srv/[a]/./it''s "a\b"?' } }
+  - { on: app, file.digest: { paths: ['/srv/conf/[ab].conf'] } }
+  - { on: app, exec.run: { argv: [/opt/bin/run], directory: /srv/work/, environment: { PATH: bin, LD_PRELOAD: x, Path: x } } }
+  - { on: app, exec.run: { argv: [/opt/bin/run], directory: /opt } }
+  - { on: app, http.request: { method: POST, url: 'http://[::1]:8080/drain?pool=a' } }
+  - { on: app, process.stop: { program: run, watchdogs: [{ program: watchdog }] } }
+"#;
+    fs::write(directory.path().join("work.yaml"), runbook).expect("written");
+    let group = "group: shop\nprimary: a\nmembers: { a: { hosts: { app: web1 } }, b: { hosts: { app: web2 } } }\n\
+        hosts: { web1: { address: 10.0.0.1 }, web2: { address: 10.0.0.2 } }\nrunbooks: { work: work.yaml }\n";
+    let files = expand(directory.path(), group);
+    let text = &format_policies(&files).expect("policies")["web1"];
+    let mut checks = collect_checks(&files).remove("web1").expect("the host");
+    checks.requirements.push(PolicyRequirement::Path("/srv/conf/a.conf".to_owned()));
+    assert_complete_and_minimal(text, &checks);
+    let policy = Policy::parse(Path::new("policy.toml"), text).expect("a valid policy");
+    assert!(policy.check_service("shop2").is_err() && policy.check_path(r#"/srv/a/it's "a\b"x"#).is_err(), "{text}");
+}
