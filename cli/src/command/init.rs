@@ -1,0 +1,217 @@
+//! `baton init`: writes a first group file, and the hosts' policies, from what the agents find on the hosts.
+
+use std::{collections::BTreeMap, path::PathBuf};
+
+use baton_model::{
+    diagnostic::{ConfigDiagnostic, closest_name},
+    discovery::DiscoveryResponse,
+    ids::{GroupName, HostName},
+    lint::check_files,
+    yaml,
+};
+use baton_planner::expand::{ExpansionFileSources, expand_group};
+use clap::Args;
+use serde_json::Value;
+
+use super::{CliSession, expand::write_new_files, product};
+use crate::{
+    exit::CliExitStatus,
+    failure::{CliError, code},
+    policy::format_policies,
+    products::BUILT_IN,
+};
+
+mod draft;
+mod postgresql;
+
+use draft::{DraftHost, DraftSetting, GroupDraft};
+
+/// Inspect hosts, and write a group file and their policies
+///
+/// For PostgreSQL, the agents discover the primary, the addresses and all settings. For other products, the file lists
+/// the required settings for you to fill in. Applies nothing and overwrites no file. Requires the admin role, and
+/// "discovery = true" in each host's policy.
+#[derive(Debug, Args)]
+pub struct InitGroupArgs {
+    /// The product, such as postgresql. Without a version, the latest
+    product: String,
+    /// The hosts, as "baton hosts" lists them
+    #[arg(required = true, value_name = "HOST")]
+    hosts: Vec<HostName>,
+    /// The name of the group and of its file [default: the product's name]
+    #[arg(long)]
+    group: Option<GroupName>,
+    /// The host that is primary now. Needed only if the findings are inconclusive
+    #[arg(long, value_name = "HOST")]
+    primary: Option<HostName>,
+    /// Set one of the product's settings. Can be repeated
+    ///
+    /// If a host runs several PostgreSQL servers, version, cluster and port select one of them.
+    #[arg(long, value_name = "NAME=VALUE")]
+    set: Vec<String>,
+    /// The directory to write to
+    #[arg(long, value_name = "DIRECTORY", default_value = ".")]
+    to: PathBuf,
+}
+
+impl InitGroupArgs {
+    pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
+        let built_in = product::find(&self.product)?;
+        let product = product::describe(built_in)?;
+        let product_name = built_in.id.split('@').next().unwrap_or_default();
+        self.check_arguments(built_in.id, &product)?;
+        let settings = self.set.iter().map(|text| parse_setting(text, &product)).collect::<Result<Vec<_>, _>>()?;
+        if let Some(name) = first_duplicate(settings.iter().map(|setting| &setting.name)) {
+            return Err(argument_error(format!("--set {name} is given twice."), "Remove one of them."));
+        }
+
+        let mut client = session.client()?;
+        let mut responses = Vec::new();
+        for host in &self.hosts {
+            responses.push((host.clone(), client.get::<DiscoveryResponse>("discovery", host.as_str()).await?));
+        }
+        let draft = GroupDraft {
+            group: self.group.as_ref().map_or(product_name, GroupName::as_str).to_owned(),
+            primary: self.primary.clone(),
+            hosts: responses.iter().map(|(host, response)| DraftHost::new(host, response)).collect(),
+            settings,
+        };
+        let (draft, warnings) = match product_name {
+            postgresql::PRODUCT => {
+                postgresql::format_findings(&responses).try_for_each(|line| session.print_message(line))?;
+                postgresql::complete_draft(draft, &responses, &product)?
+            }
+            _ => (draft, responses.iter().filter_map(format_host_error).collect()),
+        };
+        warnings.iter().try_for_each(|warning| session.print_message(format!("warning: {warning}")))?;
+
+        let (name, file) = (format!("{}.yaml", draft.group), draft.render(&product));
+        let policies = if file.blanks == 0 { compute_policies(&name, &file.text)? } else { BTreeMap::new() };
+        let mut files = vec![(name.clone(), file.text)];
+        files.extend(policies.into_iter().map(|(host, text)| (format!("policy/{host}.toml"), text)));
+        write_new_files(session, &self.to, files.iter().map(|(name, text)| (name.as_str(), text.as_str())))?;
+        session.print_message(self.format_next_steps(&draft.group, file.blanks, &product))?;
+        Ok(CliExitStatus::Done)
+    }
+
+    fn check_arguments(&self, id: &str, product: &Value) -> Result<(), CliError> {
+        if product["runbooks"].as_array().is_none_or(Vec::is_empty) {
+            let remedy = format!("Run \"baton init\" for the main product, then add {id} to \"use\" in its file.");
+            return Err(argument_error(format!("{id} is an add-on, and cannot be a group by itself."), remedy));
+        }
+        if let Some(host) = first_duplicate(self.hosts.iter()) {
+            return Err(argument_error(format!("host {host} is given twice."), "Remove one of them."));
+        }
+        if self.hosts.len() < 2 {
+            let message = format!("a group needs at least two hosts, but only {} is given.", self.hosts[0]);
+            return Err(argument_error(message, "List the primary and all standbys."));
+        }
+        match &self.primary {
+            Some(primary) if !self.hosts.contains(primary) => {
+                Err(argument_error(format!("--primary {primary} is not one of the hosts."), "Check the spelling."))
+            }
+            Some(_) if draft::single_role(product).is_none() => Err(argument_error(
+                format!("--primary does not apply to {id}, whose hosts have different roles."),
+                "Remove it, and fill in \"primary\" in the group file.",
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    fn format_next_steps(&self, group: &str, blanks: usize, product: &Value) -> String {
+        let path = |name: &str| {
+            let path = self.to.join(name);
+            path.strip_prefix(".").unwrap_or(&path).display().to_string()
+        };
+        let (file, policy) = (path(&format!("{group}.yaml")), path("policy/HOST.toml"));
+        let mut steps = match blanks {
+            0 => vec![format!("Review {file}, and the policies in {}.", path("policy"))],
+            _ => vec![
+                format!("Fill in the empty values in {file}, and run: baton check {file}"),
+                format!("For each host, run: baton policy {file} --host HOST"),
+            ],
+        };
+        let source = if blanks == 0 { policy.as_str() } else { "that output" };
+        steps.push(format!(
+            "On each host, install {source} as /etc/baton/policy.toml, and run: systemctl reload baton-agent"
+        ));
+        let secrets: Vec<&str> = product["secrets"].as_array().into_iter().flatten().flat_map(Value::as_str).collect();
+        if !secrets.is_empty() {
+            steps.push(format!("Store these secrets in /etc/baton/secrets on the hosts: {}", secrets.join(", ")));
+        }
+        steps.push(format!("baton apply {file} --reason \"first definition\""));
+        steps.push(format!("baton status {group}"));
+        let lines: Vec<String> = (1..).zip(steps).map(|(number, step)| format!("  {number}. {step}")).collect();
+        format!("Nothing was applied. Next steps:\n{}", lines.join("\n"))
+    }
+}
+
+/// Parses the value of `--set`. The value is text for a setting of type string, and YAML for any other.
+fn parse_setting(text: &str, product: &Value) -> Result<DraftSetting, CliError> {
+    let Some((name, written)) = text.split_once('=').filter(|(_, written)| !written.is_empty()) else {
+        return Err(argument_error(format!("--set {text:?} has no value."), "Write --set NAME=VALUE."));
+    };
+    let declared = || {
+        let all = draft::declared_settings(product);
+        all.filter(|(name, declaration)| declaration["on"].is_null() && !name.contains('.'))
+    };
+    let Some((_, declaration)) = declared().find(|(known, _)| *known == name) else {
+        let id = product["product"].as_str().unwrap_or_default();
+        let remedy = match closest_name(name, declared().map(|(known, _)| known)) {
+            Some(known) => format!("Did you mean {known}?"),
+            None => format!("Run \"baton product show {id}\". Write fields and settings of hosts in the group file."),
+        };
+        return Err(argument_error(format!("--set {name}: {id} has no such setting for the whole group."), remedy));
+    };
+    let kind = declaration["type"].as_str().unwrap_or_default();
+    let value = match kind {
+        "string" => Some(Value::from(written)),
+        _ => yaml::parse("--set", written).ok().map(|node| node.to_json()),
+    };
+    let has_type = |value: &Value| match kind {
+        "integer" => value.is_i64(),
+        "boolean" => value.is_boolean(),
+        "list" => value.is_array(),
+        "mapping" => value.is_object(),
+        "choice" => declaration["choices"].as_array().is_some_and(|choices| choices.contains(value)),
+        _ => !value.is_null(),
+    };
+    let value = value.filter(has_type).ok_or_else(|| {
+        let message = format!("--set {name}: {written:?} is not a valid value of type {kind}.");
+        match &declaration["choices"] {
+            Value::Null => argument_error(message, "Write the value as in a group file."),
+            choices => argument_error(message, format!("Use one of {choices}.")),
+        }
+    })?;
+    Ok(DraftSetting { name: name.to_owned(), value, discovered_on: Vec::new() })
+}
+
+/// Validates a complete group file, and returns the policy of each host.
+fn compute_policies(name: &str, text: &str) -> Result<BTreeMap<String, String>, CliError> {
+    let invalid = |errors: Vec<ConfigDiagnostic>| {
+        let errors: Vec<String> = errors.iter().map(|error| error.message.clone()).collect();
+        let message = format!("the group file would be invalid, so nothing was written: {}.", errors.join("; "));
+        CliError::new(CliExitStatus::Usage, code::FILES, message, "Correct the setting with --set NAME=VALUE.")
+    };
+    let read_file = |path: &str| Err(format!("{path} is not part of a built-in product"));
+    let expanded = expand_group(name, text, ExpansionFileSources { read_file: &read_file, built_in: BUILT_IN });
+    let files = expanded.map_err(invalid)?.map_or_else(|| vec![(name.to_owned(), text.to_owned())], |all| all.files);
+    let errors = check_files(&files);
+    if errors.is_empty() { format_policies(&files) } else { Err(invalid(errors)) }
+}
+
+fn format_host_error((host, response): &(HostName, DiscoveryResponse)) -> Option<String> {
+    match response {
+        DiscoveryResponse::Found(_) => None,
+        DiscoveryResponse::Error(fault) => Some(format!("cannot inspect {host}: {fault}")),
+    }
+}
+
+fn first_duplicate<T: Ord + Copy>(mut items: impl Iterator<Item = T>) -> Option<T> {
+    let mut seen = std::collections::BTreeSet::new();
+    items.find(|item| !seen.insert(*item))
+}
+
+fn argument_error(message: String, remedy: impl Into<String>) -> CliError {
+    CliError::new(CliExitStatus::Usage, code::ARGUMENT, message, remedy)
+}
