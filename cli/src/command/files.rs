@@ -1,0 +1,137 @@
+//! `baton files`: reads back the files that the coordinators store for a group.
+
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+};
+
+use baton_model::{
+    error_code,
+    ids::GroupName,
+    lint::{normalize_path, resolve_runbook_path},
+    view::GroupFilesView,
+    yaml,
+};
+use baton_planner::expand::{ExpansionFileSources, expand_group, extract_original};
+use clap::Args;
+use serde_json::json;
+
+use super::{CliSession, expand::write_new_files};
+use crate::{
+    client::CoordinatorClient,
+    exit::CliExitStatus,
+    failure::{CliError, code},
+    files::ConfigFileContents,
+    output::text,
+    products::BUILT_IN,
+};
+
+const ABSOLUTE_PATH: &str = "BTN-0026";
+const INCOMPLETE_ORIGINAL: &str = "BTN-0027";
+const FILES_UNSUPPORTED: &str = "BTN-0208";
+
+/// Print the stored group file and runbooks of a group
+///
+/// The files are exactly those that were applied, including any passwords written into them. Requires the admin role.
+#[derive(Debug, Args)]
+pub struct GroupFilesArgs {
+    group: GroupName,
+    /// Only the group file, as it was written before products, hooks and blocks were expanded
+    #[arg(long)]
+    original: bool,
+    /// Write the files to this directory instead. Existing files are never overwritten
+    #[arg(long, value_name = "DIRECTORY")]
+    to: Option<PathBuf>,
+}
+
+impl GroupFilesArgs {
+    pub async fn perform(&self, session: &CliSession) -> Result<CliExitStatus, CliError> {
+        let stored = fetch_stored_files(&mut session.client()?, &self.group).await?.ok_or_else(|| {
+            let message = format!("cannot read the files of {}: the coordinators run an older version.", self.group);
+            CliError::new(CliExitStatus::Refused, FILES_UNSUPPORTED, message, "Upgrade the coordinators.")
+        })?;
+        let (files, warnings) = if self.original { recover_original(&stored) } else { lay_out(&stored)? };
+        if let Some(directory) = &self.to {
+            write_new_files(session, directory, files.iter().map(|(path, text)| (path.as_str(), text.as_str())))?;
+        } else {
+            let listed: Vec<_> = files.iter().map(|(path, text)| json!({ "path": path, "text": text })).collect();
+            let document =
+                json!({ "group": stored.group, "revision": stored.revision, "files": listed, "warnings": warnings });
+            let format = |(path, content): &(String, String)| match self.original {
+                true => text::printable(content),
+                false => text::printable(&format!("--- # {path}\n{}\n", content.trim_end())),
+            };
+            session.print_result(&document, || files.iter().map(format).collect())?;
+        }
+        warnings.iter().try_for_each(|warning| session.print_message(format!("warning: {warning}")))?;
+        Ok(CliExitStatus::Done)
+    }
+}
+
+/// Fetches a group's stored files. Returns `None` if the coordinators are too old to send them.
+pub async fn fetch_stored_files(
+    client: &mut CoordinatorClient,
+    group: &GroupName,
+) -> Result<Option<GroupFilesView>, CliError> {
+    match client.get("files", group.as_str()).await {
+        Err(failure) if failure.fault.code == error_code::UNKNOWN_REQUEST => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// The group file keeps its name, because the comments in expanded runbooks contain it.
+fn group_file_name(stored: &GroupFilesView) -> String {
+    let name = Path::new(&stored.group_file.path).file_name();
+    name.map_or_else(|| format!("{}.yaml", stored.group), |name| name.to_string_lossy().into_owned())
+}
+
+/// Gives each file a relative path at which `baton apply` finds it, the group file first. Also returns warnings.
+fn lay_out(stored: &GroupFilesView) -> Result<(ConfigFileContents, Vec<String>), CliError> {
+    let root = yaml::parse(&stored.group_file.path, &stored.group_file.text).map_err(|errors| {
+        let errors: Vec<String> = errors.iter().map(ToString::to_string).collect();
+        let message = format!("cannot parse the stored group file: {}.", errors.join("; "));
+        CliError::new(CliExitStatus::Failed, code::INVALID_RESPONSE, message, "Add --original to get only that file.")
+    })?;
+    let runbooks = stored.runbooks.iter().map(|(name, file)| {
+        let written = root.get("runbooks").and_then(|listed| listed.get(name.as_str())?.scalar());
+        (name, written.map_or_else(|| format!("{name}.yaml"), |path| normalize_path(&path.raw)), &file.text)
+    });
+    let runbooks: Vec<_> = runbooks.collect();
+    // If runbooks are above the group file's directory, put the group file deep enough for them to stay inside.
+    let depth = runbooks.iter().map(|(_, path, _)| path.split('/').take_while(|part| *part == "..").count()).max();
+    let group_path = format!("{}{}", "group/".repeat(depth.unwrap_or(0)), group_file_name(stored));
+    let (mut files, mut warnings) = (BTreeSet::new(), Vec::new());
+    for (name, written, text) in runbooks {
+        let path = resolve_runbook_path(&group_path, written.trim_start_matches('/'));
+        if written.starts_with('/') {
+            warnings.push(format!(
+                "{ABSOLUTE_PATH} the group file names runbook {name} by the absolute path {written}; to apply the \
+                 stored runbook, copy {path} there"
+            ));
+        }
+        files.insert((path, text.clone()));
+    }
+    Ok(([(group_path, stored.group_file.text.clone())].into_iter().chain(files).collect(), warnings))
+}
+
+/// Returns the group file as the user wrote it, and a warning if it alone does not expand to the stored files.
+fn recover_original(stored: &GroupFilesView) -> (ConfigFileContents, Vec<String>) {
+    let name = group_file_name(stored);
+    let Some(original) = extract_original(&stored.group_file.text) else {
+        return (vec![(name, stored.group_file.text.clone())], Vec::new());
+    };
+    let sources = ExpansionFileSources { read_file: &|_| Err("it is not stored".to_owned()), built_in: BUILT_IN };
+    let stored_texts: BTreeSet<&String> =
+        stored.runbooks.values().chain([&stored.group_file]).map(|file| &file.text).collect();
+    let is_complete = matches!(
+        expand_group(&name, &original, sources),
+        Ok(Some(expansion)) if expansion.files.iter().map(|(_, text)| text).collect::<BTreeSet<_>>() == stored_texts
+    );
+    let warning = (!is_complete).then(|| {
+        format!(
+            "{INCOMPLETE_ORIGINAL} {name} alone does not reproduce the stored files; add your own runbooks and product \
+             directories, which are stored only in expanded form, and compare with \"baton apply {name} --dry-run\""
+        )
+    });
+    (vec![(name, original)], warning.into_iter().collect())
+}

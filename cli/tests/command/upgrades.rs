@@ -1,0 +1,106 @@
+//! Tests changelogs, the warnings about unsafe versions and copies, and `apply` against older coordinators.
+
+use std::{fs, path::Path};
+
+use serde_json::Value;
+
+use crate::{
+    baton::run,
+    coordinator::{CliTestEnv, MockCoordinator, MockCoordinatorState},
+};
+
+const ORDERS: &str = include_str!("../../../deploy/products/postgresql/1/example.yaml");
+const POM: &str = "group: pom\nmembers:\n  db1: { hosts: { database: db1 } }\n  db2: { hosts: { database: db2 } }\n\
+    primary: db1\nhosts: { db1: { address: 127.0.0.1 }, db2: { address: 127.0.0.2 } }\n";
+
+fn edit(path: &Path, change: impl FnOnce(String) -> String) {
+    fs::write(path, change(fs::read_to_string(path).unwrap())).unwrap();
+}
+
+/// Exports the PostgreSQL product to `pg`, and writes a group file that uses the copy.
+fn exported_product() -> tempfile::TempDir {
+    let directory = tempfile::tempdir().unwrap();
+    run(directory.path(), &["product", "export", "postgresql@1", "--to", "pg"]).expect(0);
+    fs::write(directory.path().join("orders.yaml"), ORDERS.replace("postgresql@1", "./pg")).unwrap();
+    directory
+}
+
+#[test]
+fn product_show_prints_the_changelog() {
+    let directory = tempfile::tempdir().unwrap();
+    let shown = run(directory.path(), &["product", "show", "postgresql"]).expect(0).stdout;
+    assert!(shown.contains("Changelog:\n  version 1 (safety fix): "), "{shown}");
+    assert!(shown.contains("After the upgrade: if you use synchronous replication"), "{shown}");
+}
+
+#[test]
+fn renamed_export_of_unsafe_version_gets_a_warning() {
+    let directory = exported_product();
+    let manifest = directory.path().join("pg/product.yaml");
+    edit(&manifest, |text| text.replace("product: postgresql\nversion: 1", "product: ours\nversion: 5"));
+    let safe = run(directory.path(), &["check", "orders.yaml"]).expect(0).stderr;
+    assert!(safe.ends_with("no problems found\n"), "{safe}");
+    // No released version is unsafe yet, so pretend that the copy is older than all of them.
+    edit(&manifest, |text| text.replace("copy_of: postgresql@1", "copy_of: postgresql@0"));
+    let warned = run(directory.path(), &["check", "orders.yaml"]).expect(0).stderr;
+    assert!(warned.starts_with("warning: orders.yaml:2:6: BTN-0024 ours@5 (copy of postgresql@0) lacks"), "{warned}");
+}
+
+#[test]
+fn invalid_changelog_is_reported_at_its_line() {
+    let directory = tempfile::tempdir().unwrap();
+    fs::create_dir(directory.path().join("ours")).unwrap();
+    fs::write(directory.path().join("pom.yaml"), format!("{POM}use: ./ours\n")).unwrap();
+    for (line, expected) in [
+        ("changelog: { 2: { summary: x, earlier_version_unsafe: true } }", "did you mean \"earlier_versions_unsafe\""),
+        ("changelog: { 2: { summary: x, earlier_versions_unsafe: yes } }", "must be true or false"),
+        ("changelog: { 3: { summary: x } }", "use a number from 1 to 2"),
+        ("changelog: { 2: Faster }", "BTN-000"),
+        ("changelog: [x]", "must be a mapping"),
+        ("copy_of: postgresql", "must be a product with its version"),
+    ] {
+        fs::write(directory.path().join("ours/product.yaml"), format!("product: ours\nversion: 2\n{line}\n")).unwrap();
+        let refused = run(directory.path(), &["check", "pom.yaml"]).expect(2).stdout;
+        assert!(refused.starts_with("ours/product.yaml:3:") && refused.contains(expected), "{line}: {refused}");
+    }
+}
+
+#[test]
+fn copied_runbooks_get_a_note_only_after_an_edit() {
+    let directory = tempfile::tempdir().unwrap();
+    for entry in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/runbooks/postgresql")).unwrap() {
+        let entry = entry.unwrap();
+        fs::copy(entry.path(), directory.path().join(entry.file_name())).unwrap();
+    }
+    let check = || run(directory.path(), &["check", "group.yaml"]).expect(0).stderr;
+    let switchover = directory.path().join("switchover.yaml");
+    edit(&switchover, |text| format!("# Reviewed.\n{text}").replace('\n', "\r\n"));
+    edit(&directory.path().join("group.yaml"), |text| format!("{text}hooks: {{}}\n"));
+    assert!(!check().contains("BTN-0025"));
+    edit(&switchover, |text| text.replace("timeout: 2m", "timeout: 3m"));
+    let noted = check();
+    assert!(noted.starts_with("note: group.yaml:") && noted.contains("BTN-0025"), "{noted}");
+    assert!(noted.contains("shipped for postgresql: switchover;") && noted.ends_with("no problems found\n"), "{noted}");
+}
+
+#[test]
+fn older_coordinator_gives_dry_run_without_diff() {
+    let env = CliTestEnv::new();
+    fs::write(env.path().join("pom.yaml"), POM).unwrap();
+    let leader = MockCoordinator::start(&env, MockCoordinatorState { group_exists: true, ..Default::default() });
+    let tried = env.run(&[&leader], &["apply", "pom.yaml", "--dry-run"]).expect(0);
+    assert!(tried.stdout.contains("changed") && tried.stderr.starts_with("No diff is available"), "{}", tried.stderr);
+    let document = env.run(&[&leader], &["apply", "pom.yaml", "--dry-run", "-o", "json"]).expect(0).stdout;
+    let document: Value = serde_json::from_str(&document).unwrap();
+    assert!(document["diff_available"] == false && document["changes"][0]["change"] == "changed", "{document}");
+    assert!(env.run(&[&leader], &["files", "pom"]).expect(5).stderr.starts_with("BTN-0208 "));
+}
+
+#[test]
+fn status_command_sends_one_request() {
+    let env = CliTestEnv::new();
+    let leader = MockCoordinator::start(&env, MockCoordinatorState::default());
+    env.run(&[&leader], &["status"]).expect(0);
+    env.run(&[&leader], &["status", "pom"]).expect(0);
+    assert_eq!(leader.state.lock().unwrap().queries, ["status ", "group pom"]);
+}

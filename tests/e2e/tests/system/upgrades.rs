@@ -1,0 +1,145 @@
+//! Tests upgrading a group's files on a real cluster: reading them back, the diff of a dry run, and the warnings.
+
+use std::{fs, path::Path, time::SystemTime};
+
+use baton_model::time::Moment;
+use baton_platform::identity::OperatorRole;
+use baton_system_tests::{TestInstallation, world::CommandOutput};
+use serde_json::json;
+
+const SHOP: &str = "group: shop\nprimary: a\nmembers:\n  a: { hosts: { database: db1 } }\n  b: { hosts: { database: db2 } }\n\
+    hosts: { db1: { address: 127.0.0.1 }, db2: { address: 127.0.0.2 } }\n";
+const WORK: &str =
+    "runbook: work\nsteps:\n  - { name: Work, on: old.database, exec.run: { argv: [/bin/sh, -c, ':'] } }\n";
+
+/// Runs `baton` in the directory of the test's files, and expects it to succeed.
+#[track_caller]
+fn baton(world: &TestInstallation, arguments: &[&str]) -> CommandOutput {
+    let output = world.cluster.command(arguments).current_dir(world.path("")).output().expect("baton runs");
+    let output = CommandOutput::of(output);
+    assert_eq!(output.code, 0, "{output:?}");
+    output
+}
+
+fn create_directory(world: &TestInstallation, name: &str) {
+    fs::create_dir_all(world.path(name)).expect("the directory is created");
+}
+
+#[track_caller]
+fn assert_unchanged(world: &TestInstallation, file: &str) {
+    let document = baton(world, &["apply", file, "-o", "json"]).document();
+    assert_eq!(document["changes"][0]["change"], "unchanged", "{document}");
+}
+
+#[test]
+fn stored_files_are_read_back_and_apply_unchanged() {
+    let world = TestInstallation::start(&[]);
+    create_directory(&world, "groups");
+    let group = format!("# Ours\n{SHOP}runbooks: {{ work: ../work.yaml }}\n").replace('\n', "\r\n");
+    world.write("groups/shop.yaml", &group);
+    world.write("work.yaml", WORK);
+    baton(&world, &["apply", "groups/shop.yaml"]);
+
+    assert!(baton(&world, &["files", "shop"]).stdout.ends_with(&format!("--- # work.yaml\n{WORK}")));
+    baton(&world, &["files", "shop", "--to", "recovered"]);
+    assert_eq!(world.read("recovered/group/shop.yaml"), group);
+    assert_unchanged(&world, "recovered/group/shop.yaml");
+    let recovered = world.path("recovered").display().to_string();
+    world.baton(&["files", "shop", "--to", &recovered]).assert_error(2, "BTN-0810", &["already exists"]);
+    world.baton(&["files", "bank"]).assert_error(4, "BTN-0110", &["bank"]);
+    world.baton_as("otto", OperatorRole::Operator, &["files", "shop"]).assert_refused("BTN-0305", &["admin"]);
+
+    world.write("shop.yaml", &format!("{SHOP}runbooks: {{ work: {:?} }}\n", world.path("work.yaml")));
+    assert!(baton(&world, &["apply", "shop.yaml", "--dry-run"]).stdout.contains("Only comments, layout or file paths"));
+    baton(&world, &["apply", "shop.yaml"]);
+    assert!(baton(&world, &["files", "shop", "--to", "absolute"]).stderr.contains("BTN-0026"));
+}
+
+#[test]
+fn copied_runbooks_are_replaced_by_product_after_readable_diff() {
+    let world = TestInstallation::start(&[]);
+    let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy");
+    for entry in fs::read_dir(deploy.join("runbooks/postgresql")).expect("the shipped runbooks") {
+        let path = entry.expect("an entry").path();
+        let text = fs::read_to_string(&path).expect("a shipped file").replace("10.0.0.", "127.0.0.");
+        world.write(&path.file_name().expect("a name").to_string_lossy(), &text);
+    }
+    world.write("switchover.yaml", &include_str!("upgrades/unsafe-switchover.yaml").replace('\n', "\r\n"));
+    let applied = baton(&world, &["apply", "group.yaml"]).stderr;
+    assert!(applied.contains("switchover.yaml:1:1: BTN-0023") && !applied.contains("BTN-0025"), "{applied}");
+    for arguments in [&["status"][..], &["status", "orders"]] {
+        let warned = baton(&world, arguments).stderr;
+        assert!(warned.starts_with("warning: orders: BTN-0023 runbook switchover is a copy of"), "{warned}");
+    }
+
+    let short = fs::read_to_string(deploy.join("products/postgresql/1/example.yaml")).expect("the example");
+    let short = format!("# Ours\n\n{}", short.replace("10.0.0.", "127.0.0."));
+    world.write("orders.yaml", &short);
+    let diff = baton(&world, &["apply", "orders.yaml", "--dry-run"]).stdout;
+    for expected in ["postgresql@1 (safety fix)", "baton run orders synchronous", "+ on_failure: rollback"] {
+        assert!(diff.contains(expected), "no {expected:?} in:\n{diff}");
+    }
+    assert_eq!(diff.matches("${host.vars.local_server} (").count(), 1, "{diff}");
+    baton(&world, &["apply", "orders.yaml"]);
+    let status = world.json(&["status", "orders"]);
+    assert!(status["revision"] == 2 && status["upgrade_warnings"].is_null(), "{status}");
+
+    let original = baton(&world, &["files", "orders", "--original"]);
+    assert_eq!((original.stdout, original.stderr.as_str()), (short, ""));
+    baton(&world, &["files", "orders", "--to", "recovered"]);
+    assert_unchanged(&world, "recovered/orders.yaml");
+}
+
+#[test]
+fn dry_run_of_new_version_shows_changelog_steps_and_scheduled_run() {
+    let world = TestInstallation::start(&["db1"]);
+    create_directory(&world, "ours");
+    let write_product = |version: u32, more: &str| {
+        let manifest = format!("product: ours\nversion: {version}\nrunbooks: {{ work: work.yaml }}\n{more}");
+        world.write("ours/product.yaml", &manifest);
+    };
+    write_product(1, "copy_of: postgresql@0\n");
+    world.write("ours/work.yaml", WORK);
+    world.write("shop.yaml", &format!("{SHOP}use: ./ours\n"));
+    assert!(baton(&world, &["apply", "shop.yaml"]).stderr.contains("shop.yaml:7:6: BTN-0024"));
+    let warning = &world.json(&["status"])["upgrade_warnings"][0];
+    assert_eq!((&warning["code"], &warning["groups"]), (&json!("BTN-0024"), &json!(["shop"])));
+    assert!(baton(&world, &["files", "shop", "--original"]).stderr.contains("BTN-0027"));
+    let tomorrow = Moment((SystemTime::UNIX_EPOCH.elapsed().expect("after 1970").as_secs() + 86_400) * 1000).utc();
+    baton(&world, &["run", "shop", "work", "--yes", "--reason", "a test", "--at", tomorrow.trim_end_matches(" UTC")]);
+
+    let changelog =
+        "changelog:\n  1: { summary: First }\n  2: { summary: Second, after_upgrade: baton status GROUP }\n";
+    write_product(2, &format!("copy_of: postgresql@1\n{changelog}"));
+    let harmless = baton(&world, &["apply", "shop.yaml", "--dry-run"]);
+    assert_eq!(harmless.stderr, "Dry run: nothing was changed.\n");
+    assert!(harmless.stdout.contains("ours@2: Second") && !harmless.stdout.contains("First"), "{harmless:?}");
+
+    world.write("ours/work.yaml", &WORK.replace("name: Work,", "name: Work, timeout: 7s,"));
+    let document = baton(&world, &["apply", "shop.yaml", "--dry-run", "-o", "json"]).document();
+    let step =
+        json!({ "change": "changed", "step": "1", "name": "Work", "keys": [{ "path": ["timeout"], "new": "7s" }] });
+    assert_eq!(document["diffs"][0]["runbooks"][0]["steps"], json!([step]), "{document}");
+    assert_eq!(document["diffs"][0]["changelog"][0]["after_upgrade"], "baton status shop");
+    assert!(document["changes"][0]["warnings"].to_string().contains("BTN-0207"), "{document}");
+    assert_eq!(world.json(&["status", "shop"])["revision"], 1);
+}
+
+#[test]
+fn apply_prints_each_warning_of_check_once() {
+    let world = TestInstallation::start(&[]);
+    let runbook = "runbook: work\nsteps:\n  \
+        - { on: old.database, unreachable: skip, exec.run: { argv: [/bin/sh, '${vars.version}'] }, register: ran }\n  \
+        - { on: old.database, exec.run: { argv: [/bin/sh, '${ran.stdout}'] } }\n";
+    world.write("work.yaml", runbook);
+    world.write("shop.yaml", &format!("{SHOP}vars: {{ version: 3.10, unused: 1 }}\nrunbooks: {{ work: work.yaml }}\n"));
+    let (checked, applied) =
+        (baton(&world, &["check", "shop.yaml"]).stderr, baton(&world, &["apply", "shop.yaml"]).stderr);
+    for code in ["BTN-0015", "BTN-0018", "BTN-0020"] {
+        assert_eq!(
+            (checked.matches(code).count(), applied.matches(code).count()),
+            (1, 1),
+            "{code}\n{checked}\n{applied}"
+        );
+    }
+}
